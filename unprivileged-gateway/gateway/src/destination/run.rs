@@ -155,9 +155,9 @@ impl Runner {
                 tokio::select! { _ = self.it.stop.changed() => {} () = tokio::time::sleep(READ_AGAIN) => {} }
                 continue;
             }
+            self.report();
             self.send(&mut work);
             self.step();
-            self.report();
             self.wait(&mut work).await;
         }
         // A record that fails alone would have the next start send again all that was sent after it.
@@ -347,9 +347,11 @@ impl Runner {
             self.it.ledger.idle();
         }
         let closing = self.closing.due(&self.it.joiner).filter(|_| self.caught_up);
-        let reads = self.look_at.filter(|_| self.dispatcher.has_room());
-        let limited = self.limited.iter().filter_map(|limited| limited.due()).min();
-        let reports = self.dispatcher.is_paused().then(|| now + REPORT_EVERY);
+        let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.belt.len() < BELT_MAX;
+        let reads = self.look_at.filter(|_| can_read);
+        let is_paused = self.dispatcher.is_paused();
+        let limited = self.limited.iter().filter_map(|limited| limited.due()).min().filter(|_| !is_paused);
+        let reports = (is_paused || self.reported.is_some()).then(|| now + REPORT_EVERY);
         let due = [self.dispatcher.wakes(now), reads, limited, reports].into_iter().flatten().min();
         let timer = async |at: Option<Instant>| match at {
             Some(at) => tokio::time::sleep_until(at.into()).await,
@@ -515,7 +517,7 @@ impl Runner {
 
     /// Records that the destination fails on and an operator wants out of the way, and those that are over its `at_most`.
     fn give_up(&mut self) {
-        if self.it.ledger.takes_set_aside() {
+        if !self.dispatcher.is_retrying() && self.it.ledger.takes_set_aside() {
             for cargo in self.dispatcher.remove(|_, failures| failures.tries() > 0) {
                 self.reject(cargo, SET_ASIDE, "set aside by an operator while the destination failed on it");
             }
@@ -546,6 +548,9 @@ impl Runner {
             since_ms: (now_ns() / 1_000_000).saturating_sub(now.duration_since(since).as_millis() as u64),
             others_accepted,
         });
+        if suspects.is_none() && self.dispatcher.is_retrying() {
+            return;
+        }
         let is_quiet = suspects.is_none() && self.limited.is_empty();
         if is_quiet && self.reported.is_none() {
             return;

@@ -4,6 +4,7 @@
 //! carry a sender and a number that the recording servers count; senders stand for programs.
 
 mod logs;
+mod operator;
 mod profiles;
 mod traces;
 

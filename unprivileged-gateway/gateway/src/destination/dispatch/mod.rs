@@ -113,6 +113,10 @@ impl<L: Load> Piece<L> {
         self.is_whole || self.load.is_single()
     }
 
+    fn is_retry(&self) -> bool {
+        self.is_trial || self.failures.tries() > 0
+    }
+
     fn ready_at(&self, accepted: u64) -> Option<Instant> {
         if self.failures.can_tell(accepted) { self.soon } else { self.due }
     }
@@ -143,6 +147,8 @@ pub(super) struct Dispatcher<L> {
     untried_bytes: usize,
     next_order: u64,
     in_flight: usize,
+    /// Of those, the ones that have failed before or try a destination that may be down.
+    retrying: usize,
     busy: HashSet<u64>,
     accepted: u64,
     accepted_at: Option<Instant>,
@@ -164,6 +170,7 @@ impl<L: Load> Dispatcher<L> {
             untried_bytes: 0,
             next_order: 0,
             in_flight: 0,
+            retrying: 0,
             busy: HashSet::new(),
             accepted: 0,
             accepted_at: None,
@@ -211,6 +218,11 @@ impl<L: Load> Dispatcher<L> {
         self.pause.is_some()
     }
 
+    /// Whether records that failed are being sent again: [`Dispatcher::suspect`] and [`Dispatcher::remove`] do not see them meanwhile.
+    pub(super) fn is_retrying(&self) -> bool {
+        self.retrying > 0
+    }
+
     /// Larger pushes are divided before they are sent. Unit: bytes.
     pub(super) fn limit(&mut self, bytes: usize) {
         self.learn(bytes);
@@ -251,6 +263,7 @@ impl<L: Load> Dispatcher<L> {
         }
         (piece.accepted, piece.is_trial) = (self.accepted, is_trial);
         self.in_flight += 1;
+        self.retrying += usize::from(piece.is_retry());
         self.busy.extend(piece.load.streams());
         if let Some(pause) = &mut self.pause {
             pause.has_trial = true;
@@ -311,6 +324,7 @@ impl<L: Load> Dispatcher<L> {
     /// A push that [`Dispatcher::next`] gave has its answer. `random` in 0..1.
     pub(super) fn answered(&mut self, piece: Piece<L>, reply: Reply, now: Instant, random: f64) -> Settled<L> {
         self.in_flight -= 1;
+        self.retrying -= usize::from(piece.is_retry());
         piece.load.streams().iter().for_each(|stream| {
             self.busy.remove(stream);
         });

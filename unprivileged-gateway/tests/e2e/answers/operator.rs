@@ -1,0 +1,57 @@
+//! What an operator can do about a destination that fails: set its records aside, and limit what may wait for it.
+
+use super::*;
+use crate::shared;
+use e2e::binary;
+use e2e::load::sink;
+use loadgen::sink::fault::Fault;
+use std::process::Command;
+
+/// Runs a verb against the gateway of `setup`; its output if it succeeds.
+fn verb(setup: &Setup, words: &[&str]) -> Option<String> {
+    let output = Command::new(binary("gateway")).args(words).arg("-c").arg(setup.write()).output();
+    let output = output.expect("the verb runs");
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
+    let _stage = shared().await;
+    let sink = sink().await;
+    sink.fault(Fault { stall: true, ..Fault::default() });
+    // A request is under way nearly all the time, also when the command comes.
+    let setup = Setup::default().loki("logs", sink.loki, "timeout: 3s");
+    let gateway = setup.start();
+    accepted(&setup, "logs", &request("cart", &lines(1, 1, 0)));
+    let said = wait_for("the record is named", SETTLED, || verb(&setup, &["wal", "set-aside", "loki/logs"]));
+    assert!(said.contains("cart"), "{said}");
+    idle(&gateway, "loki", "logs");
+    assert_eq!(assert_alone(&quarantine(&setup), &["set aside"]), 1);
+    sink.fault(Fault::default());
+    verb(&setup, &["wal", "quarantine", "replay", "loki/logs"]).expect("it is sent again");
+    assert_eq!(arrived(&sink, Lane::Loki, 1).0, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_healthy_one_none() {
+    const REQUESTS: u32 = 32;
+    const LINES: u64 = 250;
+    let _stage = shared().await;
+    let (main, archive) = (sink().await, sink().await);
+    archive.fault(Fault { status: Some(503), ..Fault::default() });
+    let setup = Setup::default().loki("main", main.loki, "").loki("archive", archive.loki, "at_most: 4MiB");
+    let gateway = setup.start();
+    for sender in 1..=REQUESTS {
+        accepted(&setup, "logs", &request("shop", &lines(sender, LINES, 1_000)));
+    }
+    let all = u64::from(REQUESTS) * LINES;
+    wait_for("no more than the limit waits", SETTLED, || {
+        (gateway.destination("loki", "archive").waiting <= all * 2 / 3).then_some(())
+    });
+    archive.fault(Fault::default());
+    idle(&gateway, "loki", "archive");
+    idle(&gateway, "loki", "main");
+    let dropped = setup.metric("bulkhead_destination_dropped_records_total", "at_most").expect("they are counted");
+    assert_eq!((main.report(false).unique, archive.report(false).unique + dropped as u64), (all, all));
+    assert_eq!([1, REQUESTS].map(|sender| arrived(&archive, Lane::Loki, sender)), [(0, 0), (LINES, 0)]);
+}
