@@ -51,3 +51,4 @@ fmt:
 
 lint:
 	@cargo clippy --workspace --all-targets -- -D warnings
+	@scripts/lint.sh

@@ -5,7 +5,6 @@ Between the first two it plays `vm-tests/smoke.py`, so that the package carries 
 in which `scripts/vm.sh --light` keeps its Debian and the programs; that runs first. Weakness: containers share the kernel below them.
 """
 
-import json
 import re
 import shutil
 import subprocess

@@ -57,3 +57,11 @@ unpacked() {
     fi
     [ -e "$folder/$2" ] && printf '%s' "$folder/$2"
 }
+
+# python_tools FOLDER LIST: a virtual environment in FOLDER with the packages of the file LIST. Returns 1 when it cannot be had.
+python_tools() {
+    cmp -s "$2" "$1/installed" && return 0
+    # A module and not a command: asked for by a name that is never found, so that it is installed.
+    python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "Python's virtual environments" || true
+    python3 -m venv --clear "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2" && cp "$2" "$1/installed"
+}

@@ -7,7 +7,17 @@ Three figures, because each is blind to something: work done by the busy loops (
 processor time of the probe, its nursery and its parsers (no kernel time in interrupts), and time inside the BPF program (kernel.bpf_stats_enabled).
 The gateway runs in both kinds of round and is not counted. Needs root, gcc and setpriv.
 """
-import argparse, os, pathlib, re, shutil, signal, statistics, subprocess, sys, tempfile, time
+import argparse
+import os
+import pathlib
+import re
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
 
 BUSY = r"""
 #include <signal.h>

@@ -24,11 +24,10 @@ if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"
 
 # OpenTelemetry's SDK in an environment that the scenes of `make test` use too.
 venv=$ROOT/target/tools/venv
-list=$ROOT/unprivileged-gateway/tests/senders/python/requirements.txt
-if ! cmp -s "$list" "$venv/installed"; then
-    { python3 -m venv --clear "$venv" && "$venv/bin/pip" install -q --disable-pip-version-check -r "$list" && cp "$list" "$venv/installed"; } ||
-        echo "OpenTelemetry's SDK cannot be installed; scenes with it are skipped"
+if python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt; then
+    export BULKHEAD_SDK_PYTHON=$venv/bin/python
+else
+    echo "OpenTelemetry's SDK cannot be installed; scenes with it are skipped"
 fi
-if cmp -s "$list" "$venv/installed"; then export BULKHEAD_SDK_PYTHON=$venv/bin/python; fi
 
 exec python3 -B unprivileged-gateway/tests/real --gateway "$BULKHEAD_BIN_DIR/gateway" "$@"

@@ -75,6 +75,7 @@ export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 900"
 
 step "format" cargo fmt --all --check
 step "lint" cargo clippy --locked --workspace --all-targets --profile ci -- -D warnings
+step "lint of scripts" scripts/lint.sh
 # With the tests: `cargo build --bins` would choose other features for a third of all dependencies and compile those twice.
 step "binaries" cargo test --locked --workspace --profile ci --no-run
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci

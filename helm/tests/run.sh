@@ -7,16 +7,8 @@ ROOT=$(cd "$(dirname "$0")/../.." && pwd)
 skip() { printf 'SKIP helm: %s\n' "$*"; exit 0; }
 
 need python3 python3 "testing the chart" || skip "there is no python3"
-# A module and not a command: asked for by a name that is never found, so that it is installed.
-python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "testing the chart" || true
 tools=$(target_dir)/tools/chart
-list=$ROOT/helm/tests/requirements.txt
-if ! cmp -s "$list" "$tools/installed.txt"; then
-    rm -rf "$tools"
-    python3 -m venv "$tools" || skip "python3 makes no virtual environment (Debian package python3-venv)"
-    "$tools/bin/pip" install --quiet --disable-pip-version-check -r "$list" || skip "pip cannot install $(tr '\n' ' ' <"$list")"
-    cp "$list" "$tools/installed.txt"
-fi
+python_tools "$tools" "$ROOT/helm/tests/requirements.txt" || skip "the packages of helm/tests/requirements.txt cannot be installed"
 
 gateway=${BULKHEAD_BIN_DIR:-$(target_dir)/release}/gateway
 if [ "${1:-}" = --update ]; then

@@ -54,7 +54,7 @@ def perform(stage: Stage, scene: Scene, program: Program, all_programs: dict[str
             scene.run(play)
     except Failed as failure:
         result.error = str(failure)
-    except Exception:  # a scene that breaks must not end the others
+    except Exception:  # noqa: BLE001 - a scene that breaks must not end the others
         result.error = traceback.format_exc(limit=-3)
     result.seconds = time.monotonic() - begun
     print(f"{'FAILED' if result.error else 'ok':6} {scene.server} {result.version} {scene.name}", flush=True)

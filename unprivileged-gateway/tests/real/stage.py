@@ -25,7 +25,7 @@ class Program:
     path: Path
 
     def version(self) -> str:
-        said = subprocess.run([self.path, "--version"], capture_output=True, text=True, timeout=60)
+        said = subprocess.run([self.path, "--version"], capture_output=True, text=True, timeout=60, check=False)
         found = re.search(r"version (\d+\.\d+\.\d+)", said.stdout + said.stderr)
         return found[1] if found else "?"
 

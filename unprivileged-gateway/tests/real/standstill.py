@@ -10,6 +10,7 @@ import statistics
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
 from pathlib import Path
 from typing import Self
 
@@ -60,7 +61,7 @@ class Relay:
     def longest_gap(self, begin: float, end: float) -> float:
         """The longest time without an accepted push that touches the time between two moments; up to now if it has not ended."""
         marks = [*self.arrivals, time.monotonic()]
-        return max(after - before for before, after in zip(marks, marks[1:], strict=False) if after > begin and before < end)
+        return max(after - before for before, after in pairwise(marks) if after > begin and before < end)
 
     def __enter__(self) -> Self:
         return self
@@ -105,7 +106,7 @@ def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> No
                         marks = load(process, options.seconds, options.rate, bad)
                         if bad is None:
                             marks = [begun + n for n in range(options.seconds)]
-                        gaps = [relay.longest_gap(*pair) for pair in zip(marks, marks[1:], strict=False)]
+                        gaps = [relay.longest_gap(*pair) for pair in pairwise(marks)]
                         name = "this" if number == 0 else f"other {number}"
                         waiting = process.counts("loki/l")[2]
                         print(f"{name:12}{kind:14}{len(gaps):9}{statistics.median(gaps):10.2f}{max(gaps):9.2f}{waiting:20}", flush=True)

@@ -89,7 +89,10 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
         sink.fault(Fault::default());
         let healed = Instant::now();
         let all = || (0..plan.targets).flat_map(|target| (0..rounds).map(move |round| (target, round)));
-        let left = settle(&sink, || missing(&sink, &plan, all())).await;
+        // Looking for each sample locks the receiver, so that is done once, when their number is right.
+        let wanted = u64::from(plan.targets * plan.series * rounds);
+        settle(&sink, || wanted.saturating_sub(sink.series(|series| series.counts.samples))).await;
+        let left = missing(&sink, &plan, all());
         let counts = sink.series(|series| series.counts.clone());
         let ledger = feeder.drained().await;
         println!("protocol {protocol}: healed in {:?}; missing {left}, {counts:?}", healed.elapsed());

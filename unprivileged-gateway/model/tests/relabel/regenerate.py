@@ -13,7 +13,15 @@ Prometheus 2 compiles `^(?:EXPRESSION)$`, Prometheus 3 `^(?s:EXPRESSION)$`; the 
 either answers like the newer one.
 """
 
-import concurrent.futures, json, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
+import concurrent.futures
+import json
+import pathlib
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
 
 ADDRESS = "needed.by.every.target:1"
 CASES = pathlib.Path(__file__).with_name("cases.json")

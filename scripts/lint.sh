@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Lints shell scripts and Python, and checks the types of the Python that has them. Part of `make lint` and `make test`.
+set -euo pipefail
+ROOT=$(cd "$(dirname "$0")/.." && pwd)
+. "$ROOT/scripts/lib.sh"
+cd "$ROOT"
+
+if need shellcheck shellcheck "linting shell scripts"; then
+    find . \( -name target -o -name node_modules \) -prune -o -name '*.sh' -print0 | xargs -0 shellcheck -x .ci/run
+else
+    echo "SKIP lint of shell scripts: shellcheck is missing"
+fi
+
+tools=$(target_dir)/tools/lint
+if python_tools "$tools" scripts/lint-requirements.txt; then
+    "$tools/bin/ruff" check --no-cache .
+    # OpenTelemetry's SDK is installed in another environment.
+    "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" unprivileged-gateway/tests/real
+else
+    echo "SKIP lint of Python: ruff and mypy cannot be installed"
+fi
