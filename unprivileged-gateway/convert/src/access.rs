@@ -89,18 +89,40 @@ pub(crate) fn credentials(desk: &mut Desk, part: Part<'_>) -> Map {
         }
     }
     if let Some(oauth2) = part.below("oauth2") {
-        let mut inner = Map::default();
-        desk.put_text(oauth2, "client_id", &mut inner, "client_id");
-        desk.put_secret(oauth2, "client_secret", &mut inner, "client_secret");
-        put_bare_url(desk, oauth2, "token_url", &mut inner, "token_url");
-        let scopes = desk.texts(oauth2, "scopes");
-        if !scopes.is_empty() {
-            inner.put("scopes", Yaml::List(scopes.into_iter().map(Yaml::Text).collect()));
-        }
-        desk.put_labels(oauth2, "endpoint_params", &mut inner, "endpoint_params");
-        out.put("oauth2", inner);
+        out.put("oauth2", self::oauth2(desk, oauth2));
     }
     out
+}
+
+/// Client credentials.
+pub(crate) fn oauth2(desk: &mut Desk, oauth2: Part<'_>) -> Map {
+    let mut inner = Map::default();
+    desk.put_text(oauth2, "client_id", &mut inner, "client_id");
+    desk.put_secret(oauth2, "client_secret", &mut inner, "client_secret");
+    put_bare_url(desk, oauth2, "token_url", &mut inner, "token_url");
+    let scopes = desk.texts(oauth2, "scopes");
+    if !scopes.is_empty() {
+        inner.put("scopes", Yaml::List(scopes.into_iter().map(Yaml::Text).collect()));
+    }
+    desk.put_labels(oauth2, "endpoint_params", &mut inner, "endpoint_params");
+    inner
+}
+
+/// The token of the collector's `bearertokenauth`.
+pub(crate) fn put_bearer(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+    desk.put_text(part, "filename", out, "bearer_file");
+    match out.has("bearer_file") {
+        true => _ = part.body.take("token"),
+        false => desk.put_secret(part, "token", out, "bearer"),
+    }
+    if let Some(entry) = part.body.take("scheme").filter(|entry| entry.value != Value::Text(Text::from("Bearer"))) {
+        desk.lost(
+            part,
+            entry.at,
+            "`scheme` is not Bearer",
+            "put the whole header into a file and name it below `headers`",
+        );
+    }
 }
 
 /// The files of `tls_config`; `insecure`: the name of our key for "take any certificate", where there is one.
@@ -154,7 +176,11 @@ pub(crate) fn put_headers(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut
     for header in &headers.body.0 {
         header.tick();
         if header.name.eq_ignore_ascii_case("x-scope-orgid") {
-            desk.put_text(headers, &header.name, out, "tenant");
+            // An OTLP destination has no key for it.
+            match out.has("signals") {
+                true => desk.put_text(headers, &header.name, out.at(&["headers"]), &header.name),
+                false => desk.put_text(headers, &header.name, out, "tenant"),
+            }
             continue;
         }
         match desk.hidden(part, header) {
@@ -213,11 +239,22 @@ pub(crate) fn put_targets(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
     desk.put_flag(part, "follow_redirects", out, "follow_redirects");
 }
 
-/// Certificates of a listener, as `tls` below it. Without certificate and key there is no TLS to serve.
+/// Certificates of a listener, as `tls` below it. What is not in files has to be written to some: the listener does not open without.
 pub(crate) fn put_server_tls(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
     let mut inner = Map::default();
-    for key in ["cert_file", "key_file", "client_ca_file"] {
-        desk.put_text(part, key, &mut inner, key);
+    for name in ["cert", "key", "client_ca"] {
+        let key = format!("{name}_file");
+        desk.put_text(part, &key, &mut inner, &key);
+        let is_inline = part.body.take(&format!("{name}_pem")).is_some();
+        if !inner.has(&key) && (is_inline || name != "client_ca") {
+            inner.put(&key, desk.new_secret(part, name));
+            desk.lost(
+                part,
+                part.at,
+                format!("its `{name}` is not in a file"),
+                format!("write it to the file that `tls.{key}` names"),
+            );
+        }
     }
     let moot = [
         ("min_version", "is 1.2"),
@@ -225,14 +262,5 @@ pub(crate) fn put_server_tls(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
         ("cipher_suites", "are those that are sound today"),
     ];
     desk.finish(part, &moot);
-    if inner.has("cert_file") && inner.has("key_file") {
-        out.put("tls", inner);
-    } else {
-        desk.lost(
-            part,
-            part.at,
-            "its certificate is not in files",
-            "write it to files and name them as `tls.cert_file` and `tls.key_file`",
-        );
-    }
+    out.put("tls", inner);
 }

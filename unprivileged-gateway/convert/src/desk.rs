@@ -169,14 +169,11 @@ impl Desk {
 
     pub(crate) fn flag(&mut self, part: Part<'_>, name: &str) -> Option<bool> {
         let entry = part.body.take(name)?;
-        match &entry.value {
-            Value::Bool(flag) => Some(*flag),
-            Value::Text(text) if matches!(text.plain(), Some("true" | "false")) => Some(text.plain() == Some("true")),
-            _ => {
-                self.unread(part, entry);
-                None
-            }
+        let flag = as_text(&entry.value).and_then(|text| crate::document::flag(text.plain()?));
+        if flag.is_none() {
+            self.unread(part, entry);
         }
+        flag
     }
 
     pub(crate) fn put_duration(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
@@ -238,6 +235,7 @@ impl Desk {
                     "write it by hand",
                 );
             } else if let Some(text) = self.read(part, label) {
+                let text = if ours == "external_labels" { text.optional() } else { text };
                 out.at(&[ours]).put(&label.name, Yaml::Text(text));
             }
         }
@@ -300,6 +298,13 @@ impl Desk {
         let path = self.secret_path(&name);
         self.report.add(Fate::Secret, entry.at, part.id, format!("`{path}`"), source);
         Hidden::File(Text::from(path))
+    }
+
+    /// A file that the operator has to write, for a secret that cannot be carried over.
+    pub(crate) fn new_secret(&mut self, part: Part<'_>, name: &str) -> Yaml {
+        let entry = Entry::new(name.to_owned(), String::new(), part.at, Value::Null);
+        let (Hidden::File(path) | Hidden::Variable(path)) = self.hidden(part, &entry);
+        Yaml::Text(path)
     }
 
     /// Everything that nobody asked for is a loss, but what is in `moot` (name, why it needs no counterpart).

@@ -6,6 +6,7 @@
 use crate::source::{At, Mistake};
 use crate::value::{Body, Entry, Node, Text, Value};
 use granit_parser::{Event, Options, Parser, ScalarStyle};
+use std::collections::BTreeSet;
 
 /// Most values of one file, aliases counted as often as they are used.
 const VALUES_MAX: usize = 50_000;
@@ -15,8 +16,35 @@ const DEPTH_MAX: usize = 32;
 /// What a scalar is, given whether it stands without quotes.
 pub(crate) type Scalar = fn(&str, bool) -> Value;
 
+/// Message and help for [`no_break_space`].
+pub const NO_BREAK_SPACE: (&str, &str) =
+    ("a no-break space (U+00A0) stands here, as in text copied from a web page", "write an ordinary blank");
+
+/// The first no-break space where YAML needs a blank: in an indentation, or behind a key's colon.
+pub fn no_break_space(text: &str) -> Option<usize> {
+    let mut end = 0;
+    text.split_inclusive('\n').find_map(|line| {
+        end += line.len();
+        let content = line.trim_start_matches([' ', '-']);
+        let value = content.trim_start_matches(|c: char| c.is_alphanumeric() || "_-.".contains(c)).strip_prefix(':');
+        [content].into_iter().chain(value).find(|rest| rest.starts_with('\u{a0}')).map(|rest| end - rest.len())
+    })
+}
+
+/// True and false as YAML 1.1 spells them, which is what programs in Go read.
+pub(crate) fn flag(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
 /// Reads a document. `scalar` finds the variables of that program in a text.
 pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Mistake> {
+    if let Some(byte) = no_break_space(text) {
+        return Err(Mistake::new(At { file, byte }, NO_BREAK_SPACE.0, NO_BREAK_SPACE.1));
+    }
     let mut options = Options::default();
     options.set_emit_comments(false);
     options.flow_nesting_limit = DEPTH_MAX;
@@ -63,7 +91,7 @@ impl Reader {
     fn take(&mut self, event: Event<'_>, at: At) -> Result<(), Mistake> {
         match event {
             Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null");
+                let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 let is_key = matches!(self.open.last(), Some(Open::Map(_, _, None, _)));
                 let value = match () {
                     () if is_key => Value::Text(Text::from(text.into_owned())),
@@ -82,7 +110,7 @@ impl Reader {
             }
             Event::MappingEnd | Event::SequenceEnd => match self.open.pop() {
                 Some(Open::Map(at, entries, _, anchor)) => {
-                    self.finish(Node { at, value: Value::Map(Body(entries)) }, anchor)
+                    self.finish(Node { at, value: Value::Map(with_merged(entries)) }, anchor)
                 }
                 Some(Open::List(at, items, anchor)) => self.finish(Node { at, value: Value::List(items) }, anchor),
                 None => Ok(()),
@@ -136,6 +164,25 @@ impl Reader {
     }
 }
 
+/// Resolves `<<: *other` and `<<: [*a, *b]`: their keys count where the map, or an earlier one of them, has none of that name.
+fn with_merged(entries: Vec<Entry>) -> Body {
+    let (merges, mut own): (Vec<Entry>, Vec<Entry>) = entries.into_iter().partition(|entry| entry.name == "<<");
+    let mut names: BTreeSet<String> = own.iter().map(|entry| entry.name.clone()).collect();
+    for merge in merges {
+        let maps: Option<Vec<&Body>> = match &merge.value {
+            Value::List(items) => items.iter().map(|item| item.value.body()).collect(),
+            value => value.body().map(|body| vec![body]),
+        };
+        match maps {
+            Some(maps) => own.extend(
+                maps.into_iter().flat_map(|map| &map.0).filter(|entry| names.insert(entry.name.clone())).cloned(),
+            ),
+            None => own.push(merge),
+        }
+    }
+    Body(own)
+}
+
 fn count(value: &Value) -> usize {
     match value {
         Value::Map(body) => 1 + body.0.iter().map(|entry| count(&entry.value)).sum::<usize>(),
@@ -152,8 +199,8 @@ pub(crate) fn bare(text: &str, _: bool) -> Value {
 /// The same, with flags and numbers told from texts: for what is copied as it is.
 pub(crate) fn typed(text: &str, plain: bool) -> Value {
     match (plain, text) {
-        (true, "true") => Value::Bool(true),
-        (true, "false") => Value::Bool(false),
+        (true, "true" | "True" | "TRUE" | "yes" | "Yes" | "YES" | "on" | "On" | "ON") => Value::Bool(true),
+        (true, "false" | "False" | "FALSE" | "no" | "No" | "NO" | "off" | "Off" | "OFF") => Value::Bool(false),
         // Only a number that is written as it would be printed; others, such as a version, stay texts.
         (true, _) => match text.parse::<f64>().ok().filter(|number| number.to_string() == text) {
             Some(number) => Value::Number(number),
@@ -182,10 +229,29 @@ pub(crate) fn of_otelcol(text: &str, _: bool) -> Value {
     })
 }
 
+/// `${NAME}` and `$NAME`: external labels of Prometheus.
+pub(crate) fn of_external_label(text: &str) -> Value {
+    let braced = |after: &str| match after.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(after.len())
+    {
+        0 => format!("${after}"),
+        end => format!("${{{}}}{}", &after[..end], &after[end..]),
+    };
+    let part = |part: &str| {
+        part.split('$').enumerate().map(|(at, text)| if at == 0 { text.to_owned() } else { braced(text) }).collect()
+    };
+    variables(&text.split("$$").map(part).collect::<Vec<String>>().join("$$"), |name| (name, None))
+}
+
 /// What stands between the braces: a name, and perhaps a default.
 type Inner<'a> = (&'a str, Option<&'a str>);
 
+/// `$$` is a dollar sign that begins no variable.
 fn variables(text: &str, read: fn(&str) -> Inner<'_>) -> Value {
+    let parts = text.split("$$").map(|part| unescaped(part, read));
+    Value::Text(parts.reduce(|all, part| all.join(Text::from("$")).join(part)).unwrap_or_default())
+}
+
+fn unescaped(text: &str, read: fn(&str) -> Inner<'_>) -> Text {
     let (mut out, mut rest) = (Text::default(), text);
     while let Some((before, after)) = rest.split_once("${") {
         let found = after.split_once('}').map(|(inner, after)| (read(inner), after));
@@ -206,7 +272,7 @@ fn variables(text: &str, read: fn(&str) -> Inner<'_>) -> Value {
             }
         }
     }
-    Value::Text(out.join(Text::from(rest)))
+    out.join(Text::from(rest))
 }
 
 #[cfg(test)]

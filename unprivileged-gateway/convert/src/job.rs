@@ -7,7 +7,7 @@ use crate::value::secretish;
 use crate::yaml::{Map, Yaml};
 
 /// Settings without a counterpart that nobody will miss.
-pub(crate) const MOOT: [(&str, &str); 11] = [
+pub(crate) const MOOT: [(&str, &str); 10] = [
     ("extra_metrics", "is not needed"),
     ("enable_compression", "is done where the target can"),
     ("enable_http2", "is not needed: HTTP/1.1 is spoken, which every target knows"),
@@ -17,7 +17,6 @@ pub(crate) const MOOT: [(&str, &str); 11] = [
     ("scrape_classic_histograms", "is always so: classic buckets are kept beside native ones"),
     ("metric_name_validation_scheme", "needs no setting"),
     ("metric_name_escaping_scheme", "needs no setting"),
-    ("track_timestamps_staleness", "needs no setting"),
     ("honor_metadata", "needs no setting"),
 ];
 
@@ -26,10 +25,15 @@ pub(crate) fn settings(desk: &mut Desk, part: Part<'_>, common: &Map) -> Map {
     let mut out = common.clone();
     desk.put_duration(part, "scrape_interval", &mut out, "interval");
     desk.put_duration(part, "scrape_timeout", &mut out, "timeout");
+    let length = |key| if let Some(Yaml::Word(time)) = out.get(key) { crate::unit::nanoseconds(time) } else { None };
+    if length("timeout").zip(length("interval")).is_some_and(|(timeout, interval)| timeout > interval) {
+        out.put_some("timeout", out.get("interval").cloned());
+    }
     desk.put_text(part, "metrics_path", &mut out, "path");
     desk.put_text(part, "scheme", &mut out, "scheme");
     desk.put_flag(part, "honor_labels", &mut out, "honor_labels");
     desk.put_flag(part, "honor_timestamps", &mut out, "honor_timestamps");
+    desk.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
     let native = ["scrape_native_histograms", "enable_protobuf_negotiation"]
         .map(|name| part.body.peek(name).and_then(|_| desk.flag(part, name)));
     // Without it the old side took classic buckets only.
@@ -76,5 +80,53 @@ pub(crate) fn rules(desk: &mut Desk, rules: &[Part<'_>], out: &mut Map, key: &st
     let rules: Vec<Yaml> = rules.iter().filter_map(|rule| relabel::rule(desk, *rule)).collect();
     if !rules.is_empty() {
         out.extend(key, rules);
+    }
+}
+
+/// One of the sections that exist once; a second part that wants another interval is told.
+pub(crate) fn section(desk: &mut Desk, part: Part<'_>, name: &str, out: Map) {
+    let scrape = desk.out.at(&["scrape"]);
+    let other = scrape.get(name).is_some_and(|before| *before != Yaml::Map(out.clone()));
+    if !scrape.has(name) {
+        scrape.put(name, out);
+    }
+    scrape.note(name, part.id);
+    desk.kept(part, &format!("scrape.{name}"));
+    if other {
+        desk.changed(
+            part,
+            format!("`scrape.{name}` exists once, with the settings of the first part"),
+            "look whether its interval fits",
+        );
+    }
+}
+
+/// Reports the settings of a job that annotated pods cannot have.
+pub(crate) fn not_for_annotated(desk: &mut Desk, part: Part<'_>, common: &Map) {
+    for key in ["timeout", "path", "scheme", "auth", "oauth2", "tls", "params", "limits", "honor_labels"] {
+        if common.has(key) && common.get(key) != Some(&Yaml::Word("10s".into())) {
+            let cure = "nothing is shown to pods that name themselves; write a PodMonitor for those that need it";
+            desk.lost(part, part.at, format!("`{key}` cannot be set for annotated pods"), cure);
+        }
+    }
+}
+
+/// Puts a label of a listed target where it belongs: some of those with two underscores are settings of its job.
+pub(crate) fn target_label(
+    desk: &mut Desk,
+    part: Part<'_>,
+    (name, value): (&str, Yaml),
+    has_rules: bool,
+    (settings, labels): (&mut Map, &mut Map),
+) {
+    match (name, name.strip_prefix("__param_")) {
+        ("__metrics_path__", _) => settings.put("path", value),
+        ("__scheme__", _) => settings.put("scheme", value),
+        ("__scrape_interval__", _) => settings.put("interval", value),
+        ("__scrape_timeout__", _) => settings.put("timeout", value),
+        (_, Some(param)) if !secretish(name) => settings.at(&["params"]).put(param, Yaml::List(vec![value])),
+        _ if !name.starts_with("__") => labels.put(name, value),
+        (_, None) if !has_rules => {}
+        _ => desk.lost(part, part.at, format!("`{name}` is not set"), "give the label another name, in the rules too"),
     }
 }

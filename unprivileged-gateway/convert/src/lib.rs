@@ -25,15 +25,18 @@ mod source;
 mod tail;
 mod unit;
 mod value;
+mod wrapped;
 mod yaml;
 
+pub use document::{NO_BREAK_SPACE, no_break_space};
 use source::Files;
 pub use source::{Input, Unreadable};
+use std::path::Path;
 
 /// Whose files these are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whose {
-    /// Grafana Alloy; several files are one configuration, as in its folder. Values of its chart are recognised.
+    /// Grafana Alloy; several files are one configuration, as in its folder. Values of its chart and the other kinds are recognised.
     Alloy,
     /// Values of Grafana's chart `alloy`; the result are values of ours.
     AlloyChart,
@@ -58,7 +61,12 @@ pub struct Converted {
 pub const INPUT_BYTES_MAX: usize = 4 << 20;
 
 /// Errors: texts that are not what `from` says, each with its line.
-pub fn convert(from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+pub fn convert(from: Whose, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+    convert_in(Path::new(""), from, inputs)
+}
+
+/// The same for files whose names count from `folder`.
+pub fn convert_in(folder: &Path, from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
         return Err(Unreadable(format!(
@@ -66,7 +74,12 @@ pub fn convert(from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreada
         )));
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
-    let from = if from == Whose::Alloy && chart::is_values(&inputs) { Whose::AlloyChart } else { from };
+    let first =
+        inputs.first().and_then(|input| document::parse(&input.text, 0, document::bare).ok()).unwrap_or_default();
+    if let Some(mistake) = wrapped::mistake(&first) {
+        return Err(Unreadable(Files::new(inputs).show(&mistake)));
+    }
+    let from = if from == Whose::Alloy { kind_of(&inputs, &first) } else { from };
     if from == Whose::AlloyChart {
         chart::unfold(&mut inputs);
     }
@@ -74,7 +87,7 @@ pub fn convert(from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreada
     let result = match from {
         Whose::Alloy => alloy::convert(&files, 0, desk::Desk::default()),
         Whose::AlloyChart => chart::convert(&files),
-        Whose::Prometheus => prometheus::convert(&files),
+        Whose::Prometheus => prometheus::convert(&files, folder),
         Whose::Promtail => promtail::convert(&files),
         Whose::Otelcol => otelcol::convert(&files),
     };
@@ -83,4 +96,16 @@ pub fn convert(from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreada
     desk.out.write(0, &mut yaml);
     let title = format!("What became of {names}");
     Ok(Converted { yaml, report: desk.report.markdown(&files, &title), losses: desk.report.losses(&files) })
+}
+
+/// The kind of files for which none was named, by the keys of the first.
+fn kind_of(inputs: &[Input], first: &value::Body) -> Whose {
+    let has = |keys: &[&str]| keys.iter().any(|key| first.peek(key).is_some());
+    match () {
+        () if chart::is_values(inputs) => Whose::AlloyChart,
+        () if has(&["receivers", "exporters"]) => Whose::Otelcol,
+        () if has(&["clients", "client", "positions"]) => Whose::Promtail,
+        () if has(&["scrape_configs", "remote_write"]) => Whose::Prometheus,
+        () => Whose::Alloy,
+    }
 }

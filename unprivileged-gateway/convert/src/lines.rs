@@ -3,7 +3,7 @@
 use crate::desk::{Desk, Part, slug};
 use crate::pods::{Purpose, pick};
 use crate::relabel::Rule;
-use crate::value::{Text, Value};
+use crate::value::{Entry, Text, Value};
 use crate::yaml::{Map, Yaml};
 
 /// Where containers write their logs, in the folder's old name and its new one.
@@ -26,17 +26,36 @@ pub(crate) fn files(desk: &mut Desk, part: Part<'_>, target: Part<'_>, rules: &[
             labels.put(&label.name, Yaml::Text(text));
         }
     }
+    if let Some(exclude) = target.body.peek("__path_exclude__") {
+        let cure = "narrow the probe's pattern, or drop by `filename` in `process`";
+        desk.lost(part, exclude.at, "the files of `__path_exclude__` are read too", cure);
+    }
+    if let Some(tenant) = target.body.peek("__tenant_id__") {
+        desk.lost(part, tenant.at, "its lines go to the tenant of the destination", "run one gateway for each tenant");
+    }
     target.body.tick_all();
     let Some(pattern) = pattern else {
         desk.lost(part, target.at, "a target has no `__path__`", "name its files below `logs.files`");
         return Found::Nothing;
     };
-    if POD_LOGS.iter().any(|folder| pattern.starts_with(folder)) {
-        return Found::Pods;
-    }
     for rule in rules {
         rule.body.tick_all();
         desk.lost(*rule, rule.at, "labels of files are not changed by rules", "write the labels below `logs.files`");
+    }
+    if let Some(below) = POD_LOGS.iter().find_map(|folder| pattern.strip_prefix(folder)) {
+        if below.replace("log", "").contains(|c| !"*/._".contains(c)) {
+            let what = format!("`{pattern}` names some containers, and the logs of all are read");
+            desk.lost(part, target.at, what, "drop the others by `namespace`, `pod` or `container` in `process`");
+        }
+        for (name, _) in labels.entries() {
+            desk.lost(
+                part,
+                target.at,
+                format!("the label `{name}` is not set on logs of pods"),
+                "`set` it in `process`",
+            );
+        }
+        return Found::Pods;
     }
     let job = match labels.get("job") {
         Some(Yaml::Text(job)) => job.plain().map(slug),
@@ -56,7 +75,9 @@ pub(crate) fn files(desk: &mut Desk, part: Part<'_>, target: Part<'_>, rules: &[
             cure,
         );
     }
+    let encoding = desk.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
     let all = desk.out.at(&["logs", "files"]);
+    all.at(&[&set]).put_some("encoding", encoding.map(Yaml::Text));
     if !labels.is_empty() {
         all.at(&[&set]).put("labels", labels);
     }
@@ -126,10 +147,45 @@ pub(crate) fn journal(desk: &mut Desk, part: Part<'_>, rules: &[Part<'_>]) {
         }
     }
     desk.finish(part, &moot);
+    put_journal(desk, part, out);
+}
+
+/// `logs.journal` exists once: a second source adds its units. True: this is the first.
+pub(crate) fn put_journal(desk: &mut Desk, part: Part<'_>, mut out: Map) -> bool {
+    let before = desk.out.at(&["logs"]).get("journal").cloned();
+    if let Some(Yaml::Map(before)) = &before {
+        if before.get("directory") != out.get("directory") {
+            desk.lost(
+                part,
+                part.at,
+                "one journal is read, and an earlier source names another",
+                "run a second gateway for it",
+            );
+            return false;
+        }
+        // No units are all units.
+        if let (Some(Yaml::List(first)), Some(Yaml::List(more))) = (before.get("units"), out.remove("units"))
+            && !first.is_empty()
+            && !more.is_empty()
+        {
+            out.put("units", Yaml::List([first.clone(), more].concat()));
+        }
+    }
     let logs = desk.out.at(&["logs"]);
     logs.put("journal", out);
     logs.note("journal", part.id);
     desk.kept(part, "logs.journal");
+    before.is_none()
+}
+
+/// Reports the stages among these that unwrap a container's records, which is done for logs of pods only.
+pub(crate) fn not_unwrapped<'a>(desk: &mut Desk, part: Part<'_>, stages: impl IntoIterator<Item = &'a Entry>) {
+    for entry in stages {
+        let kind @ ("cri" | "docker") = entry.name.trim_start_matches("stage.") else { continue };
+        let what =
+            format!("the stage `{kind}`: lines of plain files arrive as they are written, with the time of reading");
+        desk.lost(part, entry.at, what, "let the containers log to the journal, or unwrap when you query: `| json`");
+    }
 }
 
 /// What to do in place of a stage that changes lines.
@@ -141,7 +197,8 @@ pub(crate) fn instead_of(stage: &str) -> &'static str {
         }
         "metrics" => "count lines by a recording rule of Loki",
         "multiline" => "log a stack trace as one line, or send logs as OTLP",
-        "replace" | "luhn" => "hide secrets where the line is made",
+        "replace" | "luhn" => crate::process::UNHIDDEN,
+        "tenant" => "its lines go to the tenant of the destination: run one gateway for each tenant",
         _ => "look whether it is still needed",
     }
 }

@@ -8,7 +8,7 @@ use crate::desk::{Desk, Part, slug};
 use crate::document;
 use crate::lines;
 use crate::otlp;
-use crate::process::otel;
+use crate::process::{Action, otel, put};
 use crate::prometheus;
 use crate::report::Fate;
 use crate::source::{At, Files, Mistake};
@@ -18,6 +18,9 @@ use crate::yaml::{Map, Yaml};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
+
+/// Exporters that send nothing.
+const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
 
 pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
     let mut desk = Desk::default();
@@ -53,11 +56,12 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
                     let stages = order.iter().filter(|name| otel::is_known(kind(name))).cloned().collect();
                     orders.entry(signal.clone()).or_default().insert(stages);
                 }
-                let names = BTreeSet::from_iter(order);
+                let mut names = BTreeSet::from_iter(order);
                 for name in &names {
                     used[at].entry(name.clone()).or_default().insert(signal.clone());
                 }
                 if list == "exporters" {
+                    names.retain(|name| !LOCAL.contains(&kind(name)));
                     ends.entry(signal.clone()).or_default().push((pipeline.name.clone(), pipeline.at, names));
                 }
             }
@@ -75,7 +79,7 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
                 continue;
             };
             match list {
-                "receivers" => receiver(desk, one, &entry.name),
+                "receivers" => receiver(desk, one, &entry.name, part),
                 "processors" => processor(desk, one, &entry.name),
                 _ => exporter(desk, one, &entry.name, signals, part),
             }
@@ -85,6 +89,12 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
         stages(desk, all, &orders);
     }
     strays(desk, part, &ends);
+    for (name, signals) in used[0].iter().filter(|(name, _)| kind(name) == "otlp") {
+        let sent = ends.iter().filter(|(_, pipelines)| pipelines.iter().any(|(.., exporters)| !exporters.is_empty()));
+        for (signal, pipelines) in sent.filter(|(signal, _)| !signals.contains(*signal)) {
+            otlp::newly_taken(desk, Part { id: &format!("receivers.{name}"), at: pipelines[0].1, ..part }, signal);
+        }
+    }
     if let Some(connectors) = part.below("connectors") {
         connectors.body.tick_all();
         desk.lost(
@@ -152,10 +162,15 @@ fn strays(desk: &mut Desk, part: Part<'_>, ends: &Ends) {
     }
 }
 
-fn receiver(desk: &mut Desk, part: Part<'_>, name: &str) {
+fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
+    let find = |auth: &Value| {
+        let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
+        let entry = root.body.below("extensions")?.peek(name.plain()?)?;
+        Some((kind(&entry.name), Part { id: &entry.name, at: entry.at, body: entry.body()? }))
+    };
     match kind(name) {
         "otlp" => match part.below("protocols") {
-            Some(doors) => otlp::receiver(desk, part, doors, "127.0.0.1"),
+            Some(doors) => otlp::receiver(desk, part, doors, "127.0.0.1", &find),
             None => desk.lost(part, part.at, "it opens no door", "add `grpc` or `http` below `receive.otlp`"),
         },
         "prometheus" => {
@@ -172,8 +187,7 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str) {
             let mut out = Map::default();
             desk.put_duration(part, "collection_interval", &mut out, "interval");
             part.body.tick_all();
-            desk.out.at(&["scrape"]).put("host", out);
-            desk.kept(part, "scrape.host");
+            crate::job::section(desk, part, "host", out);
             desk.changed(
                 part,
                 "metrics of the host have node-exporter's names",
@@ -210,14 +224,7 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str) {
             ];
             desk.finish(part, &moot);
         }
-        "journald" => {
-            let units = desk.texts(part, "units");
-            part.body.tick_all();
-            let mut out = Map::default();
-            out.put("units", Yaml::List(units.into_iter().map(Yaml::Text).collect()));
-            desk.out.at(&["logs"]).put("journal", out);
-            desk.kept(part, "logs.journal");
-        }
+        "journald" => journal(desk, part),
         other => {
             part.body.tick_all();
             desk.lost(
@@ -228,6 +235,43 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str) {
             );
         }
     }
+}
+
+fn journal(desk: &mut Desk, part: Part<'_>) {
+    let mut out = Map::default();
+    desk.put_text(part, "directory", &mut out, "directory");
+    out.put("units", Yaml::List(desk.texts(part, "units").into_iter().map(Yaml::Text).collect()));
+    let is_first = lines::put_journal(desk, part, out);
+    let below = match desk.plain(part, "priority").as_deref().unwrap_or("info") {
+        "debug" | "7" => Some(""),
+        "info" | "6" => Some("debug"),
+        "warning" | "4" => Some("debug|info"),
+        "err" | "3" => Some("debug|info|warn"),
+        "crit" | "2" => Some("debug|info|warn|error"),
+        _ => None,
+    };
+    match below.filter(|_| is_first) {
+        Some("") => {}
+        Some(levels) => {
+            let test = |field: &str, regex: &str| vec![(field.to_owned(), regex.to_owned())];
+            put(
+                desk,
+                part,
+                "journal-priority",
+                "logs",
+                &test("bulkhead.journal", ".+"),
+                &Action::Drop(test("level", levels)),
+            );
+        }
+        None => desk.lost(
+            part,
+            part.at,
+            "its `priority` is not applied",
+            "write a stage of `process` that drops by `level`",
+        ),
+    }
+    let moot = [("start_at", "is the newest 1,000 entries"), ("storage", "needs no setting"), ("all", "is always so")];
+    desk.finish(part, &moot);
 }
 
 fn processor(desk: &mut Desk, part: Part<'_>, name: &str) {
@@ -260,13 +304,13 @@ fn processor(desk: &mut Desk, part: Part<'_>, name: &str) {
 fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<String>, root: Part<'_>) {
     let mut out = Map::default();
     let to = match kind(name) {
-        "otlp" | "otlphttp" => {
+        "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
             let signals = SIGNALS.into_iter().filter(|signal| signals.contains(*signal)).map(Yaml::word);
             out.put("signals", Yaml::List(signals.collect()));
-            otlp::client(desk, part, part, kind(name) == "otlphttp", &mut out);
+            otlp::client(desk, part, part, kind(name).ends_with("http"), &mut out);
             "otlp"
         }
-        "prometheusremotewrite" | "loki" => {
+        "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
             access::put_address(desk, part, "endpoint", &mut out, "url");
             match kind(name) {
                 "loki" => lines::external_labels(desk, part, &mut out),
@@ -283,9 +327,10 @@ fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<Stri
             }
             if kind(name) == "loki" { "loki" } else { "remote_write" }
         }
-        "debug" | "logging" | "nop" => {
+        local if LOCAL.contains(&local) => {
             part.body.tick_all();
-            return desk.needless(part, "needs no counterpart: `local_view: {}` shows records on the page");
+            desk.out.at(&["local_view"]);
+            return desk.kept(part, "local_view");
         }
         other => {
             part.body.tick_all();
@@ -330,8 +375,12 @@ fn credentials(desk: &mut Desk, auth: Part<'_>, root: Part<'_>, out: &mut Map) {
             }
         }
         "bearertokenauth" => {
-            desk.put_text(extension, "filename", out, "bearer_file");
-            desk.put_secret(extension, "token", out, "bearer");
+            access::put_bearer(desk, extension, out);
+            desk.finish(extension, &[]);
+        }
+        "oauth2client" => {
+            out.put("oauth2", access::oauth2(desk, extension));
+            desk.finish(extension, &[("timeout", "needs no setting"), ("expiry_buffer", "needs no setting")]);
         }
         other => desk.lost(
             auth,

@@ -10,20 +10,46 @@ use crate::job;
 use crate::pods::{Purpose, pick};
 use crate::relabel;
 use crate::source::{At, Files, Mistake};
-use crate::value::{Body, Text};
+use crate::value::{Body, Text, Value};
 use crate::yaml::{Map, Yaml};
+use std::path::Path;
 
 /// Prometheus' interval where none is given.
 const INTERVAL: &str = "1m";
 
-pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
+pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Desk, Vec<Mistake>> {
     let mut desk = Desk::default();
     for (at, input) in files.iter().enumerate() {
-        let body = document::parse(&input.text, at, document::bare).map_err(|mistake| vec![mistake])?;
+        let mut body = document::parse(&input.text, at, document::bare).map_err(|mistake| vec![mistake])?;
+        resolve(&mut body, folder.join(&input.name).parent().unwrap_or(folder));
         whole(&mut desk, Part { id: "prometheus.yml", at: At { file: at, byte: 0 }, body: &body });
     }
     crate::tail::sections(&mut desk);
     Ok(desk)
+}
+
+/// What Prometheus does when it loads its file: paths count from the file's `folder`, and external labels may hold variables.
+fn resolve(body: &mut Body, folder: &Path) {
+    for entry in &mut body.0 {
+        let name = entry.name.as_str();
+        let values = match &mut entry.value {
+            Value::List(items) => items.iter_mut().map(|item| &mut item.value).collect(),
+            Value::Map(labels) if name == "external_labels" => {
+                labels.0.iter_mut().map(|label| &mut label.value).collect()
+            }
+            value => vec![value],
+        };
+        for value in values {
+            match value {
+                Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, folder),
+                Value::Text(text) if name == "external_labels" => *value = document::of_external_label(text.opening()),
+                Value::Text(text) if (name == "files" || name.ends_with("_file")) && !text.is_empty() => {
+                    *text = Text::from(folder.join(text.opening()).display().to_string());
+                }
+                _ => {}
+            }
+        }
+    }
 }
 
 fn whole(desk: &mut Desk, part: Part<'_>) {
@@ -94,12 +120,11 @@ fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
     };
     for group in part.each("static_configs") {
         let targets = desk.texts(group, "targets");
-        let mut labels = Map::default();
-        desk.put_labels(group, "labels", &mut labels, "labels");
-        let labels = match labels.get("labels") {
-            Some(Yaml::Map(labels)) => labels.clone(),
-            _ => Map::default(),
-        };
+        let (mut given, mut labels, mut settings) = (Map::default(), Map::default(), settings.clone());
+        desk.put_labels(group, "labels", &mut given, "labels");
+        for (name, value) in given.at(&["labels"]).entries() {
+            job::target_label(desk, group, (name, value.clone()), !relabel.is_empty(), (&mut settings, &mut labels));
+        }
         write(desk, part, "static", name, ("targets", targets), &settings, |desk, out| finish(desk, out, labels));
     }
     for found in part.each("file_sd_configs") {
@@ -198,6 +223,7 @@ fn kubernetes(
         );
     }
     let picked = pick(desk, found, relabel, Purpose::Scrape);
+    job::not_for_annotated(desk, part, settings);
     for rule in metric {
         rule.body.tick_all();
         desk.lost(

@@ -108,6 +108,7 @@ fn pipeline(desk: &mut Desk, part: Part<'_>, found: &Found, is_only: bool) {
     let chosen = if is_only { Ok(Tests::new()) } else { mark(desk, found) };
     let mut belt = Belt { stem: slug(&found.name), chosen: chosen.clone().unwrap_or_default(), ..Belt::default() };
     for inner in part.each("pipeline_stages") {
+        lines::not_unwrapped(desk, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
         for entry in &inner.body.0 {
             match (entry.name.as_str(), &entry.value, &chosen) {
                 ("static_labels", Value::Map(labels), _) if !found.sets.is_empty() && !found.pods && !found.journal => {

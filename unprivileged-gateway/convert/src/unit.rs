@@ -1,21 +1,34 @@
 //! Durations and sizes of other programs, written our way.
 
+const UNITS: [(&str, u128); 9] = [
+    ("ns", 1),
+    ("us", 1_000),
+    ("\u{b5}s", 1_000),
+    ("ms", 1_000_000),
+    ("s", 1_000_000_000),
+    ("m", 60_000_000_000),
+    ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
+    ("w", 604_800_000_000_000),
+];
+
 /// Go's form (`1h30m`, `1.5s`) and Prometheus' (`1d`) to ours; None: it is neither, or not a whole number of nanoseconds.
 pub(crate) fn duration(text: &str) -> Option<String> {
-    const UNITS: [(&str, u128); 9] = [
-        ("ns", 1),
-        ("us", 1_000),
-        ("\u{b5}s", 1_000),
-        ("ms", 1_000_000),
-        ("s", 1_000_000_000),
-        ("m", 60_000_000_000),
-        ("h", 3_600_000_000_000),
-        ("d", 86_400_000_000_000),
-        ("w", 604_800_000_000_000),
-    ];
+    let mut total = nanoseconds(text)?;
+    let mut out = String::new();
+    for (name, unit) in UNITS.iter().rev().filter(|(name, _)| !matches!(*name, "w" | "\u{b5}s")) {
+        if total >= *unit {
+            out.push_str(&format!("{}{name}", total / unit));
+            total %= unit;
+        }
+    }
+    Some(if out.is_empty() { "0s".to_owned() } else { out })
+}
+
+pub(crate) fn nanoseconds(text: &str) -> Option<u128> {
     let (mut total, mut rest) = (0_u128, text.trim());
     if rest == "0" {
-        return Some("0s".to_owned());
+        return Some(0);
     }
     if rest.is_empty() {
         return None;
@@ -35,14 +48,7 @@ pub(crate) fn duration(text: &str) -> Option<String> {
         total += (value % scale == 0).then_some(value / scale)?;
         rest = after;
     }
-    let mut out = String::new();
-    for (name, unit) in UNITS.iter().rev().filter(|(name, _)| !matches!(*name, "w" | "\u{b5}s")) {
-        if total >= *unit {
-            out.push_str(&format!("{}{name}", total / unit));
-            total %= unit;
-        }
-    }
-    Some(if out.is_empty() { "0s".to_owned() } else { out })
+    Some(total)
 }
 
 /// `10MB`, `512 KiB`, `4M`, `1048576` to ours.

@@ -51,6 +51,16 @@ impl Text {
         Text(vec![Piece::Variable { name, default: None }])
     }
 
+    /// The same where a variable that is not set is an empty text.
+    pub(crate) fn optional(mut self) -> Text {
+        for piece in &mut self.0 {
+            if let Piece::Variable { default, .. } = piece {
+                default.get_or_insert_default();
+            }
+        }
+        self
+    }
+
     /// None: there are variables in it.
     pub(crate) fn plain(&self) -> Option<&str> {
         match self.0.as_slice() {

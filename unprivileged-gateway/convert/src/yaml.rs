@@ -95,9 +95,18 @@ impl Map {
         }
     }
 
-    /// Puts everything that another map has.
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Yaml> {
+        let line = self.lines.remove(*self.index.get(key)?);
+        self.order(&[]);
+        Some(line.value)
+    }
+
+    /// Puts everything that another map has; maps that both have are merged.
     pub(crate) fn add(&mut self, other: &Map) {
-        other.lines.iter().for_each(|line| self.put(&line.key, line.value.clone()));
+        other.lines.iter().for_each(|line| match &line.value {
+            Yaml::Map(inner) if self.has(&line.key) => self.at(&[&line.key]).add(inner),
+            value => self.put(&line.key, value.clone()),
+        });
     }
 
     /// Puts items behind those of a list.

@@ -9,7 +9,12 @@ use crate::value::Value;
 
 pub(super) fn otlp(moving: &mut Move<'_>, at: usize) {
     let part = moving.part(at);
-    otlp::receiver(&mut moving.desk, part, part, "0.0.0.0");
+    let graph = moving.graph;
+    let find = |auth: &Value| match auth {
+        Value::Reference(path) => graph.resolve(path).map(|at| (graph.parts[at].kind.as_str(), graph.part(at))),
+        _ => None,
+    };
+    otlp::receiver(&mut moving.desk, part, part, "0.0.0.0", &find);
     moving.desk.finish(part, &[("debug_metrics", "needs no setting")]);
 }
 

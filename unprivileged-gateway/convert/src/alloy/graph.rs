@@ -110,6 +110,16 @@ impl Graph {
         (1..=path.len().min(8)).rev().find_map(|end| self.by_id.get(&path[..end].join("."))).copied()
     }
 
+    /// The parts that a value refers to, at any depth.
+    pub(super) fn named_in(&self, value: &Value) -> Vec<usize> {
+        match value {
+            Value::Reference(path) => self.resolve(path).into_iter().collect(),
+            Value::List(items) => items.iter().flat_map(|item| self.named_in(&item.value)).collect(),
+            Value::Map(body) => body.0.iter().flat_map(|entry| self.named_in(&entry.value)).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     pub(super) fn part(&self, at: usize) -> Part<'_> {
         let component = &self.parts[at];
         Part { id: &component.id, at: component.at, body: &component.body }

@@ -39,6 +39,8 @@ struct Move<'a> {
     jobs: BTreeMap<usize, Vec<Vec<String>>>,
     /// What each part becomes, if it is a destination.
     places: Vec<Vec<send::Place>>,
+    /// Parts that also get data from modules and loops, which the graph does not show.
+    fed_by_modules: BTreeSet<usize>,
     /// Labels of logs that get their value at the destination.
     fixed: BTreeSet<String>,
     /// Steps that are carried out at the destination: nothing that follows them can be done before.
@@ -91,6 +93,14 @@ pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Des
         tracker: Tracker::new(&graph),
         jobs: BTreeMap::new(),
         places: send::places(&graph),
+        fed_by_modules: graph.reached(
+            &rooms
+                .iter()
+                .filter(|entry| !entry.label.is_empty())
+                .flat_map(|entry| graph.named_in(&entry.value))
+                .collect::<Vec<_>>(),
+            None,
+        ),
         fixed: BTreeSet::new(),
         late: Vec::new(),
         done: BTreeSet::new(),
@@ -175,6 +185,12 @@ impl<'a> Move<'a> {
             let ends: Vec<(usize, BTreeSet<usize>)> =
                 sources.map(|at| (at, self.ends(at, Some(signal)))).filter(|(_, ends)| !ends.is_empty()).collect();
             let all: BTreeSet<usize> = ends.iter().flat_map(|(_, ends)| ends).copied().collect();
+            let receivers = self.done.iter().filter(|at| self.graph.parts[**at].kind == "otelcol.receiver.otlp");
+            for at in receivers.filter(|_| !all.is_empty() && signal != Signal::Profiles) {
+                if !ends.iter().any(|(source, _)| source == at) {
+                    crate::otlp::newly_taken(&mut self.desk, self.graph.part(*at), signal.word());
+                }
+            }
             for (at, ends) in ends {
                 // Series are not sent as OTLP, so they do not stray there.
                 let scraped = signal == Signal::Metrics && self.graph.parts[at].kind.starts_with("prometheus.");

@@ -66,7 +66,11 @@ pub(super) fn field(value: Value, name: String) -> Value {
     match value {
         Value::Reference(mut path) => {
             path.push(name);
-            Value::Reference(path)
+            if path == ["constants", "hostname"] {
+                Value::Text(Text::variable("HOSTNAME".to_owned()))
+            } else {
+                Value::Reference(path)
+            }
         }
         Value::Map(body) => match body.0.into_iter().find(|entry| entry.name == name) {
             Some(entry) => entry.value,

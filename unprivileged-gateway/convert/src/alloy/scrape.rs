@@ -3,8 +3,10 @@
 use super::Move;
 use super::targets::{Feed, Origin};
 use crate::desk::{Desk, Part};
-use crate::job;
+use crate::job::{self, section};
 use crate::pods::{Purpose, pick};
+use crate::process::{Action, put};
+use crate::relabel::{self, Rule};
 use crate::value::{Text, Value};
 use crate::yaml::{Map, Yaml};
 use std::collections::BTreeMap;
@@ -110,24 +112,13 @@ fn fixed<'a>(desk: &mut Desk, feed: &Feed<'a>, groups: &mut BTreeMap<String, Gro
     let mut group = Group { rules: feed.rules.clone(), ..Group::default() };
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
         let Some(text) = desk.read(target, entry) else { continue };
-        match entry.name.as_str() {
-            "__metrics_path__" => group.settings.put("path", Yaml::Text(text)),
-            "__scheme__" => group.settings.put("scheme", Yaml::Text(text)),
-            name if name.starts_with("__param_") && !crate::value::secretish(name) => {
-                group.settings.at(&["params"]).put(&name[8..], Yaml::List(vec![Yaml::Text(text)]));
-            }
-            name if name.starts_with("__") => {
-                if !feed.rules.is_empty() || name.starts_with("__param_") {
-                    desk.lost(
-                        target,
-                        entry.at,
-                        format!("`{name}` is not set"),
-                        "give the label another name, in the rules too",
-                    );
-                }
-            }
-            name => group.labels.put(name, Yaml::Text(text)),
-        }
+        job::target_label(
+            desk,
+            Part { at: entry.at, ..target },
+            (&entry.name, Yaml::Text(text)),
+            !feed.rules.is_empty(),
+            (&mut group.settings, &mut group.labels),
+        );
     }
     let (mut key, rules) = (String::new(), feed.rules.iter().map(|rule| rule.at));
     group.labels.write(0, &mut key);
@@ -158,8 +149,27 @@ fn in_files(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>, common: &Map, job
 
 /// The gateway's own metrics, or those of the host: a section, not a target.
 fn own(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Map, section: &str, what: &str) {
-    feed.rules.iter().for_each(|rule| rule.body.tick_all());
-    feed.part.body.tick_all();
+    let desk = &mut moving.desk;
+    let mut rules = Vec::new();
+    for rule in &feed.rules {
+        match Rule::read(rule.body).is_some_and(|rule| {
+            rule.action != "replace" || rule.sources.iter().chain([&rule.target]).any(|name| name.starts_with("__"))
+        }) {
+            true => desk.lost(
+                *rule,
+                rule.at,
+                format!("a rule for the target of `scrape.{section}` is not applied"),
+                "write a stage of `process`",
+            ),
+            false => rules.extend(relabel::rule(desk, *rule)),
+        }
+        rule.body.tick_all();
+    }
+    if !rules.is_empty() {
+        let job = if section == "self" { "bulkhead" } else { section };
+        put(desk, part, section, "metrics", &vec![("job".to_owned(), job.to_owned())], &Action::Relabel(rules));
+    }
+    desk.finish(feed.part, &[]);
     let mut out = Map::default();
     out.put_some("interval", common.get("interval").cloned());
     let scrape = moving.desk.out.at(&["scrape"]);
@@ -185,12 +195,7 @@ fn annotated(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Ma
         out.put_some(key, common.get(key).cloned());
     }
     out.put("exclude_apps", super::list(picked.excluded.into_iter().map(Yaml::text)));
-    for key in ["timeout", "path", "scheme", "auth", "oauth2", "tls", "params", "limits", "honor_labels"] {
-        if common.has(key) && common.get(key) != Some(&Yaml::Word("10s".into())) {
-            let cure = "nothing is shown to pods that name themselves; write a PodMonitor for those that need it";
-            moving.desk.lost(part, part.at, format!("`{key}` cannot be set for annotated pods"), cure);
-        }
-    }
+    job::not_for_annotated(&mut moving.desk, part, common);
     if part.id != "prometheus.scrape.annotated_pods" {
         moving.desk.changed(
             part,
@@ -199,24 +204,6 @@ fn annotated(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Ma
         );
     }
     section(&mut moving.desk, part, "annotated_pods", out);
-}
-
-/// One of the sections that exist once; a second part that wants another interval is told.
-fn section(desk: &mut Desk, part: Part<'_>, name: &str, out: Map) {
-    let scrape = desk.out.at(&["scrape"]);
-    let other = scrape.get(name).is_some_and(|before| *before != Yaml::Map(out.clone()));
-    if !scrape.has(name) {
-        scrape.put(name, out);
-    }
-    scrape.note(name, part.id);
-    desk.kept(part, &format!("scrape.{name}"));
-    if other {
-        desk.changed(
-            part,
-            format!("`scrape.{name}` exists once, with the settings of the first part"),
-            "look whether its interval fits",
-        );
-    }
 }
 
 pub(super) fn monitors(moving: &mut Move<'_>, at: usize) {

@@ -117,7 +117,32 @@ pub(super) fn convert(moving: &mut Move<'_>, at: usize) {
     moving.desk.finish(part, &SENDING);
 }
 
+/// Alloy adds external labels behind the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
+fn restore_external_labels(out: &mut Map) {
+    let (Some(Yaml::List(rules)), Some(Yaml::Map(labels))) = (out.get("write_relabel"), out.get("external_labels"))
+    else {
+        return;
+    };
+    let removes =
+        |rule: &Map| ["labelkeep", "labeldrop"].iter().any(|action| rule.get("action") == Some(&Yaml::text(*action)));
+    if !rules.iter().any(|rule| matches!(rule, Yaml::Map(rule) if removes(rule))) {
+        return;
+    }
+    let restore = |(name, value): (&str, &Yaml)| {
+        let mut rule = Map::default();
+        rule.put("source_labels", Yaml::List(vec![Yaml::text(name)]));
+        rule.note("source_labels", "an external label that the rules above may have removed");
+        rule.put("regex", Yaml::text("^$"));
+        rule.put("target_label", Yaml::text(name));
+        rule.put("replacement", value.clone());
+        rule.into()
+    };
+    let rules = labels.entries().map(restore).collect();
+    out.extend("write_relabel", rules);
+}
+
 fn remote_write(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+    restore_external_labels(out);
     access::put_address(desk, part, "url", out, "url");
     if let Some(message) = desk.plain(part, "protobuf_message")
         && message.contains("v2")
@@ -154,10 +179,11 @@ fn exporter(moving: &mut Move<'_>, at: usize, out: &mut Map) {
         return desk.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
     };
     otlp::client(desk, part, client, moving.graph.parts[at].kind.ends_with("otlphttp"), out);
-    if let Some(Value::Reference(path)) = client.body.take("auth").map(|entry| &entry.value)
-        && let Some(found) = moving.graph.resolve(path)
-    {
-        settings::handler(desk, moving.graph, found, out);
+    if let Some(auth) = client.body.take("auth") {
+        match moving.graph.named_in(&auth.value)[..] {
+            [found] => settings::handler(desk, moving.graph, found, out),
+            _ => desk.lost(part, auth.at, "its `auth` names no part of these files", "write the credentials by hand"),
+        }
     }
     desk.finish(client, &SENDING);
 }

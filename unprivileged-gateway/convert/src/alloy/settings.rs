@@ -4,7 +4,7 @@ use super::graph::Graph;
 use crate::access;
 use crate::desk::{Desk, Kept, Part};
 use crate::report::Fate;
-use crate::value::{Body, Entry, Text, Value};
+use crate::value::{Body, Entry, Value};
 use crate::yaml::{Map, Yaml};
 
 /// A block that is no component.
@@ -118,31 +118,8 @@ pub(super) fn handler(desk: &mut Desk, graph: &Graph, at: usize, out: &mut Map) 
             desk.put_text(basic, "username", inner, "user");
             desk.put_secret(basic, "password", inner, "password");
         }
-        "otelcol.auth.bearer" => {
-            desk.put_secret(part, "token", out, "bearer");
-            let _usual = part.body.take("scheme").filter(|entry| entry.value != Value::Text(Text::from("Bearer"))).map(
-                |entry| {
-                    desk.lost(
-                        part,
-                        entry.at,
-                        "`scheme` is not Bearer",
-                        "put the whole header into a file and name it below `headers`",
-                    );
-                },
-            );
-        }
-        "otelcol.auth.oauth2" => {
-            let mut inner = Map::default();
-            desk.put_text(part, "client_id", &mut inner, "client_id");
-            desk.put_secret(part, "client_secret", &mut inner, "client_secret");
-            access::put_bare_url(desk, part, "token_url", &mut inner, "token_url");
-            let scopes = desk.texts(part, "scopes");
-            if !scopes.is_empty() {
-                inner.put("scopes", super::list(scopes.into_iter().map(Yaml::Text)));
-            }
-            desk.put_labels(part, "endpoint_params", &mut inner, "endpoint_params");
-            out.put("oauth2", inner);
-        }
+        "otelcol.auth.bearer" => access::put_bearer(desk, part, out),
+        "otelcol.auth.oauth2" => out.put("oauth2", access::oauth2(desk, part)),
         "otelcol.auth.headers" => {
             for header in part.each("header") {
                 let Some(key) = desk.plain(header, "key") else { continue };

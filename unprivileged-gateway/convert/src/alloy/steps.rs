@@ -40,6 +40,7 @@ pub(super) fn is_step(kind: &str) -> bool {
 /// What to do about a part that has no counterpart.
 pub(crate) fn advice(kind: &str) -> &'static str {
     match kind {
+        "loki.secretfilter" | "otelcol.processor.redaction" => crate::process::UNHIDDEN,
         _ if kind.starts_with("otelcol.connector.") => "let Tempo's metrics generator make these metrics",
         _ if kind.starts_with("prometheus.exporter.") => {
             "run that exporter by itself, and list it below `scrape.static`"
@@ -74,7 +75,13 @@ pub(super) fn convert(moving: &mut Move<'_>) {
         }
         match kind {
             "prometheus.relabel" => relabelled(moving, at, &mut copies),
-            "loki.process" => processed(moving, at),
+            "loki.process" => {
+                // Sources of logs have jobs only for plain files.
+                let has_files =
+                    moving.jobs.keys().any(|source| moving.graph.reached(&[*source], Some(Signal::Logs)).contains(&at));
+                crate::lines::not_unwrapped(&mut moving.desk, part, part.body.0.iter().filter(|_| has_files));
+                processed(moving, at);
+            }
             "loki.relabel" => stamped(moving, at),
             "otelcol.exporter.loki" => as_loki(moving, at),
             "otelcol.exporter.prometheus" => as_series(moving, at),
@@ -95,7 +102,7 @@ fn is_gate(moving: &Move<'_>, step: usize, end: usize) -> bool {
 
 fn place(moving: &Move<'_>, at: usize) -> Place {
     let ends = moving.ends(at, None);
-    if ends.iter().all(|end| is_gate(moving, at, *end)) {
+    if ends.iter().all(|end| is_gate(moving, at, *end) && !moving.fed_by_modules.contains(end)) {
         let places = ends.iter().flat_map(|end| &moving.places[*end]);
         return Place::Destinations(places.map(|place| place.to_vec()).collect());
     }

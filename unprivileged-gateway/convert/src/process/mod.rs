@@ -18,6 +18,10 @@ use crate::yaml::{Map, Yaml};
 /// Field and expression, all of which must match; one field may come twice.
 pub(crate) type Tests = Vec<(String, String)>;
 
+/// The remedy for a rule that hid something and is not carried over.
+pub(crate) const UNHIDDEN: &str =
+    "secrets that it hid now reach the backends: write a `redact` stage of `process` before you move";
+
 /// What a stage does.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
@@ -30,6 +34,8 @@ pub(crate) enum Action {
     },
     Set(String, Text),
     Delete(Vec<String>),
+    /// The old name and the new one.
+    Rename(String, String),
     /// The share that is kept, in percent.
     Sample(String),
     Relabel(Vec<Yaml>),
@@ -63,6 +69,10 @@ pub(crate) fn put(desk: &mut Desk, part: Part<'_>, stem: &str, signal: &str, cho
             ("set", inner.into())
         }
         Action::Delete(names) => ("delete", Yaml::List(names.iter().map(|name| Yaml::text(name.as_str())).collect())),
+        Action::Rename(old, new) => {
+            inner.put(old, Yaml::text(new.as_str()));
+            ("rename", inner.into())
+        }
         Action::Sample(share) => ("sample", Yaml::word(share)),
         Action::Relabel(rules) => ("relabel", Yaml::List(rules.clone())),
     };

@@ -3,7 +3,7 @@
 //! A clerk who takes over another office's standing orders: who gets a stamp, who loses one, who is sent away. Theirs are written on each record, ours on the
 //! cover of the file (the resource) and win over what stands in it; that is said once for each order, because for most it is all the same.
 
-use super::{Action, Tests, but, exactly, ottl, percent, put, within};
+use super::{Action, Tests, UNHIDDEN, but, exactly, ottl, percent, put, within};
 use crate::desk::{Desk, Part};
 use crate::source::At;
 use crate::value::{Body, Node, Text, Value};
@@ -53,12 +53,25 @@ pub(crate) fn processor(desk: &mut Desk, part: Part<'_>, kind: &str, stem: &str,
             }
         }
         _ => {
-            for action in ["action", "actions", "attributes"].into_iter().flat_map(|name| part.each(name)) {
-                order.action(desk, part, action);
+            let mut actions: Vec<Part<'_>> =
+                ["action", "actions", "attributes"].into_iter().flat_map(|name| part.each(name)).collect();
+            actions.reverse();
+            while let Some(action) = actions.pop() {
+                // A copy whose original is deleted next is a rename.
+                let from = word(action, "from_attribute")
+                    .filter(|_| matches!(word(action, "action"), Some("insert" | "upsert")));
+                let next = actions.iter().rposition(|later| from.is_some() && word(*later, "key") == from);
+                let delete = next.filter(|at| word(actions[*at], "action") == Some("delete"));
+                order.action(desk, part, action, delete.and(from));
             }
         }
     }
     part.body.tick_all();
+}
+
+/// A setting's text, without ticking it off.
+fn word<'a>(part: Part<'a>, name: &str) -> Option<&'a str> {
+    if let Value::Text(text) = &part.body.peek(name)?.value { text.plain() } else { None }
 }
 
 #[derive(Clone, Copy)]
@@ -95,12 +108,15 @@ impl Order<'_> {
         }
     }
 
-    fn action(self, desk: &mut Desk, part: Part<'_>, action: Part<'_>) {
+    fn action(self, desk: &mut Desk, part: Part<'_>, action: Part<'_>, renamed: Option<&str>) {
         let text = |desk: &mut Desk, name: &str| desk.plain(action, name).filter(|text| !text.is_empty());
         let (key, verb) = (text(desk, "key").unwrap_or_default(), text(desk, "action").unwrap_or_default());
         let here = Part { at: action.at, ..part };
         let lost = |desk: &mut Desk, why: &str| {
-            let cure = "set it where the data is made (OTEL_RESOURCE_ATTRIBUTES), or write a stage of `process`";
+            let cure = match verb.as_str() {
+                "delete" | "hash" => UNHIDDEN,
+                _ => "set it where the data is made (OTEL_RESOURCE_ATTRIBUTES), or write a stage of `process`",
+            };
             desk.lost(here, here.at, format!("the attribute `{key}` is not changed: {why}"), cure);
         };
         let mut chosen = match chosen(desk, part, self.signal) {
@@ -109,6 +125,10 @@ impl Order<'_> {
         };
         if key.is_empty() || ["line", "name", "level", "with", "key_file"].contains(&key.as_str()) {
             return lost(desk, "it is chosen by a pattern, or its name means something else here");
+        }
+        if let Some(from) = renamed {
+            chosen.extend((verb == "insert").then(|| (key.clone(), String::new())));
+            return self.write(desk, here, &chosen, &Action::Rename(from.to_owned(), key.clone()));
         }
         let action = match verb.as_str() {
             "insert" | "update" | "upsert" => {
@@ -174,6 +194,18 @@ impl Order<'_> {
                     continue;
                 }
                 let Some((done, tests)) = plain.and_then(ottl::statement) else {
+                    if ["replace_", "delete_", "keep_", "SHA", "MD5", "FNV"]
+                        .iter()
+                        .any(|hides| text.opening().contains(hides))
+                    {
+                        desk.lost(
+                            here,
+                            place,
+                            "a statement that replaces or removes text is not carried out",
+                            UNHIDDEN,
+                        );
+                        continue;
+                    }
                     (failed, at) = (failed + 1, place);
                     continue;
                 };
@@ -189,6 +221,21 @@ impl Order<'_> {
                     }
                     ottl::Statement::Set(name, value) => Action::Set(name, Text::from(value)),
                     ottl::Statement::Delete(name) => Action::Delete(vec![name]),
+                    ottl::Statement::Replace(field, regex, with) => {
+                        // Where it cannot do the same, it hides more.
+                        let with = Some(with).filter(|with| !with.contains('$') && with != "hash");
+                        if with.is_none() || field != "line" {
+                            let whole = if field == "line" { "match" } else { "value" };
+                            desk.lost(
+                                here,
+                                place,
+                                format!("of `{field}` the whole {whole} is replaced"),
+                                "look whether that hides too much",
+                            );
+                        }
+                        let regex = if field == "line" { regex } else { within(&regex) };
+                        Action::Redact { field, regex, with, hash: false }
+                    }
                 };
                 self.write(desk, here, &tests, &action);
             }

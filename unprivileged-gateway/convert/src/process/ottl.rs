@@ -1,6 +1,6 @@
 //! OTTL, the language of `filter` and `transform`, as far as it says plain things.
 //!
-//! A phrase book for a language that can say almost anything: `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set` and `delete_key`. Whoever
+//! A phrase book for a language that can say almost anything: `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set`, `delete_key` and `replace_pattern`. Whoever
 //! says more is not understood, and no sentence is half translated.
 
 use super::{Tests, but, exactly, within};
@@ -10,6 +10,8 @@ use super::{Tests, but, exactly, within};
 pub(super) enum Statement {
     Set(String, String),
     Delete(String),
+    /// Field, expression, replacement.
+    Replace(String, String, String),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -60,7 +62,7 @@ pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     tokens.split(|token| *token == Token::Word("or".to_owned())).map(one).collect()
 }
 
-/// A statement and what it is for. None: it says more than `set` or `delete_key`.
+/// A statement and what it is for. None: it says more than that.
 pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     use Token::{Sign, Text, Word};
     let all = tokens(text)?;
@@ -83,6 +85,11 @@ pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
             Statement::Set(field(target)?, value.clone())
         }
         ("delete_key", [Word(map)], [Text(name)]) if map.ends_with("attributes") => Statement::Delete(name.clone()),
+        ("replace_pattern", [target @ .., Sign(","), Text(regex)], [Text(with)]) => Statement::Replace(
+            field(target).filter(|name| !["name", "with", "key_file"].contains(&name.as_str()))?,
+            regex.clone(),
+            with.clone(),
+        ),
         _ => return None,
     };
     Some((done, tests))

@@ -4,6 +4,7 @@
 //! Results lie beside the files they come from; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
 
 mod hostile;
+mod meaning;
 mod parts;
 
 use convert::{Converted, Input, Whose, convert};
@@ -32,7 +33,7 @@ fn whole_deployments_become_what_lies_beside_them() {
     let all = [
         (Whose::Alloy, "alloy/gateway.alloy", 0),
         (Whose::Alloy, "alloy/collector.alloy", 1),
-        (Whose::Alloy, "alloy/stages.alloy", 4),
+        (Whose::Alloy, "alloy/stages.alloy", 6),
         (Whose::AlloyChart, "alloy/gateway-values.yml", 0),
         (Whose::Alloy, "alloy/collector-values.yml", 1),
         (Whose::Prometheus, "others/prometheus.yml", 3),

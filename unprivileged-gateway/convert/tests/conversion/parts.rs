@@ -10,7 +10,7 @@ fn scraped(settings: &str, more: &str) -> convert::Converted {
     ))
 }
 
-fn assert_in(text: &str, all: &[&str]) {
+pub(crate) fn assert_in(text: &str, all: &[&str]) {
     all.iter().for_each(|part| assert!(text.contains(part), "{part:?} is missing in:\n{text}"));
 }
 

@@ -13,6 +13,7 @@ receive:
     auth: none
 
 scrape:
+  # receivers.hostmetrics
   host:
     interval: 30s
 

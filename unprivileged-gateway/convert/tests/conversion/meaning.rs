@@ -1,0 +1,185 @@
+//! Nothing is opened and no meaning changes in silence: each setting is carried over, or is a loss that says what follows.
+
+use super::parts::assert_in;
+use convert::{Input, Whose, convert_in};
+
+/// Converts a file of any kind. `yaml` must be in the result, which is read without line ends; each of `losses` is one loss.
+#[track_caller]
+fn check(text: &str, yaml: &[&str], losses: &[&str]) -> String {
+    let input = Input { name: "old/file".into(), text: text.into() };
+    let done = convert_in("/etc".as_ref(), Whose::Alloy, vec![input]).unwrap_or_else(|e| panic!("{e}"));
+    let lines = done.yaml.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let result = lines.collect::<Vec<_>>().join(" ").replace('"', "");
+    assert_in(&result, yaml);
+    assert_in(&done.losses.join("\n"), losses);
+    assert_eq!(done.losses.len(), losses.len(), "{:#?}", done.losses);
+    result
+}
+
+/// A collector with one pipeline of logs; each part is `NAME: SETTINGS`.
+fn collector(receiver: &str, processor: &str, exporter: &str, extension: &str) -> String {
+    let [r, p, e] = [receiver, processor, exporter].map(|part| part.split(':').next().unwrap_or_default());
+    format!(
+        "receivers: {{ {receiver} }}\nprocessors: {{ {processor} }}\nexporters: {{ {exporter} }}\nextensions: {{ {extension} }}\n\
+         service: {{ pipelines: {{ logs: {{ receivers: [{r}], processors: [{p}], exporters: [{e}] }} }} }}\n"
+    )
+}
+
+const OTLP: &str = "otlp: { protocols: { http: {} } }";
+const OUT: &str = "otlp_http: { endpoint: 'http://out' }";
+const LOKI: &str = "loki.write \"l\" {\nendpoint { url = \"http://l/push\" }\n}\n";
+const MIMIR: &str = "prometheus.remote_write \"m\" {\nexternal_labels = { site = sys.env(\"SITE\") }\nendpoint { url = \"http://m/push\" }\n}\n";
+
+#[test]
+fn a_guarded_port_is_never_opened() {
+    let guarded = |http: &str, extension| {
+        collector(&format!("otlp: {{ protocols: {{ http: {{ {http} }} }} }}"), "", OUT, extension)
+    };
+    check(
+        &guarded("auth: { authenticator: basicauth }", "basicauth: { htpasswd: { file: /u } }"),
+        &["auth: basic:"],
+        &["htpasswd"],
+    );
+    check(
+        &guarded("auth: { authenticator: bearertokenauth }", "bearertokenauth: { filename: /t }"),
+        &["auth: bearer_file: /t"],
+        &[],
+    );
+    check(&guarded("auth: { authenticator: oidc }", "oidc: {}"), &["auth: bearer_file:"], &["nobody may send"]);
+    check(&guarded("tls: { cert_file: /c, key_file: /k, client_ca_file: /a }", ""), &["auth: mtls"], &[]);
+    check(
+        &guarded("tls: { cert_file: /c, key_pem: x }", ""),
+        &["tls: cert_file: /c key_file: /etc"],
+        &["`key` is not in a file"],
+    );
+    let alloy = "otelcol.auth.basic \"a\" {\nusername = \"u\"\npassword = sys.env(\"P\")\n}\n\
+        otelcol.receiver.otlp \"in\" {\nhttp { auth = otelcol.auth.basic.a.handler }\ngrpc { }\noutput { traces = [otelcol.exporter.otlphttp.o.input] }\n}\n\
+        otelcol.exporter.otlphttp \"o\" {\nclient { endpoint = sys.env(\"URL\") }\n}\n\
+        loki.source.journal \"j\" { forward_to = [loki.write.l.receiver] }\n";
+    let result = check(
+        &format!("{alloy}{LOKI}"),
+        &["auth: basic: user: u password: ${P}"],
+        &["two ports differ", "it refused logs"],
+    );
+    assert!(!result.contains("tls"), "the scheme is in the variable: {result}");
+}
+
+#[test]
+fn tenants_credentials_and_addresses_of_exporters_are_carried_over() {
+    let exporter = "otlphttp: { logs_endpoint: 'https://o/x/v1/logs', headers: { X-Scope-OrgID: shop }, auth: { authenticator: oauth2client } }";
+    let oauth2 = "oauth2client: { client_id: c, client_secret: '${env:S}', token_url: 'https://t' }";
+    let wanted = ["endpoint: https://o/x ", "headers: X-Scope-OrgID: shop", "oauth2: client_id: c client_secret: ${S}"];
+    check(&collector(OTLP, "", exporter, oauth2), &wanted, &[]);
+    check(
+        &collector(OTLP, "", "otlp_grpc: { endpoint: 'o:1', tls: { insecure: true, ca_file: /a } }", ""),
+        &["tls: ca_file: /a"],
+        &[],
+    );
+    check(&collector(OTLP, "", "debug: {}", ""), &["local_view: {}"], &[]);
+}
+
+#[test]
+fn a_rule_that_hides_secrets_is_carried_over_or_said_to_let_them_through() {
+    let transform =
+        |statement: &str| collector(OTLP, &format!("transform: {{ log_statements: [ '{statement}' ] }}"), OUT, "");
+    check(&transform(r#"replace_pattern(body, "t=[a-z]+", "t=*")"#), &["redact: line: t=[a-z]+ with: t=*"], &[]);
+    check(
+        &transform(r#"replace_pattern(attributes["u"], "(t)=.", "$$1")"#),
+        &["redact: u: .*(t)=..*"],
+        &["whole value"],
+    );
+    check(&transform(r#"replace_all_patterns(attributes, "value", "t", "*")"#), &[], &["now reach the backends"]);
+    check(&collector(OTLP, "redaction: {}", OUT, ""), &[], &["now reach the backends"]);
+}
+
+#[test]
+fn renames_priorities_and_dollars_of_the_collector_mean_the_same() {
+    let rename =
+        "attributes: { actions: [ { key: b, from_attribute: a, action: upsert }, { key: a, action: delete } ] }";
+    check(&collector(OTLP, rename, OUT, ""), &["rename: a: b"], &[]);
+    check(
+        &collector("journald: { priority: warning, grep: x }", "", OUT, ""),
+        &["drop: level: debug|info "],
+        &["`grep`"],
+    );
+    let scrape = "prometheus: { config: { scrape_configs: [ { static_configs: [ { targets: [a] } ], relabel_configs: [ { replacement: '$$1$${2}' } ] } ] } }";
+    check(&collector(scrape, "", OUT, ""), &["replacement: $1${2}"], &[]);
+}
+
+#[test]
+fn a_file_of_prometheus_is_read_as_prometheus_reads_it() {
+    let text = "global: { scrape_timeout: 30s, external_labels: { a: '${A}', b: 'x-$B', c: '$$C' } }\nremote_write: [ { url: 'http://m' } ]\n\
+        scrape_configs:\n- &usual { job_name: a, honor_labels: yes, honor_timestamps: False, track_timestamps_staleness: on,\n    \
+        static_configs: [ { targets: [t], labels: { __scheme__: https, x_file: y } } ] }\n\
+        - { <<: *usual, job_name: b, scrape_interval: 5s, file_sd_configs: [ { files: [ t/*.yml ] } ] }\n";
+    let job = "b: targets: [ t ] interval: 5s timeout: 5s honor_labels: true honor_timestamps: false track_timestamps_staleness: true scheme: https";
+    check(text, &[job, "x_file: y", "paths: [ /etc/old/t/*.yml ]", "a: ${A:-} b: x-${B:-} c: $C"], &[]);
+    let copied = Input { name: "p.yml".into(), text: "global:\n  scrape_interval:\u{a0}5s\n".into() };
+    assert_in(
+        &convert::convert(Whose::Prometheus, vec![copied]).expect_err("it is no blank").to_string(),
+        &["no-break space", "p.yml:2:19"],
+    );
+}
+
+#[test]
+fn files_that_are_read_otherwise_than_before_are_losses() {
+    let promtail = |labels: &str, more: &str| {
+        format!(
+            "clients: [ {{ url: 'http://l' }} ]\nscrape_configs: [ {{ static_configs: [ {{ labels: {{ {labels} }} }} ], {more} }} ]\n"
+        )
+    };
+    check(&promtail("__path__: /var/log/pods/*/*/*.log", "pipeline_stages: [ cri: {} ]"), &["pods: {}"], &[]);
+    check(&promtail("__path__: /var/log/containers/a-*.log, team: a", ""), &[], &["logs of all are read", "`team`"]);
+    check(
+        &promtail("__path__: /a/*, __path_exclude__: /a/b", "encoding: gbk"),
+        &["encoding: gbk"],
+        &["__path_exclude__"],
+    );
+    check(&promtail("__path__: /a/*", "pipeline_stages: [ docker: {} ]"), &[], &["the stage `docker`"]);
+    let journal = |unit| {
+        format!(
+            "loki.source.journal \"{unit}\" {{\nmatches = \"_SYSTEMD_UNIT={unit}\"\nforward_to = [loki.write.l.receiver]\n}}\n"
+        )
+    };
+    check(&[&journal("a"), &journal("b"), LOKI].concat(), &["units: [ a, b ]"], &[]);
+}
+
+#[test]
+fn rules_and_labels_of_alloy_apply_to_the_same_series() {
+    let scrape = |targets: &str, more: &str| {
+        format!(
+            "prometheus.scrape \"s\" {{\ntargets = {targets}\nparams = {{ a = [\"b\"] }}\nforward_to = [prometheus.relabel.r.receiver]\n}}\n\
+             prometheus.relabel \"r\" {{\nrule {{ action = \"labelkeep\" }}\nforward_to = [prometheus.remote_write.m.receiver]\n}}\n{MIMIR}{more}"
+        )
+    };
+    let listed = "[{ __address__ = \"t:1\", __param_c = \"d\", instance = constants.hostname }]";
+    check(
+        &scrape(listed, ""),
+        &["params: a: [ b ] c: [ d ]", "instance: ${HOSTNAME}", "target_label: site replacement: ${SITE:-}"],
+        &[],
+    );
+    let module = "shop \"all\" { to = [prometheus.remote_write.m.receiver] }\n";
+    check(&scrape(listed, module), &["metric_relabel: - action: labelkeep"], &["shop"]);
+    let host = "prometheus.exporter.unix \"h\" { enable_collectors = [\"systemd\"] }\n\
+        discovery.relabel \"h\" {\ntargets = prometheus.exporter.unix.h.targets\nrule { target_label = \"job\" }\n}\n";
+    check(
+        &scrape("discovery.relabel.h.output", host),
+        &["where: job: host relabel: - target_label: job"],
+        &["enable_collectors"],
+    );
+}
+
+#[test]
+fn a_file_that_only_contains_a_configuration_is_refused_with_the_way_to_it() {
+    for (text, remedy) in [
+        ("apiVersion: v1\ndata: { prometheus.yml: x }", r#"'.data."prometheus.yml"'"#),
+        ("spec: { values: {} }", "'.spec.values'"),
+        ("spec: { config: {} }", "'.spec.config'"),
+        ("alloy: { alloy: { configMap: {} } }", "'.alloy'"),
+        ("mode: daemonset\nconfig: {}", "helm template"),
+        ("logs: { configs: [] }", "--source-format=static"),
+    ] {
+        let input = Input { name: "old.yaml".into(), text: text.into() };
+        assert_in(&convert::convert(Whose::Prometheus, vec![input]).expect_err(text).to_string(), &[remedy]);
+    }
+}
