@@ -12,6 +12,7 @@ mod message;
 pub mod peer;
 pub mod stacks;
 mod sys;
+mod text;
 
 pub use durable::{DURABLE_BYTES, Durable, Judge, Lie};
 pub use frame::{
@@ -19,9 +20,11 @@ pub use frame::{
     STACKS_BULK_BYTES_MAX, TooLarge, encode_head, write_frame,
 };
 pub use message::{
-    Caps, Closed, Count, CpuCount, Feature, Hello, LogBytes, LogCounts, Message, Nursery, Opened, Process, Root,
-    Stacks, Status,
+    Caps, Closed, Count, CpuCount, DAMAGED, Feature, Hello, LogBytes, LogCounts, Message, Nursery, Opened, Process,
+    Root, Stacks, Status, UNREADABLE,
 };
+
+pub use text::{ByteOrder, Mark, Text, whole_lines};
 
 /// Version of the door, in every frame header and in Hello.
 pub const VERSION: u8 = 1;

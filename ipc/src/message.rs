@@ -4,7 +4,7 @@
 //! Bulk (file bytes, stack tables) is never in the form; it follows behind it. The weakness: names cost bytes; at one form
 //! for up to a megabyte of bulk that is nothing.
 
-use crate::Index;
+use crate::{Index, Text};
 use serde::{Deserialize, Serialize};
 
 /// One message of the probe. Numbers of the kinds are part of the wire format.
@@ -100,9 +100,9 @@ pub struct Opened {
     pub root: Root,
     /// Raw path bytes: relative to the root for pods, absolute for files. May hold invalid UTF-8 and newlines.
     pub path: Vec<u8>,
-    /// Identity: 128 bits of hash over device, inode, birth time and first line.
+    /// Identity: 128 bits of hash over the first line, and the container or else device, inode and birth time.
     pub id: [u8; 16],
-    /// Raised when the file became shorter than its position or its head changed.
+    /// Raised when the file has other content with the same first line.
     pub generation: u32,
     /// Device number.
     pub device: u64,
@@ -114,6 +114,9 @@ pub struct Opened {
     pub position: u64,
     /// The name says that the file was rotated away already.
     pub rotated: bool,
+    /// What is needed to make lines of bytes from the middle of the file.
+    #[serde(default, skip_serializing_if = "Text::is_plain")]
+    pub text: Text,
 }
 
 /// Bytes of a file from `offset` on (the bulk), cut after the last newline, or a piece of a longer line.
@@ -125,6 +128,11 @@ pub struct LogBytes {
     pub offset: u64,
 }
 
+/// Reason of [`Closed`]: a compressed file is cut or corrupt behind `end`.
+pub const DAMAGED: &str = "damaged";
+/// Reason of [`Closed`]: reading failed at `end`.
+pub const UNREADABLE: &str = "unreadable";
+
 /// All bytes up to `end` were sent and no more will come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closed {
@@ -132,7 +140,7 @@ pub struct Closed {
     pub file: u32,
     /// End of what was sent, bytes from the file's start.
     pub end: u64,
-    /// `deleted`, `rotated`, `truncated`, `evicted`, ...
+    /// `deleted`, `rotated`, `truncated`, `evicted`, `quiet` (the text before `end` is a line), [`DAMAGED`], [`UNREADABLE`].
     pub reason: String,
 }
 

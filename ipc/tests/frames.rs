@@ -26,6 +26,7 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
         length: 10,
         position: 4,
         rotated: true,
+        text: Default::default(),
     };
     let status = Status {
         dropped_proof: vec![("BPF_MAP_CREATE".into(), true)],

@@ -152,7 +152,12 @@ fn read(path: &Path) -> Result<File, ConfigError> {
     if std::fs::metadata(path).map_err(cannot)?.len() > FILE_BYTES_MAX {
         return Err(ConfigError::Size(path.to_owned()));
     }
-    let text = std::fs::read_to_string(path).map_err(cannot)?;
+    let bytes = std::fs::read(path).map_err(cannot)?;
+    // A byte order mark makes it UTF-16.
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    if has_errors || text.contains('\0') {
+        return Err(cannot(std::io::Error::other("it is not UTF-8 text; save it as UTF-8")));
+    }
     if text.lines().all(|l| l.trim().is_empty() || l.trim_start().starts_with('#')) {
         return Ok(File::default());
     }

@@ -8,6 +8,7 @@
 pub mod cli;
 pub mod config;
 pub mod doctor;
+pub mod gzip;
 pub mod life;
 pub mod nursery;
 pub mod outbox;

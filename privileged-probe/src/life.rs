@@ -99,16 +99,13 @@ fn log(format: LogFormat) {
 fn start(options: &Options) -> Result<(), End> {
     privilege::assume()?;
     // Before there is a thread, a socket or a program in the kernel: what does not exist yet cannot be inherited.
-    let nursery = match &options.cpu {
-        Some(_) => Some(Arc::new(Nursery::start().map_err(failed("starting the nursery"))?)),
-        None => None,
-    };
+    let nursery = Arc::new(Nursery::start().map_err(failed("starting the nursery"))?);
     let signals = signals().map_err(failed("taking signals"))?;
     let cpus = online();
     let mut features = Vec::new();
     let door = Door::open(&options.socket, &options.peer)?;
     let profiler = load_profiler(options, nursery.clone(), &mut features);
-    let logs = open_logs(options, &mut features);
+    let logs = open_logs(options, nursery.clone(), &mut features);
 
     privilege::drop()?;
     let mut proofs = privilege::prove_drop();
@@ -146,7 +143,7 @@ fn start(options: &Options) -> Result<(), End> {
     let _ = systemd.map(|s| s.send(b"READY=1"));
     tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and proven");
 
-    let watched = watch(&signals, cpus.as_deref(), &crew, nursery.as_deref());
+    let watched = watch(&signals, cpus.as_deref(), &crew, &nursery);
     outbox.stop();
     crew.end();
     if let Some(path) = door.made {
@@ -170,9 +167,9 @@ fn online() -> Option<String> {
 }
 
 /// Loads and attaches while that is allowed; says why if it cannot be.
-fn load_profiler(options: &Options, nursery: Option<Arc<Nursery>>, features: &mut Vec<Feature>) -> Option<Profiler> {
-    let loaded = match (&options.cpu, nursery) {
-        (Some(cpu), Some(nursery)) => {
+fn load_profiler(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Feature>) -> Option<Profiler> {
+    let loaded = match &options.cpu {
+        Some(cpu) => {
             let wanted = profiler::Options { hz: cpu.hz, tables: cpu.tables, window: cpu.window };
             // What the doctor finds missing explains a refusal better than the refusal.
             Profiler::load(&wanted, nursery).map_err(|off| match doctor::against_cpu() {
@@ -180,7 +177,7 @@ fn load_profiler(options: &Options, nursery: Option<Arc<Nursery>>, features: &mu
                 why => why,
             })
         }
-        _ => Err("switched off by configuration".into()),
+        None => Err("switched off by configuration".into()),
     };
     match loaded {
         Ok(profiler) => {
@@ -195,7 +192,7 @@ fn load_profiler(options: &Options, nursery: Option<Arc<Nursery>>, features: &mu
 }
 
 /// Opens log roots while that is allowed; says why if there is nothing to read.
-fn open_logs(options: &Options, features: &mut Vec<Feature>) -> Option<pod_log::Logs> {
+fn open_logs(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Feature>) -> Option<pod_log::Logs> {
     let opened = match &options.logs {
         None => Err("switched off by configuration".into()),
         Some(logs) => {
@@ -203,7 +200,7 @@ fn open_logs(options: &Options, features: &mut Vec<Feature>) -> Option<pod_log::
             let asked = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
             let roots = logs.roots.iter().filter(asked).cloned().collect();
             let wanted = pod_log::Options { roots, files: logs.files.clone(), state: options.state.clone() };
-            pod_log::Logs::open(&wanted).map_err(|e| e.to_string())
+            pod_log::Logs::open(&wanted, nursery).map_err(|e| e.to_string())
         }
     };
     let reason = opened.as_ref().err().cloned().unwrap_or_default();
@@ -281,11 +278,11 @@ impl Crew {
 }
 
 /// What the first thread does from here on. `Ok`: asked to end.
-fn watch(signals: &SignalFd, cpus: Option<&str>, crew: &Crew, nursery: Option<&Nursery>) -> Result<(), End> {
+fn watch(signals: &SignalFd, cpus: Option<&str>, crew: &Crew, nursery: &Nursery) -> Result<(), End> {
     loop {
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         // Nothing comes out of the nursery; a hang-up wakes without being asked for.
-        fds.extend(nursery.map(|n| PollFd::new(n.gone_fd(), PollFlags::empty())));
+        fds.push(PollFd::new(nursery.gone_fd(), PollFlags::empty()));
         match poll(&mut fds, PollTimeout::from(WATCH_EVERY_MS)) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(e) => return Err(failed("waiting")(e)),
@@ -306,7 +303,7 @@ fn watch(signals: &SignalFd, cpus: Option<&str>, crew: &Crew, nursery: Option<&N
         if cpus.is_some() && online().as_deref() != cpus {
             return Err(End::Again("the list of CPUs changed".into()));
         }
-        if nursery.is_some_and(|n| !n.alive()) {
+        if !nursery.alive() {
             return Err(End::Again("the nursery is gone".into()));
         }
     }

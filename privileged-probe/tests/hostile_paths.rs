@@ -135,13 +135,13 @@ fn a_swapped_folder_leads_nowhere() {
 }
 
 #[test]
-fn a_hundred_thousand_names_cost_a_bounded_number_of_looks() {
+fn folders_beyond_the_limit_are_refused_and_counted() {
     let (node, desk) = (Node::new(), Desk::new());
     append(&node.container().join("0.log"), "honest\n");
-    for i in 0..20_000 {
+    for i in 0..66_000 {
         fs::create_dir(node.path("pods").join(format!("zz-{i}"))).expect("a folder");
     }
     let reader = Reader::start(&desk, &node.options());
-    desk.until_refused("too_many", 1);
+    desk.until("the refusal", |held| held.status.files_refused.iter().any(|count| count.name == "too_many"));
     reader.stop();
 }

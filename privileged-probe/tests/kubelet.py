@@ -5,7 +5,7 @@
 
 Writes below ROOT the folders and files that a node has below /var/log/pods: records `<time> <stream> <P|F> <content>`, long lines cut
 into pieces of 16 KiB, both outputs interleaved, rotations by rename (sometimes two at once), compression of all but the newest rotated
-file (only of what is old), container restarts, pods that come and go. Every line says who wrote it and which number it has:
+file, container restarts, pods that come and go. Every line says who wrote it and which number it has:
 
     <pod> <container> <restart> <stream> <number> <filler>|<length of filler>
 
@@ -13,6 +13,7 @@ At the end it prints one JSON object: {"<pod>/<container>/<restart>/<stream>": <
 container; then it is not counted. It knows nothing of who reads.
 """
 import datetime
+import gzip
 import json
 import os
 import random
@@ -23,7 +24,7 @@ import uuid
 
 PIECE = 16 * 1024
 KEPT = 4
-# A reader that is there has this long before what it did not read is removed; half of it before it is packed.
+# A reader that is there has this long before what it did not read is removed.
 READ_WITHIN_S = 6.0
 
 
@@ -89,9 +90,9 @@ class Container:
     def tidy(self):
         now = time.monotonic()
         for i, (at, path) in enumerate(self.rotated[:-1]):
-            if not path.endswith(".gz") and now - at > READ_WITHIN_S / 2:
-                with open(path + ".tmp", "wb") as out:
-                    out.write(b"packed")
+            if not path.endswith(".gz"):
+                with open(path, "rb") as plain, gzip.open(path + ".tmp", "wb", 1) as out:
+                    shutil.copyfileobj(plain, out)
                 os.rename(path + ".tmp", path + ".gz")
                 os.unlink(path)
                 self.rotated[i] = (at, path + ".gz")

@@ -4,7 +4,8 @@
 //! somebody hostile is given up before the first question is read; each parser then gives up what the nursery still needs
 //! (new processes). Nothing here returns: both end the process.
 
-use super::{PARSER_SECONDS, filter, sys};
+use super::{GUNZIP, PARSER_SECONDS, filter, sys};
+use crate::gzip;
 use crate::parser::{self, ADDRESSES_MAX, Answer, Pread, Question};
 use caps::CapSet;
 use nix::sys::prctl;
@@ -19,11 +20,13 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::process::exit;
 
 /// Parsers that may exist at one time; more than the probe asks at once, so that a few that hang do no harm.
-pub(crate) const PARSERS_MAX: usize = 16;
+pub(crate) const PARSERS_MAX: usize = 24;
 /// Address space of a parser, bytes.
 const PARSER_MEMORY_BYTES: u64 = 512 << 20;
 /// Processor time of a parser, seconds.
 const PARSER_CPU_SECONDS: u64 = 2;
+/// The same for decompressing a log file. It has no limit by the clock: it waits for as long as the gateway does.
+const GUNZIP_CPU_SECONDS: u64 = 300;
 /// Files other than standard error and the control socket that the nursery holds.
 const STDERR: RawFd = 2;
 
@@ -40,7 +43,7 @@ pub(super) fn live(control: OwnedFd, parent: Pid) -> ! {
             alive = alive.saturating_sub(1);
         }
         let Ok([file, pipe]) = <[OwnedFd; 2]>::try_from(fds) else { continue };
-        let Some(question) = buffer.get(..len).and_then(question) else { continue };
+        let Some(task) = buffer.get(..len).and_then(task) else { continue };
         if alive >= PARSERS_MAX {
             continue;
         }
@@ -48,7 +51,10 @@ pub(super) fn live(control: OwnedFd, parent: Pid) -> ! {
             Ok(Some(_)) => alive += 1,
             Ok(None) => {
                 drop(control);
-                parse(File::from(file), File::from(pipe), &question)
+                match task {
+                    Task::Parse(question) => parse(File::from(file), File::from(pipe), &question),
+                    Task::Gunzip(request) => gunzip(&File::from(file), File::from(pipe), &request),
+                }
             }
             // The pipe closes without an answer, which the probe counts.
             Err(_) => {}
@@ -57,10 +63,18 @@ pub(super) fn live(control: OwnedFd, parent: Pid) -> ! {
     exit(0)
 }
 
-fn question(bytes: &[u8]) -> Option<Question> {
+enum Task {
+    Parse(Question),
+    Gunzip(gzip::Request),
+}
+
+fn task(bytes: &[u8]) -> Option<Task> {
     match bytes.split_first()? {
-        (0, []) => Some(Question::Layout),
-        (1, rest) => Some(Question::Names(rest.as_chunks::<8>().0.iter().map(|a| u64::from_le_bytes(*a)).collect())),
+        (0, []) => Some(Task::Parse(Question::Layout)),
+        (1, rest) => {
+            Some(Task::Parse(Question::Names(rest.as_chunks::<8>().0.iter().map(|a| u64::from_le_bytes(*a)).collect())))
+        }
+        (&GUNZIP, rest) => gzip::Request::decode(rest).map(Task::Gunzip),
         _ => None,
     }
 }
@@ -101,17 +115,26 @@ fn close_all_but(keep: RawFd) -> std::io::Result<()> {
     Ok(())
 }
 
-/// One parser's life: limits first, then the filter, then the file.
-fn parse(file: File, mut pipe: File, question: &Question) -> ! {
+/// Sets the limits, then the filter, before a byte of the file is read. Ends the process if that fails.
+fn confine(cpu_seconds: u64) {
     let limited = prctl::set_pdeathsig(Signal::SIGKILL)
         .and_then(|()| prctl::set_name(c"parser"))
         .and_then(|()| setrlimit(Resource::RLIMIT_AS, PARSER_MEMORY_BYTES, PARSER_MEMORY_BYTES))
-        .and_then(|()| setrlimit(Resource::RLIMIT_CPU, PARSER_CPU_SECONDS, PARSER_CPU_SECONDS));
-    // The alarm's default action ends the process, also in the middle of a read.
-    nix::unistd::alarm::set(PARSER_SECONDS);
+        .and_then(|()| setrlimit(Resource::RLIMIT_CPU, cpu_seconds, cpu_seconds));
     if limited.is_err() || filter::lock_parser().is_err() {
         exit(1);
     }
+}
+
+fn gunzip(file: &File, mut pipe: File, request: &gzip::Request) -> ! {
+    confine(GUNZIP_CPU_SECONDS);
+    exit(i32::from(gzip::serve(file, request, &mut pipe).is_err()))
+}
+
+fn parse(file: File, mut pipe: File, question: &Question) -> ! {
+    // The alarm's default action ends the process, also in the middle of a read.
+    nix::unistd::alarm::set(PARSER_SECONDS);
+    confine(PARSER_CPU_SECONDS);
     let answer = match Pread::new(file) {
         Ok(file) => {
             let cache = ReadCache::new(file);

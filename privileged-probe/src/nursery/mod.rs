@@ -12,6 +12,7 @@ pub(crate) mod child;
 pub(crate) mod filter;
 pub(crate) mod sys;
 
+use crate::gzip;
 use crate::parser::wire::{ANSWER_BYTES_MAX, Answer};
 use crate::parser::{ADDRESSES_MAX, Question};
 use nix::fcntl::OFlag;
@@ -35,6 +36,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
 const AT_ONCE: usize = 4;
 /// How much is read from a pipe at once, bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
+
+/// First byte of a [`gzip::Request`].
+const GUNZIP: u8 = 2;
 
 /// Why there is no answer.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -132,15 +136,23 @@ impl Nursery {
         }
     }
 
-    fn send(&self, file: &File, question: &Question) -> nix::Result<File> {
+    fn send(&self, file: &File, message: &[u8]) -> nix::Result<File> {
         let (mine, theirs) = pipe2(OFlag::O_CLOEXEC)?;
         nix::fcntl::fcntl(&mine, nix::fcntl::FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        let message = request(question);
         let fds = [file.as_raw_fd(), theirs.as_raw_fd()];
         let flags = MsgFlags::MSG_NOSIGNAL;
         let rights = [ControlMessage::ScmRights(&fds)];
-        sendmsg::<()>(self.control.as_raw_fd(), &[IoSlice::new(&message)], &rights, flags, None)?;
+        sendmsg::<()>(self.control.as_raw_fd(), &[IoSlice::new(message)], &rights, flags, None)?;
         Ok(File::from(mine))
+    }
+}
+
+impl gzip::Sandbox for Nursery {
+    fn gunzip(&self, file: &File, request: &gzip::Request) -> io::Result<File> {
+        let pipe = self.send(file, &[&[GUNZIP], &request.encode()[..]].concat())?;
+        // Room for a whole chunk saves wake-ups; the default size works too.
+        let _ = nix::fcntl::fcntl(&pipe, nix::fcntl::FcntlArg::F_SETPIPE_SZ(512 << 10));
+        Ok(pipe)
     }
 }
 
@@ -184,7 +196,7 @@ impl<T> Desk<T> {
     /// Sends a question.
     pub fn ask(&mut self, nursery: &Nursery, name: T, file: &File, question: &Question) {
         nursery.run.fetch_add(1, Ordering::Relaxed);
-        match nursery.send(file, question) {
+        match nursery.send(file, &request(question)) {
             Ok(pipe) => self.running.push((name, Running { pipe, bytes: Vec::new(), begun: Instant::now() })),
             Err(_) => self.lost.push(name),
         }

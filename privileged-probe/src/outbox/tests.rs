@@ -17,6 +17,7 @@ fn opened(file: u32) -> Opened {
         length: 0,
         position: 0,
         rotated: false,
+        text: Default::default(),
     }
 }
 

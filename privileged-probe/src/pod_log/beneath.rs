@@ -9,17 +9,14 @@
 
 use nix::dir::{Dir, Type};
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-
-/// Names of one directory that are looked at; a directory with more is somebody's attack or accident.
-pub(super) const NAMES_MAX: usize = 16_384;
 
 /// Why a file is not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,6 +32,10 @@ pub(super) enum Refusal {
     /// The way leads out of the root.
     Outside,
     Denied,
+    /// Compressed with something else than gzip.
+    Compression,
+    /// So many names of a folder are beyond the limit of a scan.
+    TooMany(usize),
     /// It was gone, or the system said something else.
     Other,
 }
@@ -51,6 +52,8 @@ impl Refusal {
             Refusal::HardLink => "hard_link",
             Refusal::Outside => "outside",
             Refusal::Denied => "denied",
+            Refusal::Compression => "compression",
+            Refusal::TooMany(_) => "too_many",
             Refusal::Other => "other",
         }
     }
@@ -89,29 +92,35 @@ impl Root {
         (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
     }
 
-    /// Names in a directory beneath the root, and which of them are directories (or may be). `true`: there were more.
-    pub(super) fn list(&self, dir: &[u8]) -> Result<(Vec<Name>, bool), Refusal> {
+    pub(super) fn is_same(&self, other: &Root) -> bool {
+        let inode = |root: &Root| fstat(&root.fd).map(|stat| (stat.st_dev, stat.st_ino));
+        inode(self) == inode(other)
+    }
+
+    /// The text of a link.
+    pub(super) fn read_link(&self, path: &[u8]) -> Option<OsString> {
+        readlinkat(self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW).ok()?, "").ok()
+    }
+
+    /// Calls `each` with every name of a directory beneath the root.
+    pub(super) fn list(&self, dir: &[u8], mut each: impl FnMut(&[u8], Entry)) -> Result<(), Refusal> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NONBLOCK;
         let fd = self.resolve(dir, flags).map_err(refusal)?;
         let mut dir = Dir::from_fd(fd).map_err(refusal)?;
-        let mut names = Vec::new();
         for entry in dir.iter() {
             let Ok(entry) = entry else { break };
             let name = entry.file_name().to_bytes();
             if name == b"." || name == b".." {
                 continue;
             }
-            if names.len() >= NAMES_MAX {
-                return Ok((names, true));
-            }
             let kind = match entry.file_type() {
                 Some(Type::Directory) => Entry::Directory,
-                None => Entry::Unknown,
+                None | Some(Type::Symlink) => Entry::Unknown,
                 Some(_) => Entry::Other,
             };
-            names.push((name.to_vec(), kind));
+            each(name, kind);
         }
-        Ok((names, false))
+        Ok(())
     }
 
     /// What is at a path, without opening it. `None`: nothing.
@@ -159,9 +168,6 @@ impl Root {
 
 /// How often a walk that the kernel could not prove is repeated.
 const RETRIES: usize = 8;
-
-/// A name in a directory.
-pub(super) type Name = (Vec<u8>, Entry);
 
 /// What a name in a directory stands for, as far as the directory says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

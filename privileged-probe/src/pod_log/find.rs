@@ -1,19 +1,20 @@
-//! Which files there are: one walk over all roots.
+//! Finds the log files of all places by scanning their folders.
 //!
-//! A census: every door is knocked at, nobody is asked in. Nothing is opened but directories, and every name is a string of
-//! bytes and no more than that. The weakness: a walk costs a look a file; it is done when a directory changes, and every
-//! few seconds for whatever was missed.
+//! Only folders are opened, and names stay bytes. Names that do not match a pattern cost no memory and count towards no limit.
 
-use super::beneath::{Entry, Refusal, Root};
+use super::beneath::{Entry, Refusal, Root, unfit};
 use super::glob::{Glob, fits};
-use nix::sys::stat::FileStat;
-use std::io;
-use std::path::{Path, PathBuf};
+use super::names::{file_name, has_other_compression};
+use super::open_files::Name;
+use std::ffi::OsStr;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
 
-/// Files of one walk.
-const FOUND_MAX: usize = 65_536;
-/// Directories of one walk.
-const DIRS_MAX: usize = 65_536;
+/// Files of one scan, and folders.
+pub(super) const FOUND_MAX: usize = 65_536;
+/// Links that are followed one after the other.
+const LINKS_MAX: usize = 4;
 
 /// One `--log-root` or one `--files`.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(super) struct Found {
     pub(super) place: usize,
     /// Beneath the root.
     pub(super) path: Vec<u8>,
+    /// Where it leads if it is a link, beneath the root.
+    pub(super) target: Option<Vec<u8>>,
     pub(super) device: u64,
     pub(super) inode: u64,
     pub(super) size: u64,
@@ -44,11 +47,9 @@ pub(super) struct Found {
 pub(super) struct Census {
     pub(super) files: Vec<Found>,
     /// Directories whose changes matter, beneath which root.
-    pub(super) dirs: Vec<(usize, Vec<u8>)>,
+    pub(super) dirs: Vec<Name>,
     /// Paths that are not read, and why.
-    pub(super) refused: Vec<(usize, Vec<u8>, Refusal)>,
-    /// There was more than is looked at.
-    pub(super) cut: bool,
+    pub(super) refused: Vec<(Name, Refusal)>,
 }
 
 impl Place {
@@ -65,12 +66,20 @@ impl Place {
         self.name.is_none()
     }
 
-    /// Opens the root if it is not open. Errors: it is not there, or not a directory, or not allowed.
-    pub(super) fn open(&mut self) -> io::Result<()> {
-        if self.root.is_none() {
-            self.root = Some(Root::open(&self.path)?);
+    /// Opens the folder that has the root's path now. True: it is another one than before.
+    pub(super) fn open(&mut self) -> io::Result<bool> {
+        match Root::open(&self.path) {
+            Ok(root) => {
+                let is_other = self.root.as_ref().is_none_or(|before| !before.is_same(&root));
+                self.root = Some(root);
+                Ok(is_other)
+            }
+            Err(e) => {
+                // A root that was opened with the rights of the start stays usable when its path is not.
+                self.root.take_if(|_| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory));
+                Err(e)
+            }
         }
-        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -79,8 +88,73 @@ impl Place {
 
     /// Where inotify can watch a directory.
     pub(super) fn absolute(&self, dir: &[u8]) -> PathBuf {
-        use std::os::unix::ffi::OsStrExt;
-        if dir.is_empty() { self.path.clone() } else { self.path.join(std::ffi::OsStr::from_bytes(dir)) }
+        if dir.is_empty() { self.path.clone() } else { self.path.join(OsStr::from_bytes(dir)) }
+    }
+
+    /// The path of a name in a folder, if it matches the pattern.
+    pub(super) fn wanted(&self, dir: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+        let level = if dir.is_empty() { 0 } else { dir.split(|b| *b == b'/').count() };
+        self.wants(level, name).then(|| join(dir, name))
+    }
+
+    /// The file at a path. `index`: of this place. None: there is none.
+    pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<Found>, Refusal> {
+        let Some(root) = &self.root else { return Ok(None) };
+        let mut target: Option<Vec<u8>> = None;
+        for _ in 0..=LINKS_MAX {
+            let at = target.as_deref().unwrap_or(path);
+            let Some(stat) = root.look(at)? else { return Ok(None) };
+            match unfit(&stat, self.is_pods()) {
+                Some(Refusal::Link) if !self.is_pods() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
+                // A folder where a file could be is common and means nothing.
+                Some(Refusal::Directory) if !self.is_pods() => return Ok(None),
+                Some(refusal) => return Err(refusal),
+                None if has_other_compression(path) => return Err(Refusal::Compression),
+                None => {
+                    let changed = i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec);
+                    let (device, inode, size) = (stat.st_dev, stat.st_ino, u64::try_from(stat.st_size).unwrap_or(0));
+                    return Ok(Some(Found { place: index, path: path.to_vec(), target, device, inode, size, changed }));
+                }
+            }
+        }
+        Err(Refusal::Link)
+    }
+
+    /// A link's folder beneath the root, and the absolute path that the link names.
+    fn link_target<'a>(&self, link: &'a [u8]) -> Option<(&'a [u8], PathBuf)> {
+        let dir = &link[..(link.len() - file_name(link).len()).saturating_sub(1)];
+        Some((dir, self.absolute(dir).join(self.root.as_ref()?.read_link(link)?)))
+    }
+
+    /// Where a link leads, if that is beneath its own folder: who can write the link can also rename that file.
+    fn follow(&self, link: &[u8]) -> Option<Vec<u8>> {
+        let (dir, target) = self.link_target(link)?;
+        let beneath = target.strip_prefix(self.absolute(dir)).ok()?;
+        let stays = beneath.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+        stays.then(|| join(dir, beneath.as_os_str().as_bytes()))
+    }
+
+    /// What an operator can do about a refused path.
+    pub(super) fn remedy(&self, path: &[u8], why: Refusal) -> String {
+        match why {
+            Refusal::Link | Refusal::Outside => match self.link_target(path) {
+                Some((_, target)) => format!("this link is not followed: name {target:?} itself in a --files pattern"),
+                None => "a link on the way is not followed: name its target in a --files pattern".into(),
+            },
+            Refusal::TooMany(names) => format!(
+                "{names} matching names in this folder are beyond the limit of {FOUND_MAX} files and as many folders: \
+                 narrow the pattern or remove old files"
+            ),
+            Refusal::Compression => {
+                "only gzip is read: rotate with gzip, or leave these files out of the pattern".into()
+            }
+            Refusal::Denied => "let the probe's user or one of its groups read it".into(),
+            Refusal::HardLink => "a container's log must have one name: remove the other".into(),
+            Refusal::Fifo | Refusal::Socket | Refusal::Device | Refusal::Directory => {
+                "only regular files are read".into()
+            }
+            Refusal::Other => "it is tried again every few seconds; check the limit of open files and the disk".into(),
+        }
     }
 
     fn wants(&self, level: usize, name: &[u8]) -> bool {
@@ -118,70 +192,36 @@ fn walk(census: &mut Census, index: usize, place: &Place) {
     let Some(root) = &place.root else { return };
     let mut dirs: Vec<(Vec<u8>, usize)> = vec![(Vec::new(), 0)];
     while let Some((dir, level)) = dirs.pop() {
-        if census.dirs.len() >= DIRS_MAX {
-            census.cut = true;
-            return;
+        let is_last = level + 1 == place.levels.len();
+        let mut beyond = 0;
+        let listed = root.list(&dir, |name, entry| {
+            if !place.wants(level, name) || !is_last && entry == Entry::Other {
+                return;
+            }
+            let found = if is_last { census.files.len() } else { census.dirs.len() + dirs.len() };
+            if found + census.refused.len() >= FOUND_MAX {
+                beyond += 1;
+                return;
+            }
+            let path = join(&dir, name);
+            match is_last.then(|| place.find(index, &path)) {
+                None => dirs.push((path, level + 1)),
+                Some(Ok(found)) => census.files.extend(found),
+                Some(Err(refusal)) => census.refused.push(((index, path), refusal)),
+            }
+        });
+        if beyond > 0 {
+            census.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
         }
-        let (names, more) = match root.list(&dir) {
-            Ok(listed) => listed,
+        match listed {
+            Ok(()) => census.dirs.push((index, dir)),
             // Gone between two looks is no refusal.
-            Err(Refusal::Other) => continue,
-            Err(refusal) => {
-                census.refused.push((index, dir, refusal));
-                continue;
-            }
-        };
-        census.cut |= more;
-        let last = level + 1 == place.levels.len();
-        for (name, entry) in names {
-            if !place.wants(level, &name)
-                || !last && entry == Entry::Other && !is_link(root, &dir, &name, census, index)
-            {
-                continue;
-            }
-            let path = join(&dir, &name);
-            if last {
-                file(census, index, root, path, place.is_pods());
-            } else {
-                dirs.push((path, level + 1));
-            }
+            Err(Refusal::Other) => {}
+            Err(refusal) => census.refused.push(((index, dir), refusal)),
         }
-        census.dirs.push((index, dir));
     }
-}
-
-/// A link where a folder should be is refused by name; other things that are no folders do not matter.
-fn is_link(root: &Root, dir: &[u8], name: &[u8], census: &mut Census, index: usize) -> bool {
-    let path = join(dir, name);
-    if let Err(Refusal::Link) = root.list(&path) {
-        census.refused.push((index, path, Refusal::Link));
-    }
-    false
 }
 
 fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
     if dir.is_empty() { name.to_vec() } else { [dir, b"/", name].concat() }
-}
-
-fn file(census: &mut Census, index: usize, root: &Root, path: Vec<u8>, lone: bool) {
-    if census.files.len() >= FOUND_MAX {
-        census.cut = true;
-        return;
-    }
-    match root.look(&path) {
-        Ok(Some(stat)) => match super::beneath::unfit(&stat, lone) {
-            None => census.files.push(found(index, path, &stat)),
-            // A folder where a file could be is common and means nothing.
-            Some(Refusal::Directory) if !lone => {}
-            Some(refusal) => census.refused.push((index, path, refusal)),
-        },
-        Ok(None) => {}
-        Err(refusal) => census.refused.push((index, path, refusal)),
-    }
-}
-
-fn found(place: usize, path: Vec<u8>, stat: &FileStat) -> Found {
-    let changed = i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec);
-    let size = u64::try_from(stat.st_size).unwrap_or(0);
-    Found { place, path, device: stat.st_dev, inode: stat.st_ino, size, changed }
 }

@@ -1,63 +1,115 @@
-//! Which file it is, whatever it is called: no memory is needed to know it again.
+//! How a log file is recognised, whatever its name: by where it is stored, how it begins, and the bytes before a position.
 //!
-//! A fingerprint taken from where it lies (device, inode), when it was born, and how it begins. The same file gives the same
-//! print after a rename, a restart and a lost positions file; a reused inode gives another, since it was born later or begins
-//! otherwise. The weakness: on a filesystem without birth times, an inode that is reused for a file with the same first line
-//! (up to 1,024 bytes) is taken for the old one until it is found shorter than its position.
+//! An [`Id`] needs no stored state, so the gateway can trim what it holds even when the positions are lost. A container's log begins with
+//! a timestamp in nanoseconds and is known by that line, also after it was compressed. Other files are known by their location and first line.
+//!
+//! Limitation: a file that is rewritten with the same first line and the same [`TAIL_BYTES`] before its position counts as unchanged, unless
+//! it was seen shorter in between.
 
+use ipc::{ByteOrder, Mark};
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// Bytes of a file's beginning that are looked at, if its first line is not shorter.
-pub(super) const HEAD_BYTES: usize = 1024;
+/// Bytes of a file's first line that count.
+pub(crate) const HEAD_BYTES: usize = 1024;
+/// Bytes before a position that must be unchanged for reading to go on there.
+pub(crate) const TAIL_BYTES: usize = 4096;
 
-/// Where it lies and when it was born.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) type Id = [u8; 16];
+
+pub(super) fn id_of(parts: &[&[u8]]) -> Id {
+    xxh3_128(&parts.concat()).to_le_bytes()
+}
+
+/// Where a file is stored and when it was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FileLocation {
     pub(super) device: u64,
     pub(super) inode: u64,
     /// Unix nanoseconds; 0 where the filesystem does not say.
-    pub(super) born: u64,
+    born: u64,
 }
 
-impl Place {
-    pub(super) fn of(file: &File) -> io::Result<Place> {
+impl FileLocation {
+    pub(super) fn of(file: &File) -> io::Result<FileLocation> {
         let meta = file.metadata()?;
         let born = meta.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let born = born.and_then(|at| u64::try_from(at.as_nanos()).ok()).unwrap_or(0);
-        Ok(Place { device: meta.dev(), inode: meta.ino(), born })
+        Ok(FileLocation { device: meta.dev(), inode: meta.ino(), born })
+    }
+
+    /// The id of the file at this location that begins with `line`.
+    pub(super) fn id(&self, line: &[u8]) -> Id {
+        id_of(&[&self.device.to_le_bytes(), &self.inode.to_le_bytes(), &self.born.to_le_bytes(), line])
     }
 }
 
-/// The fingerprint as of now. `None`: there is no whole first line yet, nor [`HEAD_BYTES`] of one, and the file may grow.
-pub(super) fn identify(file: &File, place: &Place, last: bool) -> io::Result<Option<[u8; 16]>> {
-    let mut head = [0; HEAD_BYTES];
-    let mut len = 0;
-    while len < HEAD_BYTES {
-        match file.read_at(&mut head[len..], len as u64) {
-            Ok(0) => break,
-            Ok(n) => len += n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    let head = &head[..len];
-    let line = match head.iter().position(|&b| b == b'\n') {
-        Some(end) => &head[..=end],
-        None if len == HEAD_BYTES || last && len > 0 => head,
-        None => return Ok(None),
-    };
-    Ok(Some(print(place, line)))
+/// How a file begins.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Head {
+    /// The first line with its newline, at most [`HEAD_BYTES`] of it.
+    pub(super) line: Vec<u8>,
+    /// Lines seem to end as in UTF-16. Decides only where chunks are cut; the gateway decodes.
+    utf16: Option<ByteOrder>,
 }
 
-fn print(place: &Place, line: &[u8]) -> [u8; 16] {
-    let mut bytes = Vec::with_capacity(24 + line.len());
-    for number in [place.device, place.inode, place.born] {
-        bytes.extend_from_slice(&number.to_le_bytes());
+impl Head {
+    /// From the first [`HEAD_BYTES`] of a file.
+    pub(super) fn new(bytes: &[u8]) -> Head {
+        let line = bytes.split_inclusive(|b| *b == b'\n').next().unwrap_or_default().to_vec();
+        let units = bytes.as_chunks::<2>().0;
+        let ends_lines = |order: &ByteOrder| units.contains(&order.newline()) && !units.contains(&[0, 0]);
+        let utf16 = match Mark::of(bytes) {
+            Some(Mark::Utf8) => None,
+            Some(Mark::Utf16(order)) => Some(order),
+            None => [ByteOrder::Little, ByteOrder::Big].into_iter().find(ends_lines),
+        };
+        Head { line, utf16 }
     }
-    bytes.extend_from_slice(line);
-    xxh3_128(&bytes).to_le_bytes()
+
+    /// Whether it stays the same when the file grows.
+    pub(super) fn is_complete(&self) -> bool {
+        self.line.ends_with(b"\n") || self.line.len() >= HEAD_BYTES
+    }
+
+    /// Whether it begins as a container runtime's record does: `2026-01-01T00:00:00.123`.
+    pub(super) fn has_timestamp(&self) -> bool {
+        [(4, b'-'), (10, b'T'), (19, b'.')].iter().all(|(at, byte)| self.line.get(*at) == Some(byte))
+    }
+
+    /// Length of the whole lines in `bytes`, which begin at `offset`.
+    pub(super) fn whole_lines(&self, offset: u64, bytes: &[u8]) -> Option<usize> {
+        ipc::whole_lines(self.utf16, offset, bytes)
+    }
+}
+
+/// The last [`TAIL_BYTES`] before a position.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tail(Vec<u8>);
+
+impl Tail {
+    pub(crate) fn extend(&mut self, bytes: &[u8]) {
+        let bytes = &bytes[bytes.len().saturating_sub(TAIL_BYTES)..];
+        self.0.drain(..(self.0.len() + bytes.len()).saturating_sub(TAIL_BYTES));
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        tail_hash(&self.0)
+    }
+}
+
+/// The hash of the [`Tail`] at the end of `bytes`.
+pub(super) fn tail_hash(bytes: &[u8]) -> u64 {
+    xxh3_64(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..])
+}
+
+/// NUL bytes before the first text, rounded down to a unit of UTF-16. None: there is no text.
+///
+/// A writer without `O_APPEND` leaves them when its file is truncated.
+pub(crate) fn leading_nuls(bytes: &[u8]) -> Option<usize> {
+    bytes.iter().position(|b| *b != 0).map(|at| at & !1)
 }

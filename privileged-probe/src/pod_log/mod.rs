@@ -1,36 +1,37 @@
-//! Log bytes: from files that anybody may write to, to the door, and nothing in between that reads what they say.
+//! Reads log files and hands their bytes to the outbox.
 //!
-//! A postal van that empties letter boxes: it knows where the boxes hang, takes what lies in them, and opens no letter. The
-//! boxes are found by walking ([`find`]), heard with inotify and looked at once a second whether anything was heard or not
-//! ([`watch`]); they are opened beneath their root only ([`beneath`]), known again by what they are rather than what they are
-//! called ([`identity`]), read in turn ([`book`]), and ticked off when the other side has them on a disk ([`positions`]).
+//! Files are found by scanning ([`find`]), promptly through inotify ([`watch`]), and opened beneath their root only ([`beneath`]). They are
+//! recognised by their content ([`identity`]), read in turn ([`open_files`]), `.gz` files through a sandbox ([`compressed`]), and a
+//! position moves when the gateway has the bytes on its disk ([`positions`]).
 //!
-//! Lines are cut here by their last newline and nothing else; records, partial lines and names are the gateway's (ADR 0003).
-//! The weakness: what was rotated *and* compressed before it was read stays unread for now; it is counted (`gz_unread`).
+//! Bytes are only cut at their last newline; records, encodings and labels are the gateway's work (ADR 0003).
 
 mod beneath;
-mod book;
+mod compressed;
 mod find;
 mod glob;
-mod identity;
+pub(crate) mod identity;
 mod names;
+mod open_files;
 mod positions;
-mod tracked;
+mod tailed;
 mod watch;
 
+use crate::gzip::Sandbox;
 use crate::outbox::Outbox;
-use book::Book;
+use compressed::Decompressor;
 use find::Place;
 use glob::Glob;
 use ipc::{Closed, Count, Opened, Status};
-use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use open_files::{Counts, FILES_MAX, OpenFiles};
 use positions::Positions;
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use watch::{Heard, Watch};
+use watch::{Changes, Watch};
 
 /// Where a container runtime writes; the default root.
 pub const PODS_ROOT: &str = "/var/log/pods";
@@ -38,6 +39,8 @@ pub const PODS_ROOT: &str = "/var/log/pods";
 const WALK_EVERY_MS: u64 = 5_000;
 /// After something was heard of names, a walk follows within this time, and not more often. Unit: milliseconds.
 const WALK_PACE_MS: u64 = 100;
+/// Walks and saves of positions get at most one part in so many of the time, however many files there are.
+const UPKEEP_ONE_IN: u64 = 10;
 /// A look at every open file, heard or not. Unit: milliseconds.
 const LOOK_EVERY_MS: u64 = 1_000;
 /// After something was heard of bytes. A pace rather than at once: ten lines in one chunk cost as much as one. Unit: milliseconds.
@@ -134,18 +137,23 @@ impl Now {
     fn wall_s(self) -> u64 {
         u64::try_from(self.wall / 1_000_000_000).unwrap_or(0)
     }
+
+    /// Milliseconds since a time in Unix nanoseconds.
+    fn age_ms(self, then: i128) -> u64 {
+        u64::try_from((self.wall - then) / 1_000_000).unwrap_or(0)
+    }
 }
 
 /// The log files of this machine.
 pub struct Logs {
-    book: Book,
+    files: OpenFiles,
     watch: Watch,
     started: Instant,
 }
 
 impl Logs {
     /// Opens roots and positions; to be called while the rights to do so are held. A root that is not there is waited for.
-    pub fn open(options: &Options) -> Result<Logs, LogsError> {
+    pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<Logs, LogsError> {
         let mut places: Vec<Place> = options.roots.iter().map(|root| Place::pods(root)).collect();
         if places.is_empty() && std::path::Path::new(PODS_ROOT).is_dir() {
             places.push(Place::pods(PODS_ROOT.as_ref()));
@@ -169,77 +177,76 @@ impl Logs {
         if let Some(told) = told {
             tracing::warn!("{told}");
         }
-        Ok(Logs { book: Book::new(places, positions, files_max()), watch: Watch::new(), started: Instant::now() })
+        let files = OpenFiles::new(places, positions, Decompressor::new(sandbox), files_max());
+        Ok(Logs { files, watch: Watch::new(), started: Instant::now() })
     }
 
     /// Reads until the door says stop. Whatever was not made safe is read again by the next start.
     pub fn run(mut self, door: &impl Door) {
         let mut pace = Pace::default();
-        let mut heard = Heard { names: true, bytes: true };
+        let mut changes = Changes::default();
         while !door.stopping() {
-            let now = self.now();
-            let more = heard;
-            let news = self.watch.heard();
-            heard = Heard { names: more.names || news.names, bytes: more.bytes || news.bytes };
-            let busy = self.round(door, now, &mut heard, &mut pace);
-            self.wait(door, heard, busy);
+            self.watch.read(&self.files.places, &mut changes);
+            let busy = self.round(door, &mut changes, &mut pace);
+            self.wait(door, &changes, busy);
         }
-        self.book.durable(door);
-        if let Err(e) = self.book.positions.save() {
+        self.files.apply_acks(door);
+        if let Err(e) = self.files.positions.save() {
             tracing::error!(error = %e, "positions cannot be written; the last second is read again by the next start");
         }
     }
 
     /// One round. True: there is more to do at once.
-    fn round(&mut self, door: &impl Door, now: Now, heard: &mut Heard, pace: &mut Pace) -> bool {
-        self.book.durable(door);
-        let mut look = pace.look.due(now, LOOK_EVERY_MS) || heard.bytes && pace.look.due(now, LOOK_PACE_MS);
-        if pace.walk.due(now, WALK_EVERY_MS) || heard.names && pace.walk.due(now, WALK_PACE_MS) {
-            heard.names = false;
-            pace.walk.done(now);
-            for place in &mut self.book.places {
-                // One that is still missing is tried again at the next walk.
-                let _ = place.open();
-            }
-            let mut census = find::census(&self.book.places);
-            self.watch.set(&self.book.places, &std::mem::take(&mut census.dirs));
-            self.book.take(census, door, now);
-            heard.names |= self.book.wants_walk();
-            look = true;
-        }
-        if look {
-            heard.bytes = false;
+    fn round(&mut self, door: &impl Door, changes: &mut Changes, pace: &mut Pace) -> bool {
+        let now = self.now();
+        self.files.apply_acks(door);
+        if pace.look.due(now, LOOK_EVERY_MS) {
             pace.look.done(now);
-            self.book.look(door, now);
+            changes.has_names |= self.open_roots();
+            self.files.poll_all(door, now);
+            self.status(door);
         }
-        let mut busy = self.book.send(door, now);
-        busy |= self.book.finish(door, now);
-        if self.book.positions.is_dirty() && pace.save.due(now, SAVE_EVERY_MS) {
-            pace.save.done(now);
-            if let Err(e) = self.book.positions.save() {
+        if pace.walk.due(now, if changes.has_names { WALK_PACE_MS } else { WALK_EVERY_MS }) {
+            self.open_roots();
+            let mut census = find::census(&self.files.places);
+            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut census.dirs));
+            self.files.apply_scan(census, door, now);
+            pace.walk.took(now, self.now());
+        }
+        if !changes.written.is_empty() && pace.written.due(now, LOOK_PACE_MS) {
+            pace.written.done(now);
+            changes.written.drain().for_each(|name| self.files.written(&name, door, now));
+        }
+        let busy = self.files.advance(door, now);
+        changes.has_names |= self.files.wants_scan();
+        if self.files.positions.is_dirty() && pace.save.due(now, SAVE_EVERY_MS) {
+            let begun = self.now();
+            if let Err(e) = self.files.positions.save() {
                 tracing::error!(error = %e, "positions cannot be written; files are read again from the last ones after a restart");
             }
-        }
-        if pace.status.due(now, LOOK_EVERY_MS) {
-            pace.status.done(now);
-            self.status(door);
+            pace.save.took(begun, self.now());
         }
         busy
     }
 
+    /// Looks all roots up again: a folder may be created, replaced or mounted over at any time. True: one has changed.
+    fn open_roots(&mut self) -> bool {
+        self.files.places.iter_mut().fold(false, |changed, place| changed | place.open().unwrap_or(false))
+    }
+
     fn status(&self, door: &impl Door) {
-        let counts = |counts: &book::Counts| -> Vec<Count> {
+        let counts = |counts: &Counts| -> Vec<Count> {
             counts.iter().map(|(name, value)| Count { name: (*name).to_owned(), value: *value }).collect()
         };
-        let (book, refused) = (&self.book, self.watch.refused);
+        let (files, refused) = (&self.files, self.watch.refused);
         door.status(&mut |status| {
-            status.log.read = book.read;
-            status.log.files_open = book.files_open() as u64;
-            status.log.files_known = book.positions.len() as u64;
+            status.log.read = files.read_bytes;
+            status.log.files_open = files.len() as u64;
+            status.log.files_known = files.positions.len() as u64;
             // The profiler keeps its own in the same list.
             status.files_refused.retain(|c| c.name.starts_with("executable_"));
-            status.files_refused.extend(counts(&book.refused));
-            status.log_dropped = counts(&book.dropped);
+            status.files_refused.extend(counts(&files.refused));
+            status.log_dropped = counts(&files.dropped);
             if refused > 0 {
                 status.log_dropped.push(Count { name: "watches_refused".to_owned(), value: refused });
             }
@@ -247,16 +254,17 @@ impl Logs {
     }
 
     /// Sleeps until something is heard, became safe, or is due.
-    fn wait(&self, door: &impl Door, heard: Heard, busy: bool) {
+    fn wait(&self, door: &impl Door, changes: &Changes, busy: bool) {
         let mut fds = vec![PollFd::new(door.stop_fd(), PollFlags::POLLIN)];
-        if self.book.in_flight() > 0 {
+        if self.files.has_unacked() {
             fds.push(PollFd::new(door.durable_fd(), PollFlags::POLLIN));
         }
-        let pending = heard.names || heard.bytes;
+        fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));
+        let pending = changes.has_names || !changes.written.is_empty();
         if let Some(fd) = self.watch.fd().filter(|_| !pending) {
             fds.push(PollFd::new(fd, PollFlags::POLLIN));
         }
-        let ms = match (busy, pending) {
+        let ms = match (busy, pending || self.files.is_waiting()) {
             (true, _) => 0,
             (false, true) => LOOK_PACE_MS,
             (false, false) => LOOK_EVERY_MS,
@@ -282,20 +290,28 @@ struct Pace {
     walk: Last,
     look: Last,
     save: Last,
-    status: Last,
+    written: Last,
 }
 
 /// Monotonic milliseconds.
 #[derive(Default)]
-struct Last(u64);
+struct Last {
+    at: u64,
+    /// The least time until the next run.
+    rest: u64,
+}
 
 impl Last {
     fn due(&self, now: Now, every: u64) -> bool {
-        now.mono.saturating_sub(self.0) >= every
+        now.mono.saturating_sub(self.at) >= every.max(self.rest)
     }
 
     fn done(&mut self, now: Now) {
-        self.0 = now.mono;
+        self.at = now.mono;
+    }
+
+    fn took(&mut self, begun: Now, ended: Now) {
+        (self.at, self.rest) = (begun.mono, ((ended.mono - begun.mono) * UPKEEP_ONE_IN).min(WALK_EVERY_MS));
     }
 }
 
@@ -309,43 +325,14 @@ fn wall_ns_now_s() -> u64 {
 
 /// Files that may be held open: as many as the system lets us, up to our own limit.
 fn files_max() -> usize {
-    let wanted = book::FILES_MAX as u64 + OTHER_FILES;
-    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return book::FILES_MAX };
+    let wanted = FILES_MAX as u64 + OTHER_FILES;
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_MAX };
     let limit = soft.max(wanted.min(hard));
     if limit > soft && setrlimit(Resource::RLIMIT_NOFILE, limit, hard).is_err() {
         return soft.saturating_sub(OTHER_FILES) as usize;
     }
     limit.saturating_sub(OTHER_FILES) as usize
 }
-
-/// System calls that reading log files needs once everything is open, and what for.
-pub const SYSCALLS: &[(libc::c_long, &str)] = &[
-    (libc::SYS_openat2, "log files and folders, beneath their roots only"),
-    (libc::SYS_openat, "the positions file and its folder; a log root that appears later"),
-    (libc::SYS_getdents64, "names in log folders"),
-    (libc::SYS_lseek, "the C library's directory streams"),
-    (libc::SYS_fcntl, "the C library's directory streams"),
-    (libc::SYS_fstat, "what was opened"),
-    (libc::SYS_newfstatat, "what was opened, in newer C libraries"),
-    (libc::SYS_statx, "size, link count and birth time of a log file"),
-    (libc::SYS_pread64, "bytes of log files"),
-    (libc::SYS_read, "inotify and event descriptors"),
-    (libc::SYS_write, "the positions file, event descriptors"),
-    (libc::SYS_fsync, "the positions file and its folder"),
-    (libc::SYS_rename, "the positions file into its place"),
-    (libc::SYS_close, "descriptors"),
-    (libc::SYS_inotify_add_watch, "folders that appeared"),
-    (libc::SYS_inotify_rm_watch, "folders that went"),
-    (libc::SYS_poll, "waiting"),
-    (libc::SYS_ppoll, "waiting, in newer C libraries"),
-    (libc::SYS_futex, "locks"),
-    (libc::SYS_clock_gettime, "time, where the kernel gives it no faster way"),
-    (libc::SYS_mmap, "memory for chunks"),
-    (libc::SYS_munmap, "memory for chunks"),
-    (libc::SYS_mremap, "memory for chunks"),
-    (libc::SYS_madvise, "memory given back"),
-    (libc::SYS_brk, "memory"),
-];
 
 /// For tests of races: opens one path beneath a root `times` times as the reader does; how often a file was opened, and how
 /// often it was refused. Panics if what was opened is not the honest one.

@@ -1,44 +1,54 @@
-//! What a path says of a log: whose it is, which volume of it, where it lies.
+//! What a path says about a log file. Names are bytes of any kind.
 //!
-//! Like the spine of a book in a series: title, volume, shelf. Nothing is opened here, and bytes stay bytes: names may be of any kind.
-//! The weakness: a kubelet's way of naming is taken for granted (`N.log`, and `N.log.<time>` once it was moved away).
+//! Below a pod root the kubelet's naming is assumed: `N.log`, then `N.log.<time>`, then `N.log.<time>.gz`.
 
-use super::find::{Place, log_base};
-use super::tracked::Tracked;
+use super::find::log_base;
 
-/// The folder and `N.log` of a container's log; a plain file is its own group.
-pub(super) fn group(place: usize, path: &[u8], pods: bool) -> Vec<u8> {
-    let mut group = place.to_le_bytes().to_vec();
+/// Formats that log rotation can produce and that are not read.
+const OTHER_COMPRESSION: [&[u8]; 6] = [b".xz", b".zst", b".bz2", b".lz4", b".zip", b".Z"];
+
+/// The folder and `N.log` of a container's log.
+pub(super) fn container_log(path: &[u8]) -> &[u8] {
     let name = file_name(path);
-    let base = if pods { log_base(name).unwrap_or(name) } else { name };
-    group.extend_from_slice(&path[..path.len() - name.len()]);
-    group.extend_from_slice(base);
-    group
+    &path[..path.len() - name.len() + log_base(name).unwrap_or(name).len()]
 }
 
 pub(super) fn file_name(path: &[u8]) -> &[u8] {
     path.rsplit(|&b| b == b'/').next().unwrap_or(path)
 }
 
-/// Whether it has the name under which the writer writes.
-pub(super) fn is_live(tracked: &Tracked) -> bool {
-    let name = file_name(&tracked.path);
-    tracked.gone_since.is_none() && log_base(name).is_none_or(|base| base == name)
+/// The pod's folder; of plain files the first level below their root.
+pub(super) fn top_level(path: &[u8]) -> &[u8] {
+    path.split(|&b| b == b'/').next().unwrap_or(path)
 }
 
-/// Sorts a container's volumes: those moved away by name (it ends in a time), then the live one.
-pub(super) fn volume(tracked: &Tracked) -> (bool, Vec<u8>, u64) {
-    (is_live(tracked), tracked.path.clone(), tracked.order)
+pub(super) fn is_gzip(path: &[u8]) -> bool {
+    path.ends_with(b".gz")
 }
 
-/// What has turns: the pod's folder, or the set of plain files.
-pub(super) fn pod(tracked: &Tracked) -> Vec<u8> {
-    let mut pod = tracked.place.to_le_bytes().to_vec();
-    pod.extend_from_slice(tracked.path.split(|&b| b == b'/').next().unwrap_or_default());
-    pod
+pub(super) fn has_other_compression(path: &[u8]) -> bool {
+    OTHER_COMPRESSION.iter().any(|suffix| path.ends_with(suffix))
 }
 
-pub(super) fn absolute(place: &Place, path: &[u8]) -> Vec<u8> {
-    use std::os::unix::ffi::OsStringExt;
-    place.absolute(path).into_os_string().into_vec()
+/// Whether `copy` is named as copies of `original` are: `app.log.1`, `app.log~`, `app.1.log` or `app-20260101.log` of `app.log`.
+pub(super) fn is_named_after(copy: &[u8], original: &[u8]) -> bool {
+    let (copy, original) = (file_name(copy), file_name(original));
+    let stem = original.iter().rposition(|&b| b == b'.').map_or(original, |dot| &original[..dot]);
+    let has_suffix = matches!(copy.strip_prefix(original), Some([next, ..]) if !next.is_ascii_alphanumeric());
+    has_suffix || copy != original && matches!(copy.strip_prefix(stem), Some([b'.' | b'-' | b'_', b'0'..=b'9', ..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_are_told_from_other_logs_by_name() {
+        for copy in ["app.log.1", "app.log-20260101", "old/app.log.2.gz", "app.1.log", "app-2026.log", "app.log~"] {
+            assert!(is_named_after(copy.as_bytes(), b"app.log"), "{copy}");
+        }
+        for other in ["b/app.log", "app-error.log", "app2.log", "app.logs", "web.log.1"] {
+            assert!(!is_named_after(other.as_bytes(), b"app.log"), "{other}");
+        }
+    }
 }

@@ -1,34 +1,46 @@
-//! How far each file is safe: the probe's only memory.
+//! How far each log file is acknowledged: the probe's only state.
 //!
-//! A bookmark for every book, in one small drawer. The whole drawer is written anew ([`Positions::save`]: a temporary file,
-//! synced, renamed over the old one), so that it is either yesterday's or today's. Losing it costs nothing but reading again:
-//! the gateway knows by [`super::identity`] what it holds and trims it.
+//! The file is replaced as a whole ([`Positions::save`]: written, synced, renamed). Without it, files are read again and the gateway trims
+//! what it holds by their ids; only copies and compressed forms of plain files come twice then.
 //!
-//! Shape: one MessagePack map `{version, entries: [[id, generation, end, high, ended, seen, path]]}`, then a CRC32C of it, little-endian.
-//! The weakness: one thing in it is not to be had again, the generation of a file that was shortened and begins as before.
+//! Layout: a MessagePack map `{version, entries, contents, gzip_since}`, then its CRC32C, little-endian. `contents` has one item for each of
+//! `entries`. Storage format 1 lacks the last two keys, and its programs ignore them.
+//!
+//! Limitation: the generation of a file that was rewritten with the same first line cannot be found again once this file is lost.
 
+use super::find::FOUND_MAX;
+use super::identity::Id;
+use crate::gzip::Survey;
 use serde::{Deserialize, Serialize};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Files remembered.
-pub(super) const ENTRIES_MAX: usize = 65_536;
+pub(super) const ENTRIES_MAX: usize = 2 * FOUND_MAX;
 /// How long a file is remembered that was not seen. Unit: seconds.
 const KEPT_S: u64 = 7 * 24 * 3600;
 /// Bytes of a path that are kept as a hint.
 const PATH_BYTES_MAX: usize = 512;
 /// A larger positions file is not ours. Unit: bytes.
-const FILE_BYTES_MAX: u64 = 64 << 20;
+const FILE_BYTES_MAX: u64 = 256 << 20;
+/// How often the time at which a file was seen is renewed. Unit: seconds.
+const SEEN_EVERY_S: u64 = 600;
+/// `high` of an entry that only keeps its generations from being used again.
+const VOID: u64 = u64::MAX;
 const VERSION: u32 = 1;
 const NAME: &str = "positions";
 
 /// What is remembered of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position {
+    /// The stream that its bytes belong to at the gateway. A copy goes on with that of its original.
+    pub(super) id: Id,
     pub(super) generation: u32,
+    /// The highest generation that was ever kept under this key.
+    pub(super) last_generation: u32,
     /// Everything below is safe.
     pub(super) end: u64,
     /// Everything below has been handed over by this start; at least `end`.
@@ -40,16 +52,43 @@ pub(super) struct Position {
     /// Unix seconds.
     pub(super) seen: u64,
     pub(super) path: Vec<u8>,
+    /// Hash of its set and first line, and of the tail at `high`. None in storage format 1.
+    pub(super) content: Option<Id>,
+    pub(super) tail: Option<u64>,
+    /// Its file's time of modification when it was found truncated. Unix nanoseconds.
+    pub(super) truncated: Option<u64>,
+    /// Its bytes were sent as those of another file; it does not apply once its file has grown.
+    pub(super) is_copy: bool,
+    /// The text before `high` was sent as a line without having a newline.
+    pub(super) is_flushed: bool,
+}
+
+impl Position {
+    /// Whether a file with the same first line has the content that was read.
+    pub(super) fn fits(&self, survey: &Survey) -> bool {
+        let has_tail = survey.tails.get(&self.high).is_some_and(|found| self.tail.is_none_or(|tail| tail == *found));
+        has_tail && (!self.is_copy || survey.size == self.high)
+    }
+
+    pub(super) fn was_truncated_within(&self, seconds: u64, now: u64) -> bool {
+        self.truncated.is_some_and(|at| now.saturating_sub(at / 1_000_000_000) <= seconds)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
     version: u32,
     entries: Vec<Entry>,
+    #[serde(default)]
+    contents: Vec<Content>,
+    #[serde(default)]
+    gzip_since: Option<i64>,
 }
 
-/// Id, generation, end, high, ended, seen, path.
-type Entry = ([u8; 16], u32, u64, u64, bool, u64, Bytes);
+/// Key, generation, end, high, ended, seen, path.
+type Entry = (Id, u32, u64, u64, bool, u64, Bytes);
+/// Id if it is not the key, last generation, content, tail, truncated, is a copy, is flushed.
+type Content = (Option<Id>, u32, Option<Id>, Option<u64>, Option<u64>, bool, bool);
 
 /// Path bytes, which are no text.
 #[derive(Serialize, Deserialize)]
@@ -59,17 +98,24 @@ struct Bytes(Vec<u8>);
 #[derive(Debug)]
 pub(super) struct Positions {
     folder: PathBuf,
-    entries: HashMap<[u8; 16], Position>,
-    /// Paths of files that were read to their ends.
-    ended: HashSet<Vec<u8>>,
+    entries: HashMap<Id, Position>,
+    /// Keys by [`Position::content`], oldest first.
+    by_content: HashMap<Id, Vec<Id>>,
+    /// When a release that read no `.gz` files saved the positions last. Unix seconds.
+    gzip_since: i64,
     dirty: bool,
 }
 
 impl Positions {
     /// Reads them. A file that is damaged or not ours is set aside and told (`Err` beside the empty positions).
     pub(super) fn load(folder: &Path, now: u64) -> (Positions, Option<String>) {
-        let mut positions =
-            Positions { folder: folder.to_owned(), entries: HashMap::new(), ended: HashSet::new(), dirty: false };
+        let mut positions = Positions {
+            folder: folder.to_owned(),
+            entries: HashMap::new(),
+            by_content: HashMap::new(),
+            gzip_since: 0,
+            dirty: false,
+        };
         let path = folder.join(NAME);
         let stored = match read(&path) {
             Ok(stored) => stored,
@@ -83,17 +129,52 @@ impl Positions {
                 return (positions, Some(told));
             }
         };
-        for (id, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
+        positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
+        let mut contents = stored.contents.into_iter();
+        for (key, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
+            let (id, last, content, tail, truncated, is_copy, is_flushed) = contents.next().unwrap_or_default();
+            let (id, last_generation, given) = (id.unwrap_or(key), last.max(generation), end);
+            let position = Position {
+                id,
+                generation,
+                last_generation,
+                end,
+                given,
+                high,
+                ended,
+                seen,
+                path,
+                content,
+                tail,
+                truncated,
+                is_copy,
+                is_flushed,
+            };
             if seen.saturating_add(KEPT_S) >= now {
-                positions.entries.insert(id, Position { generation, end, given: end, high, ended, seen, path });
+                positions.entries.insert(key, position);
             }
         }
-        positions.note_ended();
+        positions.index();
         (positions, None)
     }
 
-    pub(super) fn get(&self, id: &[u8; 16]) -> Option<&Position> {
-        self.entries.get(id)
+    pub(super) fn get(&self, key: &Id) -> Option<&Position> {
+        self.entries.get(key)
+    }
+
+    /// The position under a key, unless it was taken.
+    pub(super) fn current(&self, key: &Id) -> Option<&Position> {
+        self.get(key).filter(|position| position.high != VOID)
+    }
+
+    /// The lowest generation that was never used under a key.
+    pub(super) fn next_generation(&self, key: &Id) -> u32 {
+        self.get(key).map_or(0, |position| position.last_generation.saturating_add(1))
+    }
+
+    /// Newest first.
+    pub(super) fn with_content(&self, content: &Id) -> impl Iterator<Item = (Id, &Position)> {
+        self.by_content.get(content).into_iter().flatten().rev().filter_map(|key| Some((*key, self.current(key)?)))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -104,33 +185,54 @@ impl Positions {
         self.dirty
     }
 
-    /// Whether a file that had this path was read to its end, and all of it is safe.
-    pub(super) fn has_ended(&self, path: &[u8]) -> bool {
-        self.ended.contains(path)
+    /// Whether the content of a `.gz` file was the business of a release that kept nothing to recognise it by.
+    pub(super) fn predates_gzip(&self, path: &[u8], modified_ns: i128) -> bool {
+        let was_read = |p: &Position| p.content.is_none() && p.ended && path.strip_suffix(b".gz") == Some(&p.path);
+        let is_older = modified_ns / 1_000_000_000 <= self.gzip_since.into();
+        self.gzip_since > 0 && (is_older || self.entries.values().any(was_read))
     }
 
-    /// Remembers a file under its id; the oldest is forgotten if there are too many.
-    pub(super) fn put(&mut self, id: [u8; 16], position: Position) {
-        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&id) {
+    /// Keeps a position under a key; the oldest are forgotten if there are too many.
+    pub(super) fn put(&mut self, key: Id, mut position: Position) {
+        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
             self.forget_oldest();
         }
-        if position.ended {
-            self.ended.insert(hint(&position.path));
+        let before = self.entries.get(&key);
+        position.path.truncate(PATH_BYTES_MAX);
+        position.last_generation = position.generation.max(before.map_or(0, |before| before.last_generation));
+        let content = before.and_then(|before| before.content);
+        if content != position.content {
+            if let Some(keys) = content.and_then(|content| self.by_content.get_mut(&content)) {
+                keys.retain(|other| *other != key);
+            }
+            position.content.into_iter().for_each(|content| self.by_content.entry(content).or_default().push(key));
         }
-        self.entries.insert(id, Position { path: hint(&position.path), ..position });
-        self.dirty = true;
+        self.dirty |= before != Some(&position);
+        self.entries.insert(key, position);
     }
 
-    /// Changes what is remembered; nothing happens for a file that is not.
-    pub(super) fn change(&mut self, id: &[u8; 16], generation: u32, change: impl FnOnce(&mut Position)) {
-        let Some(position) = self.entries.get_mut(id).filter(|p| p.generation == generation) else { return };
-        let before = position.clone();
-        change(position);
-        position.path = hint(&position.path);
-        if position.ended {
-            self.ended.insert(position.path.clone());
+    /// Takes the position from under a key. Its generations stay used.
+    pub(super) fn take(&mut self, key: &Id) -> Option<Position> {
+        let position = self.current(key)?.clone();
+        let (generation, seen) = (position.last_generation, position.seen);
+        self.put(*key, Position { id: *key, generation, seen, high: VOID, ..Position::default() });
+        Some(position)
+    }
+
+    /// Changes a position, except for its `content`; nothing happens if there is none.
+    pub(super) fn change(&mut self, key: &Id, change: impl FnOnce(&mut Position)) {
+        if let Some(position) = self.entries.get_mut(key).filter(|position| position.high != VOID) {
+            change(position);
+            self.dirty = true;
         }
-        self.dirty |= *position != before;
+    }
+
+    /// A position's file is there, with this path.
+    pub(super) fn seen(&mut self, key: &Id, path: &[u8], now: u64) {
+        let path = path.get(..PATH_BYTES_MAX).unwrap_or(path);
+        if self.current(key).is_some_and(|position| position.path != path || position.seen + SEEN_EVERY_S <= now) {
+            self.change(key, |position| (position.path, position.seen) = (path.to_vec(), now));
+        }
     }
 
     /// An eighth at once, so that a flood of files does not sort for each of them.
@@ -140,19 +242,25 @@ impl Positions {
         for (_, id) in seen.into_iter().take(ENTRIES_MAX / 8) {
             self.entries.remove(&id);
         }
-        self.note_ended();
+        self.index();
     }
 
-    fn note_ended(&mut self) {
-        self.ended = self.entries.values().filter(|p| p.ended).map(|p| p.path.clone()).collect();
+    fn index(&mut self) {
+        let mut known: Vec<_> = self.entries.iter().filter_map(|(key, p)| Some((p.seen, *key, p.content?))).collect();
+        known.sort_unstable();
+        self.by_content.clear();
+        known.into_iter().for_each(|(_, key, content)| self.by_content.entry(content).or_default().push(key));
     }
 
     /// Writes them down; returns once they are on the disk.
     pub(super) fn save(&mut self) -> io::Result<()> {
-        let entries = self.entries.iter();
-        let entries =
-            entries.map(|(id, p)| (*id, p.generation, p.end, p.high, p.ended, p.seen, Bytes(p.path.clone()))).collect();
-        let stored = Stored { version: VERSION, entries };
+        let rows = self.entries.iter().map(|(key, p)| {
+            let id = (p.id != *key).then_some(p.id);
+            let content = (id, p.last_generation, p.content, p.tail, p.truncated, p.is_copy, p.is_flushed);
+            ((*key, p.generation, p.end, p.high, p.ended, p.seen, Bytes(p.path.clone())), content)
+        });
+        let (entries, contents) = rows.unzip();
+        let stored = Stored { version: VERSION, entries, contents, gzip_since: Some(self.gzip_since) };
         let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let temporary = self.folder.join("positions.new");
@@ -165,10 +273,6 @@ impl Positions {
         self.dirty = false;
         Ok(())
     }
-}
-
-fn hint(path: &[u8]) -> Vec<u8> {
-    path.get(..PATH_BYTES_MAX).unwrap_or(path).to_vec()
 }
 
 fn read(path: &Path) -> io::Result<Stored> {
@@ -192,7 +296,14 @@ mod tests {
 
     fn position(end: u64, seen: u64) -> Position {
         Position {
+            id: [9; 16],
             generation: 2,
+            last_generation: 2,
+            content: Some([7; 16]),
+            tail: Some(5),
+            truncated: Some(6),
+            is_copy: true,
+            is_flushed: false,
             end,
             given: end,
             high: end + 1,
@@ -214,7 +325,7 @@ mod tests {
         assert!(!positions.is_dirty());
         let (read, told) = Positions::load(folder.path(), 1_000_000);
         assert_eq!((read.get(&[1; 16]), read.len(), told), (Some(&position(7, 1_000_000)), 1, None));
-        assert!(read.has_ended(b"a/\xff\n0.log") && !read.has_ended(b"a"));
+        assert_eq!(read.with_content(&[7; 16]).map(|(key, _)| key).collect::<Vec<_>>(), [[1; 16]]);
     }
 
     #[test]
@@ -248,13 +359,35 @@ mod tests {
     }
 
     #[test]
-    fn another_generation_is_not_changed() {
+    fn a_generation_is_never_used_again_whatever_its_key_held_since() {
         let folder = tempfile::tempdir().expect("a folder");
         let (mut positions, _) = Positions::load(folder.path(), 0);
         positions.put([1; 16], position(1, 0));
-        positions.change(&[1; 16], 1, |p| p.end = 99);
-        assert_eq!(positions.get(&[1; 16]).map(|p| p.end), Some(1));
-        positions.change(&[1; 16], 2, |p| p.end = 99);
-        assert_eq!(positions.get(&[1; 16]).map(|p| p.end), Some(99));
+        assert!(positions.take(&[1; 16]).is_some() && positions.current(&[1; 16]).is_none());
+        positions.put([1; 16], Position::default());
+        assert_eq!(positions.next_generation(&[1; 16]), 3);
+    }
+
+    #[test]
+    fn positions_of_format_1_apply_and_their_compressed_files_are_not_read_again() {
+        #[derive(Serialize)]
+        struct Format1 {
+            version: u32,
+            entries: Vec<Entry>,
+        }
+        let folder = tempfile::tempdir().expect("a folder");
+        let entries = vec![([1; 16], 2, 7, 9, true, 0, Bytes(b"0.log.1".to_vec()))];
+        let mut bytes = rmp_serde::to_vec_named(&Format1 { version: 1, entries }).expect("encoded");
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        fs::write(folder.path().join(NAME), bytes).expect("written");
+        for _ in ["as written", "saved again"] {
+            let (mut positions, _) = Positions::load(folder.path(), 0);
+            let position = positions.current(&[1; 16]).expect("it is there");
+            assert_eq!((position.id, position.generation, position.given), ([1; 16], 2, 7));
+            assert!(position.fits(&Survey { size: 9, is_damaged: false, tails: [(9, 0)].into() }));
+            assert!(positions.predates_gzip(b"old.gz", 0) && positions.predates_gzip(b"0.log.1.gz", i128::MAX));
+            assert!(!positions.predates_gzip(b"0.log.2.gz", i128::MAX));
+            positions.save().expect("saved");
+        }
     }
 }

@@ -1,32 +1,35 @@
-//! The ear at the door: which directories changed.
+//! Change notifications for the folders of all places.
 //!
-//! inotify says *that* something happened; what it was is found out by looking. So an event lost, a watch refused (the limit of
-//! the user) or an overflow costs a few seconds and never a line: everything heard here is also seen by the poll. The
-//! weakness: a busy node speaks all the time, so the listener sets the pace, not the speaker.
+//! inotify only makes reading prompt: whatever it reports is also found by the periodic scan and poll. A lost event, a refused watch or an
+//! overflow of the queue costs seconds, never a line.
 
 use super::find::Place;
+use super::open_files::Name;
 use nix::errno::Errno;
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
-use std::collections::HashMap;
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
+use std::collections::{HashMap, HashSet};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt;
 
-/// Directories that are watched; beyond them the poll alone looks.
+/// Folders that are watched.
 const WATCHES_MAX: usize = 16_384;
+/// Reads of the queue in one go, of about a hundred events each: a busy node never lets it run empty.
+const READS_MAX: usize = 256;
 
-/// What was heard since the last question.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Heard {
+/// Changes that have not been applied.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
     /// Names came, went or changed.
-    pub(super) names: bool,
-    /// Some file grew.
-    pub(super) bytes: bool,
+    pub(super) has_names: bool,
+    pub(super) written: HashSet<Name>,
 }
 
 #[derive(Debug)]
 pub(super) struct Watch {
     /// None: the system gives no inotify.
     inotify: Option<Inotify>,
-    known: HashMap<(usize, Vec<u8>), WatchDescriptor>,
+    /// One folder may belong to several places.
+    folders: HashMap<WatchDescriptor, Vec<Name>>,
     /// Watches that the system refused.
     pub(super) refused: u64,
 }
@@ -34,66 +37,56 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn new() -> Watch {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok();
-        Watch { inotify, known: HashMap::new(), refused: 0 }
+        Watch { inotify, folders: HashMap::new(), refused: 0 }
     }
 
     pub(super) fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.inotify.as_ref().map(AsFd::as_fd)
     }
 
-    /// Watches exactly these directories.
-    pub(super) fn set(&mut self, places: &[Place], dirs: &[(usize, Vec<u8>)]) {
-        let Some(inotify) = &self.inotify else { return };
-        let wanted: std::collections::HashSet<&(usize, Vec<u8>)> = dirs.iter().take(WATCHES_MAX).collect();
-        self.known.retain(|dir, watch| {
-            let stays = wanted.contains(dir);
-            if !stays {
-                // It fails if the directory is gone, and the watch with it.
-                let _ = inotify.rm_watch(*watch);
-            }
-            stays
-        });
+    /// Watches exactly the folders that have these names now. True: one is new, and may have changed since it was scanned.
+    pub(super) fn set(&mut self, places: &[Place], names: Vec<Name>) -> bool {
+        let Some(inotify) = &self.inotify else { return false };
         let flags = AddWatchFlags::IN_CREATE
-            | AddWatchFlags::IN_MOVED_FROM
-            | AddWatchFlags::IN_MOVED_TO
+            | AddWatchFlags::IN_MOVE
+            | AddWatchFlags::IN_MOVE_SELF
             | AddWatchFlags::IN_DELETE
             | AddWatchFlags::IN_DELETE_SELF
             | AddWatchFlags::IN_MODIFY
-            | AddWatchFlags::IN_ONLYDIR
-            | AddWatchFlags::IN_DONT_FOLLOW;
-        for dir in dirs.iter().take(WATCHES_MAX) {
-            if self.known.contains_key(dir) {
-                continue;
-            }
-            let Some(place) = places.get(dir.0) else { continue };
-            match inotify.add_watch(&place.absolute(&dir.1), flags) {
-                Ok(watch) => {
-                    self.known.insert(dir.clone(), watch);
-                }
+            | AddWatchFlags::IN_ONLYDIR;
+        let before = std::mem::take(&mut self.folders);
+        for name in names.into_iter().take(WATCHES_MAX) {
+            // Only the root may be a link.
+            let flags = if name.1.is_empty() { flags } else { flags | AddWatchFlags::IN_DONT_FOLLOW };
+            match inotify.add_watch(&places[name.0].absolute(&name.1), flags) {
+                Ok(watch) => self.folders.entry(watch).or_default().push(name),
                 Err(Errno::ENOENT | Errno::ENOTDIR) => {}
                 Err(_) => self.refused += 1,
             }
         }
+        for watch in before.keys().filter(|watch| !self.folders.contains_key(watch)) {
+            // Fails if the folder is gone, and the watch with it.
+            let _ = inotify.rm_watch(*watch);
+        }
+        self.folders.keys().any(|watch| !before.contains_key(watch))
     }
 
-    /// Empties the queue.
-    pub(super) fn heard(&mut self) -> Heard {
-        let mut heard = Heard::default();
-        let Some(inotify) = &self.inotify else { return heard };
-        let mut gone = Vec::new();
-        while let Ok(events) = inotify.read_events() {
-            for event in events {
-                let bytes = event.mask.contains(AddWatchFlags::IN_MODIFY);
-                heard.bytes |= bytes;
-                heard.names |= !bytes;
-                if event.mask.contains(AddWatchFlags::IN_IGNORED) {
-                    gone.push(event.wd);
+    /// Adds the queued events that concern log files to `changes`.
+    pub(super) fn read(&self, places: &[Place], changes: &mut Changes) {
+        let Some(inotify) = &self.inotify else { return };
+        for InotifyEvent { wd, mask, name, .. } in (0..READS_MAX).map_while(|_| inotify.read_events().ok()).flatten() {
+            let Some(name) = name else {
+                changes.has_names = true;
+                continue;
+            };
+            for (place, folder) in self.folders.get(&wd).into_iter().flatten() {
+                let Some(path) = places[*place].wanted(folder, name.as_bytes()) else { continue };
+                if mask.contains(AddWatchFlags::IN_MODIFY) {
+                    changes.written.insert((*place, path));
+                } else {
+                    changes.has_names = true;
                 }
             }
         }
-        if !gone.is_empty() {
-            self.known.retain(|_, watch| !gone.contains(watch));
-        }
-        heard
     }
 }

@@ -3,10 +3,13 @@
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of it")]
 
 use ipc::{Closed, Opened, Root, Status};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use probe::gzip::{Request, Sandbox, serve};
 use probe::pod_log::{Door, Logs, Options};
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -137,6 +140,12 @@ impl Desk {
         }
     }
 
+    pub fn until_all(&self, text: &str) {
+        self.until(&format!("{text:.200}"), |held| held.all().len() >= text.len());
+        let all = self.with(Held::all);
+        assert!(all == text, "{} bytes instead of {}: {all:.500}", all.len(), text.len());
+    }
+
     pub fn refused(&self, reason: &str) -> u64 {
         let of = |counts: &[ipc::Count]| counts.iter().find(|c| c.name == reason).map_or(0, |c| c.value);
         self.with(|held| of(&held.status.files_refused))
@@ -153,6 +162,15 @@ impl Desk {
 }
 
 impl Held {
+    /// The new bytes of all streams, in the order in which they came.
+    pub fn all(&self) -> String {
+        let bytes = self.events.iter().filter_map(|e| match e {
+            Event::Bytes { bytes, .. } => Some(String::from_utf8_lossy(bytes)),
+            _ => None,
+        });
+        bytes.collect()
+    }
+
     /// The first name under which a stream was announced.
     pub fn path_of(&self, key: &Key) -> Vec<u8> {
         let opened = self.events.iter().find_map(|e| match e {
@@ -251,6 +269,18 @@ impl Door for Desk {
     }
 }
 
+/// Decompresses on threads; the sandboxed processes take part in the end-to-end tests.
+struct Threads;
+
+impl Sandbox for Threads {
+    fn gunzip(&self, file: &File, request: &Request) -> std::io::Result<File> {
+        let (file, request, (answer, mut out)) = (file.try_clone()?, request.clone(), std::io::pipe()?);
+        fcntl(&answer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        std::thread::spawn(move || serve(&file, &request, &mut out));
+        Ok(OwnedFd::from(answer).into())
+    }
+}
+
 /// A probe's log part on a thread.
 pub struct Reader {
     pub desk: Desk,
@@ -259,7 +289,7 @@ pub struct Reader {
 
 impl Reader {
     pub fn start(desk: &Desk, options: &Options) -> Reader {
-        let (logs, door) = (Logs::open(options).expect("roots"), desk.clone());
+        let (logs, door) = (Logs::open(options, Arc::new(Threads)).expect("roots"), desk.clone());
         let thread = std::thread::spawn(move || logs.run(&door));
         Reader { desk: desk.clone(), thread: Some(thread) }
     }
@@ -310,9 +340,13 @@ impl Node {
     }
 
     pub fn options(&self) -> Options {
+        self.options_for("plain/*.log")
+    }
+
+    pub fn options_for(&self, pattern: &str) -> Options {
         Options {
             roots: vec![self.path("pods")],
-            files: vec![("sys".into(), format!("{}/*.log", self.path("plain").display()))],
+            files: vec![("sys".into(), self.path(pattern).display().to_string())],
             state: self.path("state"),
         }
     }

@@ -12,10 +12,11 @@ mod saved;
 
 use crate::cli::Exit;
 use crate::config::{Scrape, read_section};
+use crate::text_file;
 use compare::{Comparison, compare};
 use convert::{INPUT_BYTES_MAX, Input, Whose};
 use saved::Saved;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// What to convert, and where to.
@@ -46,7 +47,7 @@ pub fn run(errand: &Errand, out: &mut dyn Write, err: &mut dyn Write) -> io::Res
             return Ok(Exit::Config);
         }
     };
-    let mut converted = match convert::convert(errand.from, inputs) {
+    let mut converted = match convert::convert_in(&std::env::current_dir().unwrap_or_default(), errand.from, inputs) {
         Ok(converted) => converted,
         Err(unreadable) => {
             write!(err, "{unreadable}")?;
@@ -93,9 +94,7 @@ fn roll_call(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison
     let (mut saved, mut names) = (Saved::default(), Vec::new());
     for path in files {
         let name = path.display().to_string();
-        let mut text = String::new();
-        let read = std::fs::File::open(path).and_then(|file| file.take(TARGETS_BYTES_MAX).read_to_string(&mut text));
-        read.map_err(|e| format!("cannot read {name}: {e}"))?;
+        let text = text_file::read(path, TARGETS_BYTES_MAX).map_err(|e| format!("cannot read {name}: {e}"))?;
         saved.read(&text).map_err(|why| format!("{name}: {why}"))?;
         names.push(name);
     }
@@ -120,10 +119,8 @@ fn roll_call(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison
 fn read(path: &Path) -> Result<Vec<Input>, String> {
     let cannot = |e: io::Error| format!("cannot read {}: {e}", path.display());
     if !path.is_dir() {
-        // Bounded by what is read, not by what the folder says: a pipe has no length.
-        let (mut text, limit) = (String::new(), INPUT_BYTES_MAX as u64 + 1);
-        let read = std::fs::File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text));
-        return read.map(|_| vec![Input { name: path.display().to_string(), text }]).map_err(cannot);
+        let read = text_file::read(path, INPUT_BYTES_MAX as u64);
+        return read.map(|text| vec![Input { name: path.display().to_string(), text }]).map_err(cannot);
     }
     let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(cannot)?;
     let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();

@@ -38,6 +38,7 @@ pub mod support;
 pub mod systemd;
 pub mod telemetry;
 pub mod test_verb;
+mod text_file;
 pub mod tls;
 pub mod top;
 pub mod view;

@@ -148,10 +148,11 @@ impl Stages {
         let mut worked = worked(offered, passed.body, passed.dropped);
         if worked.offered.is_some() || is_written {
             let now = worked.offered.get_or_insert_with(|| again(offered, offered.body.clone(), offered.items));
-            let len = (now.body != offered.body).then_some(raw.len() as u64);
+            let len = file.len.or((now.body != offered.body).then_some(raw.len() as u64));
             now.sidecar.file = Some(FileRef { len, labels: passed.labels, ..file.clone() });
         }
-        let (at, rotated) = (file.offset.saturating_add(raw.len() as u64), file.end.as_deref() == Some("rotated"));
+        let (at, rotated) =
+            (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
         let open = match &file.end {
             None => passed.open,
             Some(_) if rotated => passed.open.handed_on(),

@@ -12,7 +12,7 @@ use model::labels::{Editor, Labels};
 use model::relabel::{Rule, Rules};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 /// Largest file of rules, in bytes.
@@ -42,12 +42,7 @@ pub fn run(path: &Path, labels: &Labels, format: Format, out: &mut dyn Write, er
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    match text.len() as u64 > FILE_BYTES_MAX {
-        true => Err(io::Error::other("it is larger than 4 MiB; is it the right file?")),
-        false => Ok(text),
-    }
+    crate::text_file::read(path, FILE_BYTES_MAX)
 }
 
 fn refuse(findings: &Findings, format: Format, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {

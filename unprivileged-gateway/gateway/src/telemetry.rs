@@ -13,6 +13,7 @@ mod edge;
 mod exposition;
 mod families;
 mod kubernetes;
+mod listeners;
 mod probe;
 mod remote_storage;
 mod scrape;
@@ -22,7 +23,8 @@ mod spans;
 pub use destination::{Destination, DestinationInfo, Pace, Request, Settled, Wire};
 pub use edge::{Edges, Peer};
 pub use exposition::{Format, negotiate};
-pub use probe::{Probe, ProbeGap};
+pub use listeners::Listeners;
+pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
@@ -99,6 +101,7 @@ struct Inner {
     certificates: Mutex<Expiries>,
     spans: Arc<spans::Spans>,
     probe: Probe,
+    listeners: Listeners,
     scrapes: Scrapes,
     edges: Edges,
     /// When metrics were last accepted, unix milliseconds.
@@ -175,6 +178,7 @@ impl Telemetry {
             certificates: Mutex::default(),
             spans: Arc::default(),
             probe: Probe::default(),
+            listeners: Listeners::default(),
             scrapes: Scrapes::default(),
             edges: Edges::default(),
             newest_metrics: AtomicU64::default(),
@@ -304,6 +308,10 @@ impl Telemetry {
     /// The dials of the probe.
     pub fn probe(&self) -> &Probe {
         &self.0.probe
+    }
+
+    pub fn listeners(&self) -> &Listeners {
+        &self.0.listeners
     }
 
     /// The dials of scraping.

@@ -14,7 +14,7 @@ use play::{Outcome, Stand, Stop, road};
 use serde_json::{Value, json};
 use sheet::{BY_ANY, Case, Sheet, Wanted, mistakes};
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// Largest file of tests, in bytes.
@@ -86,11 +86,7 @@ pub fn run(
 }
 
 fn read(path: &Path, config: &Config) -> io::Result<Result<Paper<Sheet>, Findings>> {
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other("it is larger than 4 MiB; make several files of it"));
-    }
+    let text = crate::text_file::read(path, FILE_BYTES_MAX)?;
     let paper = Paper::<Sheet>::read(&path.display().to_string(), &text, "tests");
     Ok(paper.and_then(|paper| match mistakes(&paper.value, config) {
         mistakes if mistakes.is_empty() => Ok(paper),

@@ -201,11 +201,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    use std::io::Read;
-    let failed = |source| TlsError::Read { path: path.to_owned(), source };
-    let mut bytes = Vec::new();
-    std::fs::File::open(path).map_err(failed)?.take(PEM_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
-    Ok(bytes)
+    crate::text_file::read_pem(path, PEM_BYTES_MAX).map_err(|source| TlsError::Read { path: path.to_owned(), source })
 }
 
 /// Takes any certificate, where something else decides whom to trust: an operator's `insecure`, or a proof that follows. The handshake must still

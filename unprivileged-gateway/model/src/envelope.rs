@@ -97,7 +97,7 @@ pub struct FileRef {
     pub offset: u64,
     /// The reason why nothing follows this piece, which may be empty: `deleted`, `rotated`, `truncated`.
     pub end: Option<String>,
-    /// Bytes of the file that this piece stands for, where the operator's rules made it shorter or longer than that.
+    /// Bytes of the file that this piece stands for, where decoding or the operator's rules made it shorter or longer than that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub len: Option<u64>,
     /// What the operator's rules say of all lines in the piece, stronger than anything else; an empty value: not to be said of them. At

@@ -3,22 +3,6 @@
 //! Backends refuse a whole request for one of them. An id that can be told is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
 //! and such text that a JSON library took for base64. Others are left out, and a span that is left without its id goes with it.
 
-use crate::otlp::{self, Request};
-
-/// A request whose ids were put right.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mended {
-    pub body: Vec<u8>,
-    /// Spans that are not in it: no backend can store a span without a trace id and an id of its own.
-    pub left_out: u32,
-}
-
-/// Puts right the ids of a request that [`otlp::check`] has read. None: it cannot be read.
-pub fn mended(kind: Request, request: &[u8]) -> Option<Mended> {
-    let (body, left_out) = otlp::with_ids(kind, request).ok()?;
-    Some(Mended { body, left_out })
-}
-
 /// An id of `length` bytes. Empty: it is not set, or nothing can tell it.
 pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
     if given.len() == length || given.is_empty() {
@@ -48,6 +32,7 @@ fn base64(bytes: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::otlp::{self, Repair, Request};
     use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
@@ -57,6 +42,18 @@ mod tests {
     const ID: [u8; 16] =
         [0x0a, 0xf7, 0x65, 0x19, 0x16, 0xcd, 0x43, 0xdd, 0x84, 0x48, 0xeb, 0x21, 0x1c, 0x80, 0x31, 0x9c];
     const HEX: &[u8] = b"0af7651916cd43dd8448eb211c80319c";
+
+    #[derive(Debug, PartialEq)]
+    struct Mended {
+        body: Vec<u8>,
+        left_out: u32,
+    }
+
+    fn mended(kind: Request, request: &[u8]) -> Option<Mended> {
+        let mut repair = Repair::default();
+        let body = otlp::repaired(kind, request, 1 << 20, &mut repair)?;
+        Some(Mended { body, left_out: repair.without_id })
+    }
 
     #[test]
     fn an_id_is_known_in_its_other_forms() {

@@ -7,6 +7,7 @@
 //! The weakness of glass: a reader must know the layout of each message by number, and nothing but tests against a
 //! generated decoder proves that it does. Those tests are half of this crate.
 
+pub mod ansi;
 pub mod attributes;
 pub mod chunk;
 pub mod cri;

@@ -10,6 +10,10 @@
 //!
 //! The weakness: the tables are written by hand. A test decodes tens of thousands of damaged requests both ways.
 
+mod repair;
+
+pub use repair::{Repair, repaired};
+
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, Fault, LEN, NESTING_MAX, VARINT};
 
@@ -25,7 +29,7 @@ pub enum Request {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub items: u32,
-    /// Trace or span ids have another length than OTLP's, or a span has none: see [`crate::ids::mended`].
+    /// Trace or span ids have another length than OTLP's, or a span has none: see [`repaired`].
     pub odd_ids: bool,
 }
 
@@ -34,13 +38,22 @@ pub struct Counts {
 /// Errors: [`Malformed`] where prost would refuse too; the sender should be told that the request is invalid and must not
 /// be sent again. Never panics. Source: opentelemetry-proto 1.x, prost 0.14 `encoding.rs`.
 pub fn check(kind: Request, bytes: &[u8]) -> Result<Counts, Malformed> {
-    let shape = match kind {
-        Request::Logs => &LOGS_REQUEST,
-        Request::Traces => &TRACES_REQUEST,
-        Request::Metrics => &METRICS_REQUEST,
-    };
+    check_message(kind.shape(), bytes, NESTING_MAX)
+}
+
+impl Request {
+    fn shape(self) -> &'static Shape {
+        match self {
+            Request::Logs => &LOGS_REQUEST,
+            Request::Traces => &TRACES_REQUEST,
+            Request::Metrics => &METRICS_REQUEST,
+        }
+    }
+}
+
+fn check_message(shape: &'static Shape, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
     let mut walk = Walk { stopped: None, odd_ids: false, ids: 0 };
-    match walk.message(bytes, shape, NESTING_MAX) {
+    match walk.message(bytes, shape, levels) {
         Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids }),
         Err(fault) => {
             let (part, address) = walk.stopped.unwrap_or((shape.name, bytes.as_ptr() as usize));
@@ -358,55 +371,6 @@ static SUMMARY_POINT: Shape = item(shape(
 static QUANTILE: Shape = shape("ValueAtQuantile", &[(1, F64), (2, F64)]);
 static EXEMPLAR: Shape =
     shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
-
-/// Copies a request with ids of OTLP's length. Returns it with the number of spans that were left out, since nothing can tell their id.
-pub(crate) fn with_ids(kind: Request, bytes: &[u8]) -> Result<(Vec<u8>, u32), Fault> {
-    let shape = match kind {
-        Request::Logs => &LOGS_REQUEST,
-        Request::Traces => &TRACES_REQUEST,
-        Request::Metrics => &METRICS_REQUEST,
-    };
-    let (mut out, mut left_out) = (Vec::with_capacity(bytes.len() + 64), 0);
-    copy_with_ids(bytes, shape, NESTING_MAX, &mut out, &mut left_out)?;
-    Ok((out, left_out))
-}
-
-/// False: the message has an id that it needs and cannot have; it is left out.
-fn copy_with_ids(
-    bytes: &[u8],
-    shape: &'static Shape,
-    levels: u32,
-    out: &mut Vec<u8>,
-    left_out: &mut u32,
-) -> Result<bool, Fault> {
-    let levels = levels.checked_sub(1).ok_or(Fault::Depth)?;
-    let (mut fields, mut set) = (wire::Fields(bytes), 0);
-    loop {
-        let before = fields.0;
-        let Some(field) = fields.next() else { break };
-        let whole = &before[..before.len() - fields.0.len()];
-        let (number, value) = field?;
-        match (shape.fields.get(number as usize), value) {
-            (Some(Type::Message(inner)), wire::Value::Bytes(content)) => {
-                let mut copy = Vec::with_capacity(content.len());
-                if copy_with_ids(content, inner, levels, &mut copy, left_out)? {
-                    wire::put_bytes(out, number as u8, &copy);
-                } else {
-                    *left_out += u32::from(inner.item);
-                }
-            }
-            (Some(Type::Id(length)), wire::Value::Bytes(id)) => {
-                let id = crate::ids::id(id, usize::from(*length));
-                set |= u32::from(id.iter().any(|byte| *byte != 0)) << number;
-                if !id.is_empty() {
-                    wire::put_bytes(out, number as u8, &id);
-                }
-            }
-            _ => out.extend_from_slice(whole),
-        }
-    }
-    Ok(set & shape.ids == shape.ids)
-}
 
 /// A log record in which every singular field is there once, merged as protobuf says. Slow; for what no encoder writes.
 pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, Fault> {

@@ -17,6 +17,7 @@ mod durable;
 mod edge;
 mod kubernetes;
 mod leave;
+mod log_files;
 mod moving;
 mod names;
 mod operate;

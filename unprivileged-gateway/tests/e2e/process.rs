@@ -46,8 +46,19 @@ impl Door {
         }
         let (path, id) = (POD.into(), [3; 16]);
         let (root, device, inode, length) = (Root::Pods, 1, 2, 0);
-        let opened =
-            Opened { file: 1, root, path, id, generation: 1, device, inode, length, position: 0, rotated: false };
+        let opened = Opened {
+            file: 1,
+            root,
+            path,
+            id,
+            generation: 1,
+            device,
+            inode,
+            length,
+            position: 0,
+            rotated: false,
+            text: Default::default(),
+        };
         container.say(0, &Message::Opened(opened), b"");
         container
     }

@@ -11,6 +11,7 @@ pub mod load;
 pub mod pods;
 pub mod probe;
 pub mod prometheus;
+pub mod rotation;
 pub mod tool;
 pub mod udp;
 

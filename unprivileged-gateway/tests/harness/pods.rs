@@ -2,7 +2,7 @@
 //!
 //! A state machine a container, driven by one thread: write a few lines (some cut into partials), now and then rename `N.log` to
 //! `N.log.<stamp>` and go on in a new file (sometimes twice at once), now and then restart as `N+1.log`. Nothing is deleted, so
-//! whatever is missing at the end is the reader's fault. Weakness: compression of old files is not played.
+//! whatever is missing at the end is the reader's fault. Compression is in [`crate::rotation`].
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -81,7 +81,7 @@ impl Container {
 }
 
 /// RFC 3339 with nanoseconds, UTC.
-fn stamp() -> String {
+pub(crate) fn stamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (days, rest) = (now.as_secs() / 86_400, now.as_secs() % 86_400);
     // Civil date from days since 1970-01-01: the usual arithmetic with eras of 400 years that begin on 1 March.

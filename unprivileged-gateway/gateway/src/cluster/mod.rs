@@ -182,7 +182,7 @@ impl Cluster {
         };
         let key = match &cluster.key_file {
             Some(file) => {
-                let text = config::SecretSource::File(file.clone()).read()?;
+                let text = config::Secret::read_key(file)?;
                 let short = || OpenError::ShortKey { min: ::cluster::KEY_BYTES_MIN };
                 Some(Secret::new(text.expose().as_bytes()).ok_or_else(short)?)
             }

@@ -101,6 +101,12 @@ fn probe(config: &Config, judge: &mut Judge<'_>) {
 }
 
 fn log_rules(logs: &Logs, judge: &mut Judge<'_>) {
+    for (name, files) in &logs.files {
+        if let (Some(unknown), None) = (&files.encoding, files.encoding()) {
+            let cure = "use a name that web browsers know, such as utf-16le, iso-8859-1, windows-1251, shift_jis, gbk or euc-kr";
+            judge.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), cure);
+        }
+    }
     if let Some(pods) = &logs.pods {
         let mut seen = BTreeSet::new();
         for (at, label) in pods.labels.iter().enumerate().filter(|(_, label)| !seen.insert(*label)) {

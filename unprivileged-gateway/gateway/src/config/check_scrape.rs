@@ -25,7 +25,11 @@ pub(super) fn jobs(scrape: &Scrape, judge: &mut Judge<'_>) {
             let message = format!("`{path}.targets` is empty: nothing is asked");
             judge.warning(&join(&path, "targets"), message, "name a target, such as 127.0.0.1:9100");
         }
-        for (at, target) in job.targets.iter().enumerate() {
+        // A rule may make a parameter of a target, for an exporter at another address.
+        let is_rewritten = job.asked.relabel.iter().any(|rule| rule.rule().target_label == "__address__");
+        for (at, target) in
+            job.targets.iter().enumerate().filter(|(_, target)| !is_rewritten || target.starts_with("dns+"))
+        {
             address(judge, &format!("{path}.targets.{at}"), target);
         }
     }
@@ -67,6 +71,8 @@ pub(super) fn address(judge: &mut Judge<'_>, path: &str, target: &str) {
     let help = "write HOST:PORT; `scheme`, `path` and `params` are keys of the job";
     match port {
         _ if host_and_port.contains(odd) => judge.error(path, format!("`{path}` is not HOST:PORT"), help),
+        // The port is that of the scheme.
+        None if host_and_port == target && target.contains(|c: char| !c.is_ascii_digit()) => {}
         Some((host, true)) if !host.is_empty() => {}
         _ => judge.error(path, format!("`{path}` has no usable port or host"), help),
     }

@@ -84,6 +84,16 @@ pub struct LogFiles {
     /// Labels of every line of these files; `job` is the set's name where none is given.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// Encoding of files without a byte order mark, such as `windows-1252`, `shift_jis` or `utf-16le`. Absent: UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoding: Option<String>,
+}
+
+impl LogFiles {
+    /// None: there is none, or no encoding has that name.
+    pub fn encoding(&self) -> Option<&'static encoding_rs::Encoding> {
+        encoding_rs::Encoding::for_label_no_replacement(self.encoding.as_ref()?.as_bytes())
+    }
 }
 
 /// The journal of this machine.

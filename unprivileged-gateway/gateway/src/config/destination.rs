@@ -57,8 +57,9 @@ pub struct Loki {
     /// Sent as `X-Scope-OrgID`; absent: no such header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every stream; they win over labels of the record.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Labels put on every stream; they win over labels of the record. An empty one is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
+    #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
     /// What the line of an OTLP log record is: its body, or the JSON form that Alloy wrote.
     #[serde(default)]
@@ -133,8 +134,9 @@ pub struct Pyroscope {
     /// Sent as `X-Scope-OrgID`; absent: no such header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every profile; they win over labels of the record.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Labels put on every profile; they win over labels of the record. An empty one is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
+    #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
     /// Limits of this Pyroscope; what exceeds them goes to quarantine before it is sent.
     #[serde(default)]
@@ -288,7 +290,7 @@ impl Common {
     pub fn authorization(&self) -> Result<Option<Secret>, SecretError> {
         let bearer = |token: Secret| Secret::new(format!("Bearer {}", token.expose()));
         match (&self.bearer_file, &self.bearer, &self.basic) {
-            (Some(path), _, _) => secret::read_file(path).map(bearer).map(Some),
+            (Some(path), _, _) => secret::read_line(path).map(bearer).map(Some),
             (None, Some(token), _) => Ok(Some(bearer(token.clone()))),
             (None, None, Some(basic)) => basic.header().map(Some),
             (None, None, None) => Ok(None),

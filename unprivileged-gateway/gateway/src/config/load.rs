@@ -14,7 +14,6 @@ use super::tree::{self, Entry, Node, Value};
 use super::unit::print_size;
 use super::walk::{hide_secrets, walk};
 use super::{BUDGET_BYTES_DEFAULT, Config, Findings, PROBE_SOCKET};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Largest configuration file, in bytes.
@@ -158,24 +157,12 @@ impl Loading<'_> {
 
     fn file(&mut self, path: &Path) -> Option<Node> {
         let name = path.display().to_string();
-        // Bounded by what is read, not by what the folder says: a pipe or a device has no length.
-        let mut bytes = Vec::new();
-        let filled = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        let read = match filled.map(|_| bytes) {
-            Ok(bytes) if bytes.len() as u64 > FILE_BYTES_MAX => {
-                Err((format!("it is larger than {}", print_size(FILE_BYTES_MAX)), "is it the right file?"))
-            }
-            Ok(bytes) => Ok(bytes),
-            Err(error) => Err((error.to_string(), "check the path given with -c, and who may read it")),
-        };
-        let text = read.and_then(|bytes| {
-            let at = |error: std::string::FromUtf8Error| error.utf8_error().valid_up_to();
-            String::from_utf8(bytes)
-                .map_err(|error| (format!("byte {} is not UTF-8 text", at(error)), "save the file as UTF-8"))
-        });
-        match text {
+        match crate::text_file::read(path, FILE_BYTES_MAX) {
             Ok(text) => self.text(Source::new(Layer::File, name, &text), &text),
-            Err((why, help)) => {
+            Err(error) => {
+                let error = error.to_string();
+                let (why, help) =
+                    error.split_once("; ").unwrap_or((&error, "check the path given with -c, and who may read it"));
                 self.findings.push(Finding::error("", None, format!("cannot read {name}: {why}")).help(help));
                 self.partial = true;
                 None
@@ -198,7 +185,11 @@ impl Loading<'_> {
         hide_secrets(&node, Some(shape::root()), "", &mut self.sources);
         self.sources.understand(source);
         let surroundings = self.surroundings;
-        expand(&mut node, &|name| surroundings.variable(name), &mut self.findings);
+        // Shells know HOSTNAME without exporting it, and systemd does not set it.
+        let variable = |name: &str| {
+            surroundings.variable(name).or_else(|| surroundings.host_name().filter(|_| name == "HOSTNAME"))
+        };
+        expand(&mut node, &variable, &mut self.findings);
         Some(node)
     }
 

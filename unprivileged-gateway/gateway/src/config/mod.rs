@@ -263,6 +263,8 @@ pub struct Otlp {
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub max_connection_age: Duration,
+    /// Connections that stay open, of both listeners together. Further ones are answered too, and closed after one request.
+    pub max_connections: u32,
     /// Serve both doors with this certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
@@ -281,6 +283,7 @@ impl Default for Otlp {
             http: Some(loopback(OTLP_HTTP_PORT)),
             max_request: REQUEST_BYTES_DEFAULT,
             max_connection_age: Duration::from_secs(600),
+            max_connections: 4096,
             tls: None,
             auth: Auth::Unset,
         }

@@ -19,8 +19,9 @@ pub struct RemoteWrite {
     /// Sent as `X-Scope-OrgID`; absent: no such header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Labels put on every series that has no label of that name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Labels put on every series that has no label of that name. An empty one is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
+    #[schemars(with = "BTreeMap<String, unit::FreeText>")]
     pub external_labels: BTreeMap<String, String>,
     /// Prometheus' `write_relabel_configs`, applied after `external_labels`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

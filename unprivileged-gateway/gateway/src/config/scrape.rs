@@ -69,6 +69,9 @@ pub struct Asked {
     /// Take the times that a target gives with its samples.
     #[serde(default = "yes")]
     pub honor_timestamps: bool,
+    /// Series with times of their own end with a staleness marker when they leave the page, as others do.
+    #[serde(default)]
+    pub track_timestamps_staleness: bool,
     /// Ask for protobuf first, the only form with native histograms.
     #[serde(default = "yes")]
     pub native_histograms: bool,
@@ -137,7 +140,7 @@ pub struct ScrapeLimits {
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub label_value: u64,
-    /// Largest body, after decompression.
+    /// Largest body, after decompression; 0: as large as `memory.budget`.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub body: u64,

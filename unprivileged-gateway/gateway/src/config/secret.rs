@@ -4,11 +4,12 @@
 //! reached by one named method that a reviewer can search for. A file form is read when it is used, so a rotated credential needs
 //! no restart. Weakness: the text is ordinary memory; a core dump of this process holds it.
 
+use crate::text_file;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// What stands wherever a secret would have been.
@@ -76,11 +77,11 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// The secret as of now. Reads the file form anew each time; one line end at its end is not part of the secret.
+    /// The secret as of now. Reads the file form anew each time; white space around it is not part of the secret.
     pub fn read(&self) -> Result<Secret, SecretError> {
         match self {
             SecretSource::Inline(secret) => Ok(secret.clone()),
-            SecretSource::File(path) => read_file(path),
+            SecretSource::File(path) => read_line(path),
         }
     }
 }
@@ -134,27 +135,44 @@ pub enum SecretError {
     TooLarge { path: String },
     #[error("the credential file {path} is not UTF-8 text; a credential is one line of text")]
     NotText { path: String },
+    #[error("the credential file {path} has several lines or a control character; leave only the credential in it")]
+    NotOneLine { path: String },
     #[error("the credential file {path} is empty; write the credential into it")]
     Empty { path: String },
 }
 
 /// Reads one credential; bounded, so that a path to a device or a log cannot fill the memory.
 pub(super) fn read_file(path: &Path) -> Result<Secret, SecretError> {
-    let name = path.display().to_string();
-    let failed = |source| SecretError::Read { path: name.clone(), source };
-    let file = std::fs::File::open(path).map_err(failed)?;
-    let mut bytes = Vec::new();
-    file.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
-    if bytes.len() as u64 > SECRET_FILE_BYTES_MAX {
-        return Err(SecretError::TooLarge { path: name });
+    filled(path, text_file::read(path, SECRET_FILE_BYTES_MAX).map_err(|e| failed(path, e))?.trim())
+}
+
+/// The same for a credential that goes into a header.
+pub(super) fn read_line(path: &Path) -> Result<Secret, SecretError> {
+    let is_line = |secret: &Secret| !secret.0.contains(|c: char| c.is_control() && c != '\t');
+    Some(read_file(path)?).filter(is_line).ok_or_else(|| SecretError::NotOneLine { path: path.display().to_string() })
+}
+
+impl Secret {
+    /// The key of a cluster. Only one line end is left out: members of every release must find the same bytes in one file.
+    pub fn read_key(path: &Path) -> Result<Secret, SecretError> {
+        let bytes = text_file::read_bytes(path, SECRET_FILE_BYTES_MAX).map_err(|e| failed(path, e))?;
+        let text = String::from_utf8(bytes).map_err(|_| failed(path, ErrorKind::InvalidData.into()))?;
+        let text = text.strip_suffix('\n').unwrap_or(&text);
+        filled(path, text.strip_suffix('\r').unwrap_or(text))
     }
-    let text = String::from_utf8(bytes).map_err(|_| SecretError::NotText { path: name.clone() })?;
-    let text = text.strip_suffix('\n').unwrap_or(&text);
-    let text = text.strip_suffix('\r').unwrap_or(text);
-    if text.is_empty() {
-        return Err(SecretError::Empty { path: name });
+}
+
+fn filled(path: &Path, text: &str) -> Result<Secret, SecretError> {
+    if text.is_empty() { Err(SecretError::Empty { path: path.display().to_string() }) } else { Ok(Secret::new(text)) }
+}
+
+fn failed(path: &Path, source: std::io::Error) -> SecretError {
+    let path = path.display().to_string();
+    match source.kind() {
+        ErrorKind::FileTooLarge => SecretError::TooLarge { path },
+        ErrorKind::InvalidData => SecretError::NotText { path },
+        _ => SecretError::Read { path, source },
     }
-    Ok(Secret::new(text))
 }
 
 #[cfg(test)]
@@ -179,6 +197,13 @@ mod tests {
         assert_eq!(source.read()?.expose(), "first");
         std::fs::write(&path, "second\r\n")?;
         assert_eq!(source.read()?.expose(), "second");
+        for saved in [&b"ab \n"[..], b"ab\n\n", b"\xef\xbb\xbfab", b"\xff\xfea\0b\0\r\0\n\0"] {
+            std::fs::write(&path, saved)?;
+            assert_eq!(source.read()?.expose(), "ab");
+        }
+        std::fs::write(&path, "a\nb \n")?;
+        assert!(matches!(source.read(), Err(SecretError::NotOneLine { .. })));
+        assert_eq!(Secret::read_key(&path)?.expose(), "a\nb ");
         std::fs::write(&path, "\n")?;
         assert!(matches!(source.read(), Err(SecretError::Empty { .. })));
         std::fs::write(&path, vec![b'x'; SECRET_FILE_BYTES_MAX as usize + 1])?;

@@ -7,6 +7,7 @@
 use super::finding::Finding;
 use super::source::Place;
 use granit_parser::{Event, Options, Parser, ScalarStyle, Span};
+use std::collections::BTreeSet;
 
 /// Most nodes of one document, aliases counted as often as they are used; far above any real file, far below a bomb.
 const NODES_MAX: usize = 100_000;
@@ -128,6 +129,14 @@ impl Node {
 
 /// Parses a whole text; an empty one is an empty map.
 pub(super) fn parse(text: &str, source: usize, findings: &mut Vec<Finding>) -> Option<Node> {
+    if let Some(at) = convert::no_break_space(text) {
+        let (line, column) =
+            (text[..at].split('\n').count(), text[..at].chars().rev().take_while(|c| *c != '\n').count());
+        let place = Place { source, line, column, end_line: line, end_column: column + 1 };
+        let (message, help) = convert::NO_BREAK_SPACE;
+        findings.push(Finding::error("", Some(place), message).help(help));
+        return None;
+    }
     let node = parse_value(text, source, findings)?;
     let value = if matches!(node.value, Value::Null) { Value::Map(Vec::new()) } else { node.value };
     Some(Node { place: node.place, value })
@@ -271,7 +280,7 @@ impl Builder<'_> {
         let finish = |place: Place| Place { end_line: end.end_line, end_column: end.end_column, ..place };
         match self.open.pop() {
             Some(Open::Map { place, entries, anchor, .. }) => {
-                self.finish(Node { place: finish(place), value: Value::Map(entries) }, anchor)
+                self.finish(Node { place: finish(place), value: Value::Map(with_merged(entries)) }, anchor)
             }
             Some(Open::List { place, items, anchor }) => {
                 self.finish(Node { place: finish(place), value: Value::List(items) }, anchor)
@@ -316,6 +325,21 @@ impl Builder<'_> {
         }
         true
     }
+}
+
+/// Resolves `<<: *other` and `<<: [*a, *b]`: their keys count where the map, or an earlier one of them, has none of that name.
+fn with_merged(mut entries: Vec<Entry>) -> Vec<Entry> {
+    let Some(at) = entries.iter().position(|entry| entry.key == "<<") else { return entries };
+    let map = |node: &Node| if let Value::Map(entries) = &node.value { Some(entries.clone()) } else { None };
+    let maps: Option<Vec<Vec<Entry>>> = match &entries[at].node.value {
+        Value::List(items) => items.iter().map(map).collect(),
+        _ => map(&entries[at].node).map(|one| vec![one]),
+    };
+    let Some(maps) = maps else { return entries };
+    entries.remove(at);
+    let mut keys: BTreeSet<String> = entries.iter().map(|entry| entry.key.clone()).collect();
+    entries.extend(maps.into_iter().flatten().filter(|entry| keys.insert(entry.key.clone())));
+    entries
 }
 
 fn count(node: &Node) -> usize {
@@ -406,5 +430,13 @@ mod tests {
         let merged = base.0.zip(over.0).map(|(base, over)| merge(base, over));
         let has = |path: &str| merged.as_ref().and_then(|node| node.nearest(path)).is_some_and(|(_, exact)| exact);
         assert!(has("a.b") && has("a.d") && has("a.c.0") && !has("a.c.1"));
+    }
+
+    #[test]
+    fn merge_keys_fill_in_what_a_map_lacks() {
+        let node = parse("a: &a { x: 1, y: 1 }\nb: &b { y: 2, z: 2 }\nc: { <<: [*a, *b], x: 3 }\n", 0, &mut Vec::new())
+            .expect("YAML");
+        let lines = ["c.x", "c.y", "c.z"].map(|path| node.nearest(path).map(|(place, _)| place.line));
+        assert_eq!(lines, [Some(3), Some(1), Some(2)]);
     }
 }

@@ -6,6 +6,7 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -304,6 +305,12 @@ pub mod path_or_empty {
     pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<PathBuf>, D::Error> {
         Ok(Some(PathBuf::deserialize(d)?).filter(|path| !path.as_os_str().is_empty()))
     }
+}
+
+/// Labels without those whose value is empty, as that of a variable that is not set.
+pub(super) fn filled_labels<'de, D: serde::Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let labels: BTreeMap<String, String> = serde::Deserialize::deserialize(d)?;
+    Ok(labels.into_iter().filter(|(_, value)| !value.is_empty()).collect())
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use model::labels::Labels;
 use model::relabel::BadRule;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -159,12 +158,7 @@ pub(super) fn is_named(path: &Path, file: &Path) -> bool {
 }
 
 fn read(path: &Path) -> Result<Vec<Labels>, String> {
-    let mut text = String::new();
-    let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
-    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(|e| e.to_string())?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("larger than {} MiB; list the targets in several files", FILE_BYTES_MAX >> 20));
-    }
+    let text = crate::text_file::read(path, FILE_BYTES_MAX).map_err(|e| e.to_string())?;
     let json = path.extension().is_some_and(|extension| extension == "json");
     let groups: Vec<Group> = match json {
         true => serde_json::from_str(&text).map_err(|e| e.to_string())?,

@@ -78,6 +78,7 @@ fn settings(asked: &Asked) -> Settings {
         native_histograms: asked.native_histograms,
         honor_labels: asked.honor_labels,
         honor_timestamps: asked.honor_timestamps,
+        track_timestamps_staleness: asked.track_timestamps_staleness,
         follow_redirects: asked.follow_redirects,
         limits: Limits {
             samples: limits.samples.into(),

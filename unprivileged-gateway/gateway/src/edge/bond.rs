@@ -8,7 +8,7 @@
 //! Weakness: as everywhere in the cluster, who holds the key is believed.
 
 use super::wire::{HAND_OVER_ALPN, Pledge, Reason};
-use crate::config::{Config, SecretError, SecretSource};
+use crate::config::{Config, Secret, SecretError};
 use crate::tls::AnyCertificate;
 use arc_swap::ArcSwap;
 use quinn::Connection;
@@ -43,7 +43,7 @@ impl Bond {
     pub fn open(config: Arc<ArcSwap<Config>>) -> Result<Option<Bond>, SecretError> {
         let now = config.load();
         let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
-        let key = cluster.key_file.clone().map(|file| SecretSource::File(file).read()).transpose()?;
+        let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
         // Without one on loopback, where everybody is let in.
         let key = key.as_ref().map(|key| key.expose().as_bytes()).unwrap_or_default();
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);

@@ -1,23 +1,36 @@
 //! Entries of the journal, as journalctl prints them, on their way to be an OTLP logs request.
 //!
-//! A clerk who copies index cards: a handful of fields have a place on the new card, the rest stay in the drawer. Every field comes
-//! from some program on this machine, so nothing is believed: a field may be text, bytes, several values or missing. Weakness: of a
-//! field with several values only the first is kept.
+//! Only [`FIELDS`] are read. Any program on the machine can write them, so each may be missing, binary or repeated: of the unit, the host
+//! and the priority the first value counts.
 
+use super::export::Fields;
 use model::loki::JOURNAL;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use serde_json::Value;
-use std::collections::BTreeMap;
 
 /// The label `job` of every entry.
 pub(super) const JOB: &str = "systemd-journal";
 /// Longest cursor that a mark of the log can hold. Unit: bytes.
 const CURSOR_BYTES_MAX: usize = 255;
-/// Longest value of a field other than the message. Unit: bytes.
-const FIELD_BYTES_MAX: usize = 4096;
+/// What journalctl is asked for.
+pub(super) const FIELDS: [&str; 14] = [
+    "__CURSOR",
+    "__REALTIME_TIMESTAMP",
+    "MESSAGE",
+    "MESSAGE_ID",
+    "PRIORITY",
+    "SYSLOG_IDENTIFIER",
+    "UNIT",
+    "_COMM",
+    "_HOSTNAME",
+    "_PID",
+    "_SYSTEMD_UNIT",
+    "_SYSTEMD_USER_UNIT",
+    "_TRANSPORT",
+    "_UID",
+];
 
 /// One entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,22 +48,18 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Errors: a word on what is wrong with the line.
-    pub(super) fn parse(line: &[u8]) -> Result<Entry, &'static str> {
-        let fields: BTreeMap<String, Value> = serde_json::from_slice(line).map_err(|_| "it is no JSON object")?;
-        let field = |name: &str| fields.get(name).map(text).unwrap_or_default();
-        let short = |name: &str| {
-            let mut value = field(name);
-            value.truncate(value.floor_char_boundary(FIELD_BYTES_MAX));
-            value
-        };
+    /// Errors: a word on what is wrong with it.
+    pub(super) fn parse(fields: &Fields) -> Result<Entry, &'static str> {
+        let field =
+            |name: &str| fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
+        let first = |name: &str| field(name).lines().next().unwrap_or_default().to_owned();
         let cursor = field("__CURSOR");
         if cursor.is_empty() || cursor.len() > CURSOR_BYTES_MAX {
             return Err("its cursor is missing or too long");
         }
         let at = field("__REALTIME_TIMESTAMP").parse::<u64>().map_err(|_| "its time is missing")?;
-        let names = [("_SYSTEMD_UNIT", ""), ("UNIT", ""), ("_SYSTEMD_USER_UNIT", ""), ("SYSLOG_IDENTIFIER", "")];
-        let unit = names.iter().map(|(name, _)| short(name)).find(|unit| !unit.is_empty());
+        let names = ["_SYSTEMD_UNIT", "UNIT", "_SYSTEMD_USER_UNIT", "SYSLOG_IDENTIFIER"];
+        let unit = names.into_iter().map(first).find(|unit| !unit.is_empty());
         const KEPT: [(&str, &str); 6] = [
             ("SYSLOG_IDENTIFIER", "syslog.identifier"),
             ("_PID", "process.pid"),
@@ -59,14 +68,14 @@ impl Entry {
             ("_TRANSPORT", "journal.transport"),
             ("MESSAGE_ID", "journal.message_id"),
         ];
-        let kept = KEPT.iter().map(|(from, to)| (*to, short(from))).filter(|(_, value)| !value.is_empty());
+        let kept = KEPT.iter().map(|(from, to)| (*to, field(from))).filter(|(_, value)| !value.is_empty());
         Ok(Entry {
             cursor,
             at: at.saturating_mul(1000),
             message: field("MESSAGE"),
-            unit: unit.unwrap_or_else(|| short("_TRANSPORT")),
-            host: short("_HOSTNAME"),
-            level: level(&field("PRIORITY")),
+            unit: unit.unwrap_or_else(|| first("_TRANSPORT")),
+            host: first("_HOSTNAME"),
+            level: level(&first("PRIORITY")),
             attributes: kept.collect(),
         })
     }
@@ -74,20 +83,6 @@ impl Entry {
     /// What it takes in a request, roughly. Unit: bytes.
     pub(super) fn weight(&self) -> usize {
         256 + self.message.len() + self.attributes.iter().map(|(_, value)| value.len() + 48).sum::<usize>()
-    }
-}
-
-/// A field as text. Bytes that are no UTF-8 come as an array of numbers.
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Number(number) => number.to_string(),
-        Value::Array(values) if values.iter().all(Value::is_u64) => {
-            let bytes: Vec<u8> = values.iter().filter_map(|v| u8::try_from(v.as_u64()?).ok()).collect();
-            String::from_utf8_lossy(&bytes).into_owned()
-        }
-        Value::Array(values) => values.first().map(text).unwrap_or_default(),
-        _ => String::new(),
     }
 }
 
@@ -154,20 +149,24 @@ fn pair(name: &str, value: String) -> KeyValue {
 mod tests {
     use super::*;
 
+    fn parse(mut export: &[u8]) -> Result<Entry, &'static str> {
+        Entry::parse(&crate::journal::export::next_entry(&mut export, &FIELDS).map_err(|_| "it is cut")?)
+    }
+
     #[test]
     fn an_entry_is_read_whatever_form_its_fields_have() {
-        let line =
-            br#"{"__CURSOR":"s=1;i=2","__REALTIME_TIMESTAMP":"1700000000000001","MESSAGE":[104,105,255],"PRIORITY":"3",
-            "_SYSTEMD_UNIT":["a.service","b.service"],"_HOSTNAME":"h","_PID":"7","_COMM":null,"X":{"y":1}}"#;
-        let entry = Entry::parse(line).expect("an entry");
+        let export =
+            b"__CURSOR=s=1;i=2\n__REALTIME_TIMESTAMP=1700000000000001\nMESSAGE\n\x03\0\0\0\0\0\0\0hi\xff\nPRIORITY=3\n\
+            PRIORITY=6\n_SYSTEMD_UNIT=a.service\n_SYSTEMD_UNIT=b.service\n_COMM=\nX=y\n\n";
+        assert!((0..export.len()).all(|cut| parse(&export[..cut]).is_err()));
+        let entry = parse(export).expect("an entry");
         assert_eq!(
             (entry.at, &entry.message[..], &entry.unit[..]),
             (1_700_000_000_000_001_000, "hi\u{fffd}", "a.service")
         );
         assert_eq!(entry.level, Some((17, "error")));
-        for bad in [&b""[..], b"[]", b"{}", br#"{"__CURSOR":"x"}"#, br#"{"__CURSOR":"x","__REALTIME_TIMESTAMP":"-1"}"#]
-        {
-            assert!(Entry::parse(bad).is_err());
+        for bad in [&b"\n"[..], b"__CURSOR=x\n\n", b"__CURSOR=x\n__REALTIME_TIMESTAMP=-1\n\n"] {
+            assert!(parse(bad).is_err());
         }
     }
 
@@ -175,9 +174,9 @@ mod tests {
     fn entries_of_one_unit_and_level_share_a_resource_and_keep_their_order() {
         let entry = |unit: &str, priority: &str, message: &str| {
             let line = format!(
-                r#"{{"__CURSOR":"c","__REALTIME_TIMESTAMP":"1","MESSAGE":"{message}","PRIORITY":"{priority}","_SYSTEMD_UNIT":"{unit}"}}"#
+                "__CURSOR=c\n__REALTIME_TIMESTAMP=1\nMESSAGE={message}\nPRIORITY={priority}\n_SYSTEMD_UNIT={unit}\n\n"
             );
-            Entry::parse(line.as_bytes()).expect("an entry")
+            parse(line.as_bytes()).expect("an entry")
         };
         let made = request(&[entry("a", "6", "1"), entry("b", "6", "2"), entry("a", "6", "3"), entry("a", "3", "4")]);
         let counts: Vec<usize> = made.resource_logs.iter().map(|r| r.scope_logs[0].log_records.len()).collect();

@@ -5,19 +5,21 @@
 //! the log as the entries ([`wal::Origin::Journal`]), so a start goes on behind exactly what is held. The first start of all begins
 //! with the newest [`FIRST_ENTRIES`].
 //!
-//! Weakness: entries pass through JSON, some microseconds each. A journal that forgot the cursor (it was vacuumed) goes on with what
+//! Limitation: a journal that forgot the cursor (it was vacuumed) goes on with what
 //! it has; journalctl then begins at the nearest entry.
 
 mod entry;
+mod export;
 
 use crate::config::{Config, Journal};
 use crate::seam::{Offered, Signal, Source};
 use crate::store::{Store, Taken, now_ns};
 use crate::telemetry::Telemetry;
-use entry::Entry;
+use entry::{Entry, FIELDS};
+use export::Fields;
 use model::envelope::{Kind, Sidecar};
 use prost::Message;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufReader, Read};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
@@ -27,14 +29,12 @@ use wal::{Origin, Stream};
 
 /// Entries that the first start of all begins with.
 const FIRST_ENTRIES: &str = "1000";
-/// A longer line is left out and counted. Unit: bytes.
-const LINE_BYTES_MAX: usize = 1 << 20;
 /// A frame is offered when it holds so much, or so many, or its first entry has waited so long.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ENTRIES: usize = 1_000;
 const LINGER: Duration = Duration::from_millis(200);
-/// Lines between the reader and the writer: with their bound the memory is bounded.
-const LINES_WAITING: usize = 8;
+/// Entries between the reader and the writer: with their bound the memory is bounded.
+const ENTRIES_WAITING: usize = 8;
 /// Pause before journalctl is started again: grows by two.
 const AGAIN_FIRST: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
@@ -74,13 +74,6 @@ struct Keeper {
     runtime: tokio::runtime::Runtime,
 }
 
-/// What the reader thread passes on.
-enum Heard {
-    Line(Vec<u8>),
-    /// A line over the limit.
-    TooLong,
-}
-
 impl Keeper {
     fn run(self) {
         let mut pause = AGAIN_FIRST;
@@ -118,7 +111,8 @@ impl Keeper {
 
     fn spawn(&self) -> std::io::Result<Child> {
         let mut command = Command::new("journalctl");
-        command.args(["--all", "--output=json", "--follow", "--quiet"]);
+        command.args(["--all", "--output=export", "--follow", "--quiet"]);
+        command.arg(format!("--output-fields={}", FIELDS.join(",")));
         let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream)).map(|m| m.text);
         match mark.filter(|cursor| !cursor.is_empty()) {
             Some(cursor) => command.arg("--no-tail").arg(format!("--after-cursor={cursor}")),
@@ -136,8 +130,8 @@ impl Keeper {
         let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return "it has no output".into();
         };
-        let (lines, heard) = sync_channel(LINES_WAITING);
-        let reader = std::thread::Builder::new().name("journal-lines".into()).spawn(move || read(out, &lines));
+        let (entries, heard) = sync_channel(ENTRIES_WAITING);
+        let reader = std::thread::Builder::new().name("journal-lines".into()).spawn(move || read(out, &entries));
         let complaint = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
             let mut text = String::new();
             let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
@@ -165,13 +159,13 @@ impl Keeper {
     }
 
     /// Puts lines into the log, batch by batch. `Err`: a reason to start over; `Ok`: the child's output ended, or we end.
-    fn take(&self, heard: &Receiver<Heard>) -> Result<(), String> {
+    fn take(&self, heard: &Receiver<Fields>) -> Result<(), String> {
         let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
         loop {
             let wait = first.map_or(LOOK, |at| LINGER.saturating_sub(at.elapsed()));
             let ended = match heard.recv_timeout(wait) {
-                Ok(Heard::Line(line)) => {
-                    match Entry::parse(&line) {
+                Ok(fields) => {
+                    match Entry::parse(&fields) {
                         Ok(entry) => {
                             bytes += entry.weight();
                             batch.push(entry);
@@ -179,10 +173,6 @@ impl Keeper {
                         }
                         Err(why) => self.unreadable(why),
                     }
-                    false
-                }
-                Ok(Heard::TooLong) => {
-                    self.unreadable("it is longer than 1 MiB");
                     false
                 }
                 Err(RecvTimeoutError::Timeout) => false,
@@ -245,41 +235,10 @@ impl Keeper {
     }
 }
 
-/// Passes lines on until the output ends or nobody listens. No line takes more than its limit, however long it is.
-fn read(out: ChildStdout, lines: &SyncSender<Heard>) {
+/// Passes entries on until the output ends or the receiver is gone. An entry that is cut off comes again with the next journalctl.
+fn read(out: ChildStdout, entries: &SyncSender<Fields>) {
     let mut out = BufReader::new(out);
-    loop {
-        let mut line = Vec::new();
-        match (&mut out).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line) {
-            Ok(0) | Err(_) => return,
-            Ok(_) => {}
-        }
-        let whole = line.last() == Some(&b'\n');
-        if !whole && line.len() <= LINE_BYTES_MAX {
-            // The output ended within a line: it comes again, whole.
-            return;
-        }
-        let heard = if whole { Heard::Line(line) } else { Heard::TooLong };
-        if !whole && skip_line(&mut out).is_err() || lines.send(heard).is_err() {
-            return;
-        }
-    }
-}
-
-fn skip_line(out: &mut BufReader<ChildStdout>) -> std::io::Result<()> {
-    loop {
-        let held = out.fill_buf()?;
-        let Some(end) = held.iter().position(|&b| b == b'\n') else {
-            let len = held.len();
-            if len == 0 {
-                return Ok(());
-            }
-            out.consume(len);
-            continue;
-        };
-        out.consume(end + 1);
-        return Ok(());
-    }
+    while export::next_entry(&mut out, &FIELDS).is_ok_and(|fields| entries.send(fields).is_ok()) {}
 }
 
 #[cfg(test)]

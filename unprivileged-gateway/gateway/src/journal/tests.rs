@@ -35,6 +35,11 @@ fn journal_remote(path: &Path) -> Command {
 
 /// Writes entries `from..to` into a journal file of the folder.
 fn write(remote: &Path, folder: &Path, file: &str, from: u32, to: u32) {
+    write_with(remote, folder, file, from..to, |_| String::new());
+}
+
+/// `more`: further fields of an entry.
+fn write_with(remote: &Path, folder: &Path, file: &str, entries: std::ops::Range<u32>, more: impl Fn(u32) -> String) {
     let mut child = journal_remote(remote)
         .arg(format!("--output={}", folder.join(file).display()))
         .args(["--split-mode=none", "-"])
@@ -43,12 +48,13 @@ fn write(remote: &Path, folder: &Path, file: &str, from: u32, to: u32) {
         .spawn()
         .expect("the writer starts");
     let mut input = child.stdin.take().expect("it reads");
-    for i in from..to {
+    for i in entries {
         let at = 1_700_000_000_000_000_u64 + u64::from(i);
         let text = format!(
-            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\nMESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n_HOSTNAME=h1\n\n",
+            "__REALTIME_TIMESTAMP={at}\n__MONOTONIC_TIMESTAMP={i}\n_BOOT_ID=0123456789abcdef0123456789abcdef\nMESSAGE=entry {i}\nPRIORITY={}\n_SYSTEMD_UNIT=unit{}.service\n_HOSTNAME=h1\n{}\n",
             i % 8,
-            i % 3
+            i % 3,
+            more(i)
         );
         input.write_all(text.as_bytes()).expect("written");
     }
@@ -157,23 +163,21 @@ fn a_folder_that_is_no_journal_is_said_and_tried_again_until_the_end() {
 }
 
 #[test]
-fn a_line_longer_than_the_limit_is_left_out_and_the_next_one_is_read() {
-    let text = format!("short\n{}\nnext\nhalf", "x".repeat(3 * LINE_BYTES_MAX));
-    let mut child =
-        Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("cat is everywhere");
-    let (mut input, out) = (child.stdin.take().expect("in"), child.stdout.take().expect("out"));
-    let writes = std::thread::spawn(move || input.write_all(text.as_bytes()));
-    let (lines, heard) = sync_channel(LINES_WAITING);
-    read(out, &lines);
-    drop(lines);
-    let heard: Vec<Option<Vec<u8>>> = heard
-        .iter()
-        .map(|h| match h {
-            Heard::Line(line) => Some(line),
-            Heard::TooLong => None,
-        })
-        .collect();
-    assert_eq!(heard, [Some(b"short\n".to_vec()), None, Some(b"next\n".to_vec())]);
-    writes.join().expect("written").expect("written");
-    let _ = child.wait();
+fn entries_with_large_or_repeated_fields_arrive() {
+    let Some(remote) = writer() else { return };
+    let (node, large) = (Node::new(), "x".repeat(2 * export::MESSAGE_BYTES_MAX));
+    let more = [
+        format!("COREDUMP={large}\n"),
+        format!("MESSAGE={large}\n"),
+        format!("MESSAGE=\x01{large}\n"),
+        "MESSAGE=too\n".into(),
+    ];
+    write_with(&remote, &node.dir.path().join("j"), "a.journal", 0..4, |i| more[i as usize].clone());
+    let (stop, thread) = node.start();
+    node.until(4);
+    let _ = stop.send(true);
+    thread.join().expect("it ends");
+    for (message, end) in node.messages().iter().zip(["entry 0\"", "x...[cut]\"", "x...[cut]\"", "entry 3\\ntoo\""]) {
+        assert!(message.contains(end) && message.len() < large.len(), "{message:.100}");
+    }
 }

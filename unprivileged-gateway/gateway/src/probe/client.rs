@@ -32,8 +32,7 @@ const GOOD_AFTER: Duration = Duration::from_secs(60);
 pub struct Setup {
     pub socket: PathBuf,
     pub node: String,
-    /// Names of the configured log sources, `pods` among them.
-    pub sources: std::collections::BTreeSet<String>,
+    pub sources: super::files::Sources,
     /// Length of a window of stacks as configured.
     pub window: Option<Duration>,
     pub store: Store,
@@ -56,7 +55,8 @@ pub fn start(
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let Some(probe) = &config.probe else { return Ok(None) };
     let logs = config.logs.clone().unwrap_or_default();
-    let sources = logs.files.into_keys().chain(logs.pods.map(|_| "pods".to_owned())).collect();
+    let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
+    let sources = files.chain(logs.pods.map(|_| ("pods".to_owned(), None))).collect();
     Setup {
         socket: probe.socket.clone(),
         node: config.node.name.clone(),

@@ -3,12 +3,14 @@
 //! A coat-check: the probe hands over a description once and from then on says a number. Weakness: the description is the probe's
 //! word; a path is shown and makes labels, and is never opened here.
 
+use super::decode::Decoder;
 use crate::seam::{Offered, Signal, Source};
 use bytes::Bytes;
+use encoding_rs::Encoding;
 use ipc::{Closed, Opened, Root};
 use model::chunk::{PODS, Pod};
 use model::envelope::{FileRef, Kind, Sidecar};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::sync::Arc;
 use wal::{FileKey, Origin, Stream};
@@ -20,6 +22,9 @@ const PATHS_BYTES_MAX: usize = 16 << 20;
 /// Linux allows no longer path. Unit: bytes.
 const PATH_BYTES_MAX: usize = 4_096;
 
+/// The configured log sources by name, `pods` among them, each with its encoding if it has one.
+pub(super) type Sources = BTreeMap<String, Option<&'static Encoding>>;
+
 /// A file, as it was announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LogFile {
@@ -30,6 +35,8 @@ pub(super) struct LogFile {
     pub(super) key: FileKey,
     /// Whose log it is, if a container runtime wrote it.
     pub(super) pod: Option<Pod>,
+    /// None below a pod root: a runtime cuts long lines within a character.
+    decoder: Option<Decoder>,
 }
 
 impl LogFile {
@@ -49,13 +56,20 @@ impl LogFile {
         }
     }
 
-    /// A chunk of it, ready for the log.
-    pub(super) fn chunk(&self, known: &Known, names: &Names, offset: u64, bytes: Bytes) -> Offered {
-        let lines = bytes.iter().filter(|b| **b == b'\n').count().max(1);
+    /// A chunk of it, ready for the log, and whether its bytes seem to have another encoding.
+    pub(super) fn chunk(&self, known: &Known, names: &Names, offset: u64, bytes: Bytes) -> (Offered, bool) {
         let len = bytes.len() as u64;
+        let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
+        let lines = text.iter().filter(|b| **b == b'\n').count().max(usize::from(!text.is_empty()));
         let origin = Origin::LogBytes { file: self.key, offset, len };
-        let lines = u32::try_from(lines).unwrap_or(u32::MAX);
-        offered(known, names, self.place(offset, None), lines, bytes, Some(origin))
+        let place = FileRef { len: (text.len() != bytes.len()).then_some(len), ..self.place(offset, None) };
+        (offered(known, names, place, u32::try_from(lines).unwrap_or(u32::MAX), text, Some(origin)), is_misread)
+    }
+
+    /// Where to cut bytes that are too many: behind the last line of their first half.
+    pub(super) fn cut(&self, offset: u64, bytes: &[u8]) -> usize {
+        let half = (bytes.len() / 2) & !1;
+        ipc::whole_lines(self.decoder.and_then(|decoder| decoder.utf16()), offset, &bytes[..half]).unwrap_or(half)
     }
 
     /// The chunk that says that nothing follows; it holds no bytes and no record.
@@ -103,9 +117,14 @@ fn offered(known: &Known, names: &Names, file: FileRef, items: u32, bytes: Bytes
 pub(super) struct Files {
     open: HashMap<u32, Arc<LogFile>>,
     path_bytes: usize,
+    sources: Sources,
 }
 
 impl Files {
+    pub(super) fn new(sources: Sources) -> Files {
+        Files { sources, ..Files::default() }
+    }
+
     /// A file was announced; the same number again may only bring a new path. Errors: a text for the log, the connection has no meaning.
     pub(super) fn open(&mut self, opened: &Opened) -> Result<Arc<LogFile>, String> {
         if opened.path.len() > PATH_BYTES_MAX {
@@ -118,7 +137,8 @@ impl Files {
         let key = FileKey { id: opened.id, generation: opened.generation };
         let path = shown(&opened.path);
         let pod = if root == PODS { Pod::parse(&path) } else { None };
-        let file = Arc::new(LogFile { root, path, key, pod });
+        let decoder = (root != PODS).then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
+        let file = Arc::new(LogFile { root, path, key, pod, decoder });
         match self.open.get(&opened.file) {
             Some(known) if known.key != key => {
                 return Err(format!("file number {} was given to a second file", opened.file));
@@ -175,6 +195,7 @@ mod unit {
             length: 0,
             position: 0,
             rotated: false,
+            text: Default::default(),
         }
     }
 

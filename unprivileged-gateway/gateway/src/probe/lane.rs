@@ -12,7 +12,7 @@ use crate::budget::Permit;
 use crate::enrich::lines::Lines;
 use crate::seam::{Refusal, RefusalClass, Signal, Source};
 use crate::store::{Laid, Receipt, SignalLog, Store, now_ns};
-use crate::telemetry::Telemetry;
+use crate::telemetry::{FileFault, Telemetry};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ipc::Closed;
@@ -144,7 +144,8 @@ impl Lane {
         while let Some(front) = self.waiting.front_mut() {
             let before = front.parcel.bytes();
             let since = front.since;
-            let mut lay = Laying { store, log, names, since, last: &mut self.last, sum: &mut front.laid, say };
+            let mut lay =
+                Laying { store, telemetry, log, names, since, last: &mut self.last, sum: &mut front.laid, say };
             let stuck = lay.parcel(&mut front.parcel);
             let left = front.parcel.bytes();
             self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
@@ -231,6 +232,7 @@ impl Parcel {
 /// One attempt at the front of a lane.
 struct Laying<'a> {
     store: &'a Store,
+    telemetry: &'a Telemetry,
     log: &'a SignalLog,
     names: &'a mut Lines,
     /// When the parcel came.
@@ -262,10 +264,10 @@ impl Laying<'_> {
                 amount: missing,
             })?;
             let len = most.min(bytes.len());
-            let offered = file.chunk(known, &names, *offset, bytes.slice(..len));
+            let (offered, is_misread) = file.chunk(known, &names, *offset, bytes.slice(..len));
             let laid = match self.store.lay(&offered, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
-                    most = cut(&bytes[..len]);
+                    most = file.cut(*offset, &bytes[..len]);
                     continue;
                 }
                 laid => laid.map_err(stuck)?,
@@ -273,6 +275,9 @@ impl Laying<'_> {
             let done = match laid {
                 Laid::New(receipt) => {
                     self.count(receipt, offered.items.into(), len as u64);
+                    if is_misread {
+                        self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
+                    }
                     len
                 }
                 Laid::Held(receipt) => {
@@ -396,10 +401,4 @@ fn stuck(refusal: Refusal) -> Stuck {
 
 fn odd(message: String) -> Refusal {
     Refusal { class: RefusalClass::Unavailable, reason: "origin", message, retry_after: None }
-}
-
-/// Where to cut a piece that is too large: behind the last line of its first half.
-fn cut(bytes: &[u8]) -> usize {
-    let half = bytes.len() / 2;
-    bytes[..half].iter().rposition(|b| *b == b'\n').map_or(half, |at| at + 1).max(1)
 }

@@ -13,6 +13,7 @@
 
 mod board;
 mod client;
+mod decode;
 mod files;
 mod inbox;
 mod lane;

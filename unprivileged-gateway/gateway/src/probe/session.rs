@@ -1,7 +1,7 @@
 //! One connection, from Hello to its end.
 
 use super::board::Board;
-use super::files::{Files, Known};
+use super::files::{Files, Known, Sources};
 use super::inbox::{Arrived, Fault, Inbox};
 use super::lane::{Gap, Lane, Parcel};
 use super::lengths::Lengths;
@@ -10,7 +10,7 @@ use crate::budget::Permit;
 use crate::enrich::lines::Lines;
 use crate::seam::Signal;
 use crate::store::{Store, now_ns};
-use crate::telemetry::{ProbeGap, Telemetry};
+use crate::telemetry::{FileFault, ProbeGap, Telemetry};
 use bytes::Bytes;
 use ipc::{Durable, Hello, Index, LogBytes, Message, Opened, Root, Stacks, VERSION};
 use model::pprof::Limits;
@@ -66,7 +66,7 @@ pub(super) struct Desk {
     /// The node's name, a label of profiles.
     pub(super) node: String,
     /// File sources of the configuration, `pods` among them; what else comes is taken and said once.
-    pub(super) sources: BTreeSet<String>,
+    pub(super) sources: Sources,
     /// Length of a window as configured, if it is.
     pub(super) window: Option<Duration>,
     pub(super) limits: Limits,
@@ -118,13 +118,14 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     };
     desk.board.hello(&hello);
     let pods_changed = desk.lines.pods().changes();
+    let files = Files::new(desk.sources.clone());
     let session = Session {
         desk,
         inbox,
         out,
         start: hello.start,
         host: hello.host,
-        files: Files::default(),
+        files,
         logs: Lane::new(Signal::Logs),
         profiles: Lane::new(Signal::Profiles),
         lengths: Lengths::default(),
@@ -234,7 +235,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     fn opened(&mut self, opened: &Opened) -> Result<(), String> {
         let file = self.files.open(opened)?;
-        if !self.desk.sources.contains(&file.root) {
+        if !self.desk.sources.contains_key(&file.root) {
             let cure = match &opened.root {
                 Root::Pods => "`logs.pods`".to_owned(),
                 Root::Files { name } => format!("`logs.files.{name}`"),
@@ -264,6 +265,11 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     fn closed(&mut self, closed: ipc::Closed, permit: Permit) -> Result<(), String> {
         let file = self.files.close(closed.file)?;
+        match closed.reason.as_str() {
+            ipc::DAMAGED => self.desk.telemetry.probe().file_fault(&file.path, FileFault::Damaged),
+            ipc::UNREADABLE => self.desk.telemetry.probe().file_fault(&file.path, FileFault::Unreadable),
+            _ => {}
+        }
         if self.is_served(Signal::Logs) {
             let known = self.known();
             self.logs.push(Parcel::Close { file, closed, known }, permit);

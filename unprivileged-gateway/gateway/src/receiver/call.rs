@@ -12,22 +12,22 @@ use crate::enrich::{self, Pods};
 use crate::seam::{Intake, Offered, Signal, Source};
 use bytes::Bytes;
 use model::envelope::{Kind, Sidecar};
-use model::ids;
-use model::otlp::{Request, check};
+use model::otlp::{Repair, Request, check, repaired};
 use model::wire::{put_bytes, put_varint};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// What was taken of a request: all of it, or all but some records that no backend can store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Taken {
     pub(super) rejected: u32,
-    pub(super) why: &'static str,
+    pub(super) why: String,
 }
 
 /// For spans that [`model::ids`] leaves out.
-const WITHOUT_ID: &str = "spans need a trace id of 16 bytes and a span id of 8 bytes, neither of them zero";
+const WITHOUT_ID: &str =
+    "a span's traceId must be 32 hex digits (16 bytes) and its spanId 16 (8 bytes), neither of them zero";
 
 impl Taken {
     /// The `Export…ServiceResponse`; its partial success has the same shape for every signal.
@@ -91,18 +91,18 @@ impl<'a> Call<'a> {
 
 impl<I: Intake> Shared<I> {
     /// Resolves once the request is safe on the disk. The bytes stay charged to the budget until then.
+    /// `repair`: what was done to it before it was protobuf.
     pub(super) async fn offer(
         &self,
         source: Source,
         signal: Signal,
         peer: IpAddr,
         bytes: Bytes,
+        repair: Option<Repair>,
         mut meter: Meter,
     ) -> Result<Taken, Fault> {
-        let Judged { kind, items, bytes, taken } = judge(signal, bytes)?;
-        if taken.rejected > 0 {
-            self.counters.refused(source, Some(signal), reason::IDS, taken.rejected);
-        }
+        let Judged { kind, items, bytes, repair } = judge(signal, bytes, repair, self.max_request, &mut meter).await?;
+        let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
             return Ok(taken); // nothing to keep: fine at once, as other receivers say it
         }
@@ -121,6 +121,19 @@ impl<I: Intake> Shared<I> {
             Err(refusal) => Err(Fault::Refused(refusal, items)),
         }
     }
+
+    /// Counts the records that were left out, and words it for the sender.
+    fn report(&self, source: Source, signal: Signal, repair: Repair) -> Taken {
+        self.counters.repaired(source);
+        let causes =
+            [(repair.malformed, reason::MALFORMED, &*repair.first_error), (repair.without_id, reason::IDS, WITHOUT_ID)];
+        let mut why = Vec::new();
+        for (records, reason, text) in causes.into_iter().filter(|(records, ..)| *records > 0) {
+            self.counters.refused(source, Some(signal), reason, records);
+            why.push(text);
+        }
+        Taken { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
+    }
 }
 
 /// A request that can be kept.
@@ -128,23 +141,39 @@ struct Judged {
     kind: Kind,
     items: u32,
     bytes: Bytes,
-    taken: Taken,
+    repair: Option<Repair>,
 }
 
-/// Is this an export request of its signal, and how many records does it hold? Ids are put into the form that every backend takes.
-fn judge(signal: Signal, bytes: Bytes) -> Result<Judged, Fault> {
+/// Is this an export request of its signal, and how many records does it hold? What a backend would refuse it for is repaired.
+async fn judge(
+    signal: Signal,
+    mut bytes: Bytes,
+    mut repair: Option<Repair>,
+    max: usize,
+    meter: &mut Meter,
+) -> Result<Judged, Fault> {
     let (kind, request) = match signal {
         Signal::Logs => (Kind::OtlpLogs, Request::Logs),
         Signal::Traces => (Kind::OtlpTraces, Request::Traces),
         Signal::Metrics => (Kind::OtlpMetrics, Request::Metrics),
         Signal::Profiles => return Err(Fault::Unserved("profiles are not taken here".into())),
     };
-    let read =
-        |bytes: &[u8]| check(request, bytes).map_err(|error| Fault::Malformed(format!("not an OTLP request: {error}")));
-    let counts = read(&bytes)?;
-    let Some(mended) = counts.odd_ids.then(|| ids::mended(request, &bytes)).flatten() else {
-        return Ok(Judged { kind, items: counts.items, bytes, taken: Taken::default() });
-    };
-    let taken = Taken { rejected: mended.left_out, why: WITHOUT_ID };
-    Ok(Judged { kind, items: read(&mended.body)?.items, bytes: mended.body.into(), taken })
+    let mut checked = check(request, &bytes);
+    if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
+        meter.shrink_to(bytes.len() as u64);
+        meter.grow(bytes.len() as u64).await?;
+        if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
+            meter.grow(body.len().saturating_sub(2 * bytes.len()) as u64).await?;
+            bytes = body.into();
+            checked = check(request, &bytes);
+        }
+    }
+    let items = checked.map_err(|error| Fault::Malformed(format!("not an OTLP request: {error}")))?.items;
+    match repair {
+        // Not one record can be read: it is something else, such as a request of another signal.
+        Some(repair) if items == 0 && repair.malformed > 0 => {
+            Err(Fault::Malformed(format!("not an OTLP request: {}", repair.first_error)))
+        }
+        repair => Ok(Judged { kind, items, bytes, repair }),
+    }
 }

@@ -1,37 +1,32 @@
-//! Connections: letting them in, keeping them within bounds, and letting them go.
+//! Accepts and serves connections: one task each, until its peer closes it, it reaches its age, or the gateway stops.
 //!
-//! Like the lobby of a bank: a limited number inside, a limited number from one address, a place to put down what they carry (a
-//! connection's window) cut from one pool, and closing time announced before the door shuts. The algorithm: one task a
-//! connection, selecting over its protocol, its age and the stop signal. Weakness: whoever opens connections from many addresses
-//! can fill the lobby for as long as idle connections are allowed to stay.
+//! The HTTP listener also takes HTTP/2, and gRPC on it: several SDKs speak gRPC to whatever endpoint they are given.
 
 use super::call::{HEADER_BYTES_MAX, Shared};
+use super::limits::{Admitted, Limits};
 use super::watch::{Watch, Watched};
 use super::{grpc, http, preface};
 use crate::seam::{Intake, Source};
 use crate::tls;
 use ::http::{HeaderValue, Request, header};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Open connections, both doors together.
-pub const CONNECTIONS_MAX: usize = 1024;
-/// Open connections from one address off loopback.
-pub(super) const CONNECTIONS_PER_PEER_MAX: usize = 256;
+/// How long a connection over the limit may wait before its one request.
+const BRIEF_IDLE: Duration = Duration::from_secs(2);
 /// Calls in flight on one gRPC connection.
 pub(super) const STREAMS_MAX: u32 = 128;
 /// Largest HTTP/2 frame, in bytes: one frame a request instead of ten was worth 45 % of the peak.
@@ -53,86 +48,8 @@ pub(super) const AGE_JITTER_PERCENT: u64 = 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Headers of one request, by number.
 const HEADERS_MAX: usize = 64;
-/// Window of one HTTP/2 connection, read buffer of one HTTP/1.1 connection, in bytes: the most and the least.
-const ROOM_MAX: u64 = 8 << 20;
-const ROOM_MIN: u64 = 64 << 10;
+/// Largest read buffer of an HTTP/1.1 connection, in bytes.
 const HTTP_ROOM_MAX: usize = 512 << 10;
-
-/// What all connections of the gateway share.
-pub(super) struct Lobby {
-    places: Arc<Semaphore>,
-    peers: Mutex<HashMap<IpAddr, usize>>,
-    /// Bytes of windows that may still be handed out. A quarter of the budget, beside it: what the protocol holds unread.
-    rooms: AtomicU64,
-}
-
-impl Lobby {
-    pub(super) fn new(budget_bytes: u64) -> Arc<Lobby> {
-        Arc::new(Lobby {
-            places: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            peers: Mutex::default(),
-            rooms: AtomicU64::new(budget_bytes / 4),
-        })
-    }
-
-    pub(super) fn places(&self) -> Arc<Semaphore> {
-        self.places.clone()
-    }
-
-    fn peers(&self) -> std::sync::MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// A place for a connection from `peer`, with a quarter of the windows that are left; `None` if it has too many already.
-    pub(super) fn enter(self: &Arc<Lobby>, peer: IpAddr, place: OwnedSemaphorePermit) -> Option<Guest> {
-        let mut peers = self.peers();
-        let open = peers.entry(peer).or_insert(0);
-        if *open >= CONNECTIONS_PER_PEER_MAX && !peer.is_loopback() {
-            return None;
-        }
-        *open += 1;
-        drop(peers);
-        let (mut room, mut borrowed) = (ROOM_MIN, 0);
-        let _ = self.rooms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| {
-            // The least is given even when the pool is empty; then nothing is taken from it, and nothing comes back.
-            (room, borrowed) = match (free / 4).min(ROOM_MAX) {
-                part @ ROOM_MIN.. => (part, part),
-                _ => (ROOM_MIN, 0),
-            };
-            Some(free - borrowed)
-        });
-        Some(Guest { lobby: self.clone(), peer, room, borrowed, _place: place })
-    }
-}
-
-/// One connection inside; leaves everything behind when dropped.
-pub(super) struct Guest {
-    lobby: Arc<Lobby>,
-    peer: IpAddr,
-    /// Bytes that this connection may hold unread.
-    room: u64,
-    borrowed: u64,
-    _place: OwnedSemaphorePermit,
-}
-
-impl Guest {
-    pub(super) fn room(&self) -> u64 {
-        self.room
-    }
-}
-
-impl Drop for Guest {
-    fn drop(&mut self) {
-        self.lobby.rooms.fetch_add(self.borrowed, Ordering::Relaxed);
-        let mut peers = self.lobby.peers();
-        if let Some(open) = peers.get_mut(&self.peer) {
-            *open -= 1;
-            if *open == 0 {
-                peers.remove(&self.peer);
-            }
-        }
-    }
-}
 
 /// One listening address and how it speaks.
 pub(super) struct Door {
@@ -148,7 +65,7 @@ pub(super) struct Door {
 /// Accepts until `stop` says so, then waits for calls in flight: at most as long as `stop` says.
 pub(super) async fn serve<I: Intake>(
     door: Door,
-    lobby: Arc<Lobby>,
+    limits: Arc<Limits>,
     shared: Arc<Shared<I>>,
     mut stop: watch::Receiver<Option<Duration>>,
 ) {
@@ -156,28 +73,30 @@ pub(super) async fn serve<I: Intake>(
     loop {
         let accepted = tokio::select! {
             _ = stop.wait_for(Option::is_some) => break,
-            accepted = accept(&door.listener, &lobby) => accepted,
+            accepted = accept(&door.listener, &limits) => accepted,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
-        let Some((socket, guest)) = accepted else {
+        let Some((socket, admitted)) = accepted else {
             shared.counters.turned_away(door.source, "too_many");
             continue;
         };
-        connections.spawn(connection(socket, guest, &door, shared.clone(), stop.clone()));
+        if admitted.is_brief {
+            shared.counters.turned_away(door.source, "over_limit");
+        }
+        connections.spawn(connection(socket, admitted, &door, shared.clone(), stop.clone()));
     }
     drop(door.listener);
     let patience = stop.borrow().unwrap_or(DRAIN);
     let _ = timeout(patience, async { while connections.join_next().await.is_some() {} }).await;
 }
 
-async fn accept(listener: &TcpListener, lobby: &Arc<Lobby>) -> Option<(TcpStream, Guest)> {
+async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStream, Admitted)> {
     loop {
-        // At the cap nothing is accepted: newcomers wait in the kernel's queue until someone leaves.
-        let place = lobby.places().acquire_owned().await.ok()?;
+        let slot = limits.slot().await?;
         match listener.accept().await {
             Ok((socket, peer)) => {
                 let _ = socket.set_nodelay(true);
-                return lobby.enter(peer.ip(), place).map(|guest| (socket, guest));
+                return limits.admit(peer.ip(), slot).map(|admitted| (socket, admitted));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection; trying again");
@@ -189,18 +108,19 @@ async fn accept(listener: &TcpListener, lobby: &Arc<Lobby>) -> Option<(TcpStream
 
 fn connection<I: Intake>(
     socket: TcpStream,
-    guest: Guest,
+    admitted: Admitted,
     door: &Door,
     shared: Arc<Shared<I>>,
     stop: watch::Receiver<Option<Duration>>,
 ) -> impl Future<Output = ()> + Send + use<I> {
     let (source, tls, max_age) = (door.source, door.tls.clone(), door.max_age);
     async move {
-        let life = Life { old_at: Instant::now() + jittered(max_age), stop };
+        let life =
+            Life { old_at: Instant::now() + if admitted.is_brief { BRIEF_IDLE } else { jittered(max_age) }, stop };
         let _open = Open::new(&shared, source);
-        let Some(tls) = tls else { return speak(socket, source, guest, &shared, life).await };
+        let Some(tls) = tls else { return speak(socket, source, admitted, &shared, life).await };
         match timeout(HANDSHAKE, tls.accept(socket)).await {
-            Ok(Ok(stream)) => speak(stream, source, guest, &shared, life).await,
+            Ok(Ok(stream)) => speak(stream, source, admitted, &shared, life).await,
             _ => shared.counters.turned_away(source, "handshake"),
         }
     }
@@ -236,28 +156,55 @@ struct Life {
     stop: watch::Receiver<Option<Duration>>,
 }
 
-async fn speak<I: Intake, S>(stream: S, source: Source, guest: Guest, shared: &Arc<Shared<I>>, life: Life)
+async fn speak<I: Intake, S>(stream: S, source: Source, admitted: Admitted, shared: &Arc<Shared<I>>, mut life: Life)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    match source {
-        Source::OtlpHttp => speak_http1(stream, guest, shared, life).await,
-        _ => speak_http2(stream, guest, shared, life).await,
+    let idle = match source {
+        _ if admitted.is_brief => BRIEF_IDLE,
+        Source::OtlpHttp => HTTP_IDLE,
+        _ => HANDSHAKE,
+    };
+    let begun = tokio::select! {
+        biased;
+        begun = preface::read(stream, idle, HANDSHAKE) => begun,
+        _ = life.stop.wait_for(Option::is_some), if source == Source::OtlpHttp => return,
+    };
+    match (begun, source) {
+        (Some(stream), _) if stream.is_http2() => speak_http2(stream, source, admitted, shared, life).await,
+        (Some(stream), Source::OtlpHttp) => speak_http1(stream, admitted, shared, life).await,
+        (None, Source::OtlpHttp) => {}
+        (other, _) => {
+            if let Some(stream) = other {
+                let _ = timeout(HANDSHAKE, stream.name_the_http_port()).await;
+            }
+            shared.counters.turned_away(source, "handshake");
+        }
     }
 }
 
-async fn speak_http2<I: Intake, S>(stream: S, guest: Guest, shared: &Arc<Shared<I>>, mut life: Life)
-where
+async fn speak_http2<I: Intake, S>(
+    stream: S,
+    source: Source,
+    admitted: Admitted,
+    shared: &Arc<Shared<I>>,
+    mut life: Life,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let Ok(Some(stream)) = timeout(HANDSHAKE, preface::expect(stream)).await else {
-        return shared.counters.turned_away(Source::OtlpGrpc, "handshake");
-    };
-    let (peer, window) = (guest.peer, guest.room() as u32);
-    let calls = shared.clone();
+    let (peer, window) = (admitted.peer, admitted.window() as u32);
+    let requested = Arc::new(Notify::new());
+    let (calls, requests) = (shared.clone(), requested.clone());
     let service = service_fn(move |request: Request<Incoming>| {
         let shared = calls.clone();
-        async move { Ok::<_, Infallible>(grpc::answer(&shared, peer, request).await) }
+        requests.notify_one();
+        async move {
+            Ok::<_, Infallible>(match source == Source::OtlpHttp && !grpc::is_grpc(&request) {
+                // Boxed, so that the task of every gRPC call is no larger for it.
+                true => Box::pin(http::answer(&shared, peer, request)).await.map(Either::Left),
+                false => grpc::answer(&shared, peer, request).await.map(Either::Right),
+            })
+        }
     });
     let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     builder
@@ -273,6 +220,7 @@ where
     tokio::select! {
         _ = connection.as_mut() => return,
         _ = sleep_until(life.old_at) => {}
+        () = requested.notified(), if admitted.is_brief => {}
         _ = life.stop.wait_for(Option::is_some) => {}
     }
     // GOAWAY: the peer finishes what it has begun here and takes its next call to a new connection.
@@ -280,11 +228,11 @@ where
     let _ = timeout(LAST_CALLS, connection).await;
 }
 
-async fn speak_http1<I: Intake, S>(stream: S, guest: Guest, shared: &Arc<Shared<I>>, mut life: Life)
+async fn speak_http1<I: Intake, S>(stream: S, admitted: Admitted, shared: &Arc<Shared<I>>, mut life: Life)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (peer, old_at) = (guest.peer, life.old_at);
+    let (peer, is_brief, old_at) = (admitted.peer, admitted.is_brief, life.old_at);
     let watch = Watch::new();
     let (calls, heads) = (shared.clone(), watch.clone());
     let service = service_fn(move |request: Request<Incoming>| {
@@ -292,7 +240,7 @@ where
         async move {
             let _busy = heads.head_is_read();
             let mut response = http::answer(&shared, peer, request).await;
-            if Instant::now() >= old_at {
+            if is_brief || Instant::now() >= old_at {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
@@ -305,9 +253,11 @@ where
         .header_read_timeout(HTTP_IDLE)
         .max_headers(HEADERS_MAX)
         .max_header_size(HEADER_BYTES_MAX)
-        .max_buf_size((guest.room() as usize).min(HTTP_ROOM_MAX));
+        .max_buf_size((admitted.window() as usize).min(HTTP_ROOM_MAX));
     let mut connection = pin!(builder.serve_connection(io, service));
     tokio::select! {
+        // A request whose first bytes were read is begun before a stop is noticed.
+        biased;
         _ = connection.as_mut() => return,
         () = watch.head_is_late() => return,
         _ = life.stop.wait_for(Option::is_some) => {}

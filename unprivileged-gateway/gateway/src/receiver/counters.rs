@@ -11,7 +11,7 @@ use std::time::Duration;
 pub mod reason {
     /// Not what its content type says: undecodable protobuf or JSON, a broken frame, a bad compressed stream.
     pub const MALFORMED: &str = "malformed";
-    /// Over `max_request`, before or after decompression, or over the compression ratio.
+    /// Over `max_request`, before or after decompression.
     pub const TOO_LARGE: &str = "too_large";
     /// Unknown content type, compression, method or path.
     pub const UNSUPPORTED: &str = "unsupported";
@@ -48,8 +48,10 @@ pub struct Answered {
 pub trait Counters: Send + Sync + 'static {
     /// A connection opened (+1) or closed (-1).
     fn connections(&self, source: Source, change: i64);
-    /// A connection that was turned away at the cap or failed its handshake.
+    /// A connection that is over a limit or failed its handshake.
     fn turned_away(&self, source: Source, why: &'static str);
+    /// A request had invalid text, ids or records.
+    fn repaired(&self, source: Source);
     /// Records that are safe on the disk; `bytes` of protobuf after decompression.
     fn accepted(&self, source: Source, signal: Signal, records: u32, bytes: u64);
     /// A refused request; `records` is 1 when it was refused before they could be counted.
@@ -58,9 +60,17 @@ pub trait Counters: Send + Sync + 'static {
 }
 
 impl Counters for Telemetry {
-    // Connections have no family of their own yet; the log line of a refused one is written where it is refused.
-    fn connections(&self, _: Source, _: i64) {}
-    fn turned_away(&self, _: Source, _: &'static str) {}
+    fn connections(&self, source: Source, change: i64) {
+        self.listeners().connections(source, change);
+    }
+
+    fn turned_away(&self, source: Source, why: &'static str) {
+        self.listeners().closed_early(source, why);
+    }
+
+    fn repaired(&self, source: Source) {
+        self.listeners().repaired(source);
+    }
 
     fn accepted(&self, source: Source, signal: Signal, records: u32, bytes: u64) {
         Telemetry::accepted(self, source, signal, u64::from(records), bytes);
@@ -88,5 +98,6 @@ impl Counters for Uncounted {
     fn turned_away(&self, _: Source, _: &'static str) {}
     fn accepted(&self, _: Source, _: Signal, _: u32, _: u64) {}
     fn refused(&self, _: Source, _: Option<Signal>, _: &'static str, _: u32) {}
+    fn repaired(&self, _: Source) {}
     fn answered(&self, _: Answered) {}
 }

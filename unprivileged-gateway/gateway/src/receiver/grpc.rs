@@ -56,7 +56,7 @@ where
     with_type(response)
 }
 
-fn is_grpc<B>(request: &Request<B>) -> bool {
+pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     let rest = kind.strip_prefix(b"application/grpc".as_slice());
     request.method() == Method::POST && rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
@@ -109,7 +109,7 @@ where
     let message = message(&mut reader, packing, shared.max_request).await;
     call.wire_bytes = reader.taken;
     let message = message?;
-    shared.offer(Source::OtlpGrpc, signal, peer, message, reader.meter).await
+    shared.offer(Source::OtlpGrpc, signal, peer, message, None, reader.meter).await
 }
 
 /// The one message of the call, unpacked.

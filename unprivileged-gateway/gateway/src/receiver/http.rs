@@ -1,17 +1,14 @@
-//! OTLP over HTTP/1.1.
-//!
-//! Like a post office counter with printed answers: every case has one, in the sender's own encoding, and they are the answers
-//! that senders already know from other receivers. Weakness: no CORS headers; a page elsewhere cannot send, on purpose.
+//! OTLP over HTTP. Answers are in the encoding of the request, with the statuses that senders know from other receivers.
 
 use super::answer::{Fault, retry_after_seconds};
 use super::body::{Meter, Reader};
 use super::call::{Call, Shared, Taken};
 use super::counters::reason;
 use super::inflate::{Packing, inflate};
-use super::{ingest, json};
+use super::{cors, ingest, json};
 use crate::seam::{Intake, Signal, Source};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::Full;
 use prost::Message;
@@ -39,6 +36,24 @@ fn signal_of(path: &str) -> Option<Signal> {
 
 /// Answers one request; never fails, never panics on what the peer sent.
 pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let origin =
+        request.headers().get(header::ORIGIN).filter(|origin| cors::is_listed(origin, &shared.origins)).cloned();
+    let mut response = match origin.as_ref().and_then(|_| cors::preflight(&request)) {
+        Some(response) => response,
+        None => route(shared, peer, request).await,
+    };
+    if let Some(origin) = origin {
+        cors::allow(origin, response.headers_mut());
+    }
+    response
+}
+
+async fn route<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -90,7 +105,7 @@ pub(super) fn admit<I: Intake, B>(
         Err(Box::new(text(status, body)))
     };
     if let Some(origin) = request.headers().get(header::ORIGIN)
-        && !origin_is_known(origin, &shared.origins)
+        && !cors::is_listed(origin, &shared.origins)
     {
         let why = "403 this receiver takes no data from web pages of other hosts; list the page's host in http.hosts";
         return refuse(reason::ORIGIN, StatusCode::FORBIDDEN, why);
@@ -113,15 +128,6 @@ pub(super) fn admit<I: Intake, B>(
         return Err(Box::new(response));
     }
     Ok(signal)
-}
-
-/// True if the page's host was listed. `null` (a sandboxed page, a file) is nobody's host.
-fn origin_is_known(origin: &HeaderValue, known: &[String]) -> bool {
-    let host = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()).and_then(|uri| {
-        let host = uri.host()?.to_ascii_lowercase();
-        Some((host, uri.authority()?.as_str().to_ascii_lowercase()))
-    });
-    host.is_some_and(|(host, authority)| known.iter().any(|known| *known == host || *known == authority))
 }
 
 /// By media type alone: parameters such as a charset do not matter.
@@ -152,12 +158,14 @@ where
 {
     let max = shared.max_request;
     let (mut body, mut meter) = body_of(shared, request, call).await?;
+    let mut repair = None;
     if encoding == Encoding::Json {
         let text = body.len() as u64;
         meter.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
-        body = Bytes::from(json::to_protobuf(signal, &body, max)?);
+        let converted = json::convert(signal, &body, max)?;
+        (body, repair) = (converted.0.into(), converted.1);
     }
-    shared.offer(Source::OtlpHttp, signal, peer, body, meter).await
+    shared.offer(Source::OtlpHttp, signal, peer, body, repair, meter).await
 }
 
 /// The whole body, unpacked, with the memory that it holds.

@@ -1,7 +1,7 @@
 //! Unpacking compressed bodies without trusting what they say about themselves.
 //!
 //! Like opening a parcel under a press: it may only grow step by step, each step is paid for in the memory budget before it is
-//! made, and it stops at the size limit or when it has grown out of all proportion. A panic inside a decoder is the parcel's
+//! made, and it stops at the size limit. A panic inside a decoder is the parcel's
 //! fault and becomes a refusal. Weakness: the compressed bytes stay in memory until the last step, so a request briefly counts
 //! twice; zstd keeps a window as large as what it has written, which is counted as well.
 
@@ -15,10 +15,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const STEP_FIRST: usize = 64 << 10;
 /// Largest step, in bytes: also how much is done before other tasks have their turn.
 const STEP_MAX: usize = 512 << 10;
-/// Below this size, in bytes, any ratio is fine: a page of equal lines packs 500 to 1.
-const RATIO_FREE: usize = 1 << 20;
-/// Above [`RATIO_FREE`] a body may be at most this many times as large as what came over the wire.
-const RATIO_MAX: usize = 100;
 /// Largest window that a zstd frame may ask for, as a power of two: 16 MiB, the largest request.
 const ZSTD_WINDOW_LOG_MAX: u32 = 24;
 /// The first bytes of a snappy stream, against a bare block.
@@ -118,20 +114,18 @@ pub(super) async fn inflate(packing: Packing, packed: Bytes, max: usize, meter: 
     }
     let (scratch, scratch_per_byte) = packing.scratch(&packed);
     meter.grow(scratch).await?;
-    let allowed = max.min(RATIO_FREE.max(packed.len().saturating_mul(RATIO_MAX)));
     let mut decoder = packing.decoder(packed).map_err(broken)?;
     let (mut out, mut step) = (Vec::new(), STEP_FIRST);
     loop {
         // One byte more than allowed is read, to tell "exactly full" from "too large".
-        let room = step.min(allowed + 1 - out.len());
+        let room = step.min(max + 1 - out.len());
         meter.grow(room as u64 * (1 + scratch_per_byte)).await?;
         out.reserve_exact(room);
         let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(room as u64).read_to_end(&mut out)));
         match read {
             Err(_) => return Err(broken("the decoder gave up")),
             Ok(Err(error)) => return Err(broken(error)),
-            Ok(Ok(_)) if out.len() > allowed && allowed < max => return Err(bomb()),
-            Ok(Ok(_)) if out.len() > allowed => return Err(too_large(max)),
+            Ok(Ok(_)) if out.len() > max => return Err(too_large(max)),
             Ok(Ok(read)) if read < room => break,
             Ok(Ok(_)) => {}
         }
@@ -143,18 +137,11 @@ pub(super) async fn inflate(packing: Packing, packed: Bytes, max: usize, meter: 
     Ok(Bytes::from(out))
 }
 
-fn bomb() -> Fault {
-    Fault::TooLarge(format!("the body unpacks to more than {RATIO_MAX} times its size; send it with less repetition"))
-}
-
 /// A bare block states its size at the front.
 async fn snappy_block(packed: Bytes, max: usize, meter: &mut Meter) -> Result<Bytes, Fault> {
     let length = snap::raw::decompress_len(&packed).map_err(broken)?;
     if length > max {
         return Err(too_large(max));
-    }
-    if length > RATIO_FREE.max(packed.len().saturating_mul(RATIO_MAX)) {
-        return Err(bomb());
     }
     meter.grow(length as u64).await?;
     let out = catch_unwind(AssertUnwindSafe(|| snap::raw::Decoder::new().decompress_vec(&packed)));

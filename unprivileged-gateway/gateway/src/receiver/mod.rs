@@ -11,12 +11,14 @@ pub mod bind;
 mod body;
 mod call;
 mod connection;
+mod cors;
 pub mod counters;
 mod grpc;
 mod http;
 mod inflate;
 pub mod ingest;
 pub(crate) mod json;
+mod limits;
 mod preface;
 mod watch;
 
@@ -25,17 +27,19 @@ mod tests;
 
 pub use bind::BindError;
 pub use call::HEADER_BYTES_MAX;
-pub use connection::{CONNECTIONS_MAX, DRAIN, LAST_CALLS};
+pub use connection::{DRAIN, LAST_CALLS};
 
 use crate::budget::Budget;
 use crate::config::{self, Auth};
 use crate::enrich::Pods;
+use crate::scrape::client::raise_limit;
 use crate::seam::{Intake, Source};
 use crate::tls;
 use bind::listen;
 use call::Shared;
-use connection::{Door, Lobby};
+use connection::Door;
 use counters::Counters;
+use limits::Limits;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -57,6 +61,7 @@ pub struct Bound {
     auth: Auth,
     origins: Vec<String>,
     max_request: usize,
+    max_connections: usize,
     budget: Budget,
     counters: Arc<dyn Counters>,
     pods: Pods,
@@ -100,14 +105,14 @@ impl Otlp {
         }
         let mut doors = Vec::new();
         for (key, source, address, alpn) in [
-            (GRPC_KEY, Source::OtlpGrpc, config.grpc, tls::ALPN_HTTP2),
-            (HTTP_KEY, Source::OtlpHttp, config.http, tls::ALPN_HTTP1),
+            (GRPC_KEY, Source::OtlpGrpc, config.grpc, &[tls::ALPN_HTTP2][..]),
+            (HTTP_KEY, Source::OtlpHttp, config.http, &[tls::ALPN_HTTP1, tls::ALPN_HTTP2]),
         ] {
             let Some(address) = address else { continue };
             if config.auth == Auth::Unset && !address.ip().to_canonical().is_loopback() {
                 return Err(BindError::Unprotected { key, address });
             }
-            let tls = config.tls.as_ref().map(|files| tls::Server::load(files, &[alpn])).transpose()?;
+            let tls = config.tls.as_ref().map(|files| tls::Server::load(files, alpn)).transpose()?;
             let known = open.0.iter().find(|(of, at, _)| (*of, *at) == (source, address));
             let listener = match known {
                 Some((_, _, listener)) => listener.clone(),
@@ -120,6 +125,8 @@ impl Otlp {
             auth: config.auth.clone(),
             origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
             max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
+            // The other half of the descriptors is for the WAL, scraping and destinations.
+            max_connections: u64::from(config.max_connections).min(raise_limit() / 2) as usize,
             budget,
             counters,
             pods: Pods::default(),
@@ -155,7 +162,7 @@ impl Bound {
 
     /// The same, where `shutdown` says how long calls in flight may take.
     pub async fn serve_until<I: Intake>(self, intake: I, shutdown: impl Future<Output = Duration>) {
-        let lobby = Lobby::new(self.budget.limit());
+        let limits = Limits::new(self.max_connections, self.budget.limit());
         let shared = Arc::new(Shared {
             intake,
             budget: self.budget,
@@ -172,7 +179,7 @@ impl Bound {
             if let Some(tls) = door.tls.clone() {
                 watchers.spawn(tls.watch());
             }
-            doors.spawn(connection::serve(door, lobby.clone(), shared.clone(), stopped.clone()));
+            doors.spawn(connection::serve(door, limits.clone(), shared.clone(), stopped.clone()));
         }
         let _ = stop.send(Some(shutdown.await));
         while doors.join_next().await.is_some() {}

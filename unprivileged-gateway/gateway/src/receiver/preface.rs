@@ -1,13 +1,12 @@
-//! The first words of an HTTP/2 connection, read before anything is set up for it.
-//!
-//! Like asking who is there before opening: whoever stays silent is left outside, and whoever knocks at the wrong door is told
-//! where the right one is. Weakness: what was read has to be read again by the protocol, so the stream gets a small front piece.
+//! Tells HTTP/2 from HTTP/1.1 by the first bytes of a connection, which the protocol then reads again.
 
 use bytes::{Buf, Bytes};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, timeout_at};
 
 /// RFC 9113, section 3.4.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -15,26 +14,36 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const WRONG_DOOR: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this port takes OTLP over gRPC (HTTP/2); OTLP over HTTP/1.1 has a port of its own, usually 4318\n";
 
-/// Reads the preface; `None` if the peer speaks something else, leaves, or is silent. Give it a deadline.
-pub(super) async fn expect<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> Option<Prefixed<S>> {
-    let mut got = [0; PREFACE.len()];
-    let mut filled = 0;
-    while filled < got.len() {
-        match stream.read(&mut got[filled..]).await {
-            Ok(0) | Err(_) => return None,
-            Ok(read) => filled += read,
-        }
-        if got[..filled] != PREFACE[..filled] {
-            if got[..filled].iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
-                let _ = stream.write_all(WRONG_DOOR).await;
-                let _ = stream.shutdown().await;
-                // Unread bytes would turn the close into a reset, and the text would be lost on the way.
-                let _ = tokio::io::copy(&mut stream.take(READ_AFTER_ANSWER), &mut tokio::io::sink()).await;
-            }
-            return None;
-        }
+/// Reads until the protocol is known. None: the peer left, sent nothing for `idle`, or took longer than `patience` from its first byte on.
+pub(super) async fn read<S: AsyncRead + Unpin>(
+    mut stream: S,
+    idle: Duration,
+    patience: Duration,
+) -> Option<Prefixed<S>> {
+    let (mut got, mut filled) = ([0; PREFACE.len()], 0);
+    let mut deadline = Instant::now() + idle;
+    while filled < got.len() && got[..filled] == PREFACE[..filled] {
+        filled += timeout_at(deadline, stream.read(&mut got[filled..])).await.ok()?.ok().filter(|read| *read > 0)?;
+        deadline = deadline.min(Instant::now() + patience);
     }
-    Some(Prefixed { front: Bytes::from_static(PREFACE), stream })
+    Some(Prefixed { front: Bytes::copy_from_slice(&got[..filled]), stream })
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
+    pub(super) fn is_http2(&self) -> bool {
+        self.front == PREFACE[..]
+    }
+
+    /// Answers a sender of HTTP/1.1 on the gRPC listener.
+    pub(super) async fn name_the_http_port(mut self) -> io::Result<()> {
+        if self.front.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
+            self.write_all(WRONG_DOOR).await?;
+            self.shutdown().await?;
+            // Unread bytes would turn the close into a reset, and the text would be lost on the way.
+            tokio::io::copy(&mut self.take(READ_AFTER_ANSWER), &mut tokio::io::sink()).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Bytes of a request at the wrong door that are read and thrown away after the answer.

@@ -9,11 +9,11 @@
 use super::client::{Answer, Client, Fault, Line, negotiate};
 use super::rounds::{Errand, Failure, Visit};
 use crate::discovery::{Settings, Target};
-use crate::seam::{Intake, Offered, Signal, Source};
+use crate::seam::{Intake, Offered, Refusal, Signal, Source};
 use crate::telemetry::Telemetry;
 use bytes::Bytes;
 use model::envelope::{Kind, Sidecar};
-use model::scrape::{Format, How, Limits, Memory, Stamp, Sums};
+use model::scrape::{Format, How, Limits, Memory, Stamp, Sums, frames};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
@@ -48,7 +48,7 @@ fn blank() -> Memory {
     Memory::new(*SEED)
 }
 
-/// One record for the log.
+/// The series of one scrape.
 struct Page {
     body: Vec<u8>,
     sums: Sums,
@@ -71,18 +71,17 @@ impl<I: Intake> Errand for Metrics<I> {
                 self.client.ask(target, settings, &accept, &mut notes.line).await
             }
         };
-        let stamp = |begun: Instant| Stamp { at_ms: visit.at_ms, duration: begun.elapsed() };
+        let stamp = Stamp { at_ms: visit.at_ms, duration: *visit.took.get_or_init(|| begun.elapsed()) };
         let how = how(settings, self.beginnings.load(Ordering::Relaxed));
         let read = match answer {
-            Ok(answer) => read(&how, target, answer, settings, stamp(begun), &mut notes.series).await,
+            Ok(answer) => read(&how, target, answer, settings, stamp, &mut notes.series).await,
             Err(fault) => Err(fault),
         };
         let (page, error) = match read {
             Ok(page) => (page, None),
-            Err(fault) if fault.reason == Fault::BUSY => return Err(fault.into()),
             Err(fault) => {
                 let mut body = Vec::new();
-                let sums = notes.series.failed(&how, &target.labels, stamp(begun), &mut body);
+                let sums = notes.series.failed(&how, &target.labels, stamp, &mut body);
                 (Page { body, sums }, Some(fault))
             }
         };
@@ -92,7 +91,7 @@ impl<I: Intake> Errand for Metrics<I> {
             notes.series.undo();
         }
         match error {
-            Some(fault) => Err(Failure::Target(fault.text)),
+            Some(fault) => Err(fault.into()),
             None => written.map_err(|text| Failure::Ours("refused", text)),
         }
     }
@@ -116,32 +115,38 @@ impl<I: Intake> Metrics<I> {
         if page.sums.items == 0 {
             return Ok(());
         }
-        let (items, length) = (u64::from(page.sums.items), page.body.len() as u64);
+        let (body, mut left) = (Bytes::from(page.body), page.sums.items);
+        for frame in frames(&body, left) {
+            let parts = frame.parts.into_iter().map(|part| body.slice(part)).collect();
+            if let Err(refusal) = self.append(visit, parts, frame.items).await {
+                self.telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), left.into());
+                return Err(format!("{left} samples are dropped: {refusal}"));
+            }
+            left = left.saturating_sub(frame.items);
+        }
+        Ok(())
+    }
+
+    async fn append(&self, visit: &Visit, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
+        let length = body.iter().map(|part| part.len() as u64).sum();
         let offered = Offered {
             signal: Signal::Metrics,
             kind: Kind::Series,
-            items: page.sums.items,
+            items,
             sidecar: Sidecar {
                 received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
                 peer: visit.watched.target.url(),
                 ..Sidecar::default()
             },
-            body: vec![Bytes::from(page.body)],
+            body,
             source: Source::Scrape,
             origin: None,
         };
         let begun = Instant::now();
-        match self.intake.accept(offered).await {
-            Ok(()) => {
-                self.telemetry.scrapes().laid_down(begun.elapsed());
-                self.telemetry.accepted(Source::Scrape, Signal::Metrics, items, length);
-                Ok(())
-            }
-            Err(refusal) => {
-                self.telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), items);
-                Err(format!("{items} samples are dropped: {refusal}"))
-            }
-        }
+        self.intake.accept(offered).await?;
+        self.telemetry.scrapes().laid_down(begun.elapsed());
+        self.telemetry.accepted(Source::Scrape, Signal::Metrics, items.into(), length);
+        Ok(())
     }
 }
 
@@ -199,7 +204,7 @@ fn parse(
     stamp: Stamp,
     series: &mut Memory,
 ) -> Result<Page, Fault> {
-    let mut body = Vec::with_capacity(answer.body.len());
+    let mut body = Vec::with_capacity(2 * answer.body.len());
     let sums = series
         .scraped(how, &target.labels, &answer.body, format, stamp, &mut body)
         .map_err(|failure| Fault::new(failure.reason, failure.text))?;

@@ -14,7 +14,7 @@ use crate::telemetry::Summary;
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,6 +29,8 @@ const LAST_VISITS: Duration = Duration::from_secs(1);
 pub enum Failure {
     /// The target gave no usable answer: what happened, for people.
     Target(String),
+    /// The timeout passed while this gateway had no connection or memory for it. The target counts as down.
+    Busy(String),
     /// This gateway did not get round to it, which says nothing about the target: a reason from a small fixed set, and a text.
     Ours(&'static str, String),
 }
@@ -36,7 +38,7 @@ pub enum Failure {
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Failure {
         match fault.reason {
-            Fault::BUSY => Failure::Ours(fault.reason, fault.text),
+            Fault::BUSY => Failure::Busy(fault.text),
             _ => Failure::Target(fault.text),
         }
     }
@@ -67,6 +69,8 @@ pub struct Visit {
     pub at_ms: i64,
     /// Since the last visit began; none: this is the first.
     pub since: Option<Duration>,
+    /// How long the target took, where the visit goes on after its answer.
+    pub took: OnceLock<Duration>,
 }
 
 /// Who is asked now, for the page, and what the loop has counted. Cheap to clone.
@@ -120,7 +124,7 @@ impl Roll {
     }
 
     /// Strokes that brought nothing home through no fault of the target, by reason: `running` (the last visit was not over), `late`
-    /// (this machine was busy or slept), and those of [`Failure::Ours`].
+    /// (this machine was busy or slept), `busy`, and those of [`Failure::Ours`].
     pub fn missed(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.missed).clone()
     }
@@ -198,23 +202,34 @@ impl<E: Errand> Rounds<E> {
                         .begun_ms
                         .and_then(|before| u64::try_from(begun_ms - before).ok())
                         .map(Duration::from_millis);
-                    let visit = Visit { at_ms: stamp(stroke_ms, begun_ms, watched.target.interval), watched, since };
+                    let visit = Visit {
+                        at_ms: stamp(stroke_ms, begun_ms, watched.target.interval),
+                        watched,
+                        since,
+                        took: OnceLock::new(),
+                    };
                     let begun = Instant::now();
                     let error = match errand.ask(&visit, &mut out.memory).await {
                         Ok(()) => None,
                         Err(Failure::Target(text)) => Some(text.into()),
+                        Err(Failure::Busy(text)) => {
+                            roll.miss(Fault::BUSY);
+                            Some(text.into())
+                        }
                         Err(Failure::Ours(reason, text)) => {
                             visit.watched.set_skipped(&text);
                             return roll.miss(reason);
                         }
                     };
-                    let took = begun.elapsed();
+                    let took = visit.took.get().copied().unwrap_or_else(|| begun.elapsed());
                     visit.watched.set_last(Last { begun_ms: Some(begun_ms), took, error, skipped: None });
                 });
             }
             Due::Busy => roll.miss("running"),
             Due::End { watched, memory, at_ms } => {
-                visits.spawn(async move { errand.end(&Visit { watched, at_ms, since: None }, memory).await });
+                visits.spawn(async move {
+                    errand.end(&Visit { watched, at_ms, since: None, took: OnceLock::new() }, memory).await
+                });
             }
         }
     }

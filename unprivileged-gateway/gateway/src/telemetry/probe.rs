@@ -24,6 +24,35 @@ pub enum ProbeGap {
     Stacks,
 }
 
+/// Files that are named in a counter; further ones count as `other`.
+const FAULTY_FILES_MAX: usize = 200;
+
+/// Why text of a log file is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FileFault {
+    Encoding,
+    Damaged,
+    Unreadable,
+}
+
+impl FileFault {
+    /// The label, and the line of the process log.
+    fn words(self) -> (&'static str, &'static str) {
+        match self {
+            FileFault::Encoding => (
+                "encoding",
+                "a log file has bytes of another encoding, which are replaced: set `logs.files.NAME.encoding`",
+            ),
+            FileFault::Damaged => {
+                (ipc::DAMAGED, "a compressed log file is cut or corrupt, and was read up to there: `gzip -t` says more")
+            }
+            FileFault::Unreadable => {
+                (ipc::UNREADABLE, "the rest of a log file cannot be read: the probe's log has the error")
+            }
+        }
+    }
+}
+
 /// A family of the probe's counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -51,6 +80,7 @@ struct State {
     start: Option<[u8; 16]>,
     dials: BTreeMap<(Kind, String), Dial>,
     gaps: BTreeMap<ProbeGap, u64>,
+    file_faults: BTreeMap<(String, FileFault), u64>,
     caps: Caps,
     rss_bytes: u64,
     hz_now: u32,
@@ -72,6 +102,17 @@ impl Probe {
     /// Log bytes, or windows of stacks, that the probe could not supply.
     pub fn gap(&self, gap: ProbeGap, amount: u64) {
         *self.state().gaps.entry(gap).or_default() += amount;
+    }
+
+    /// Counts a fault of a log file, and logs its first one.
+    pub fn file_fault(&self, path: &str, fault: FileFault) {
+        let faults = &mut self.state().file_faults;
+        let is_named = faults.len() < FAULTY_FILES_MAX || faults.contains_key(&(path.to_owned(), fault));
+        let count = faults.entry((if is_named { path } else { "other" }.to_owned(), fault)).or_default();
+        *count += 1;
+        if *count == 1 {
+            tracing::warn!(path, "{}", fault.words().1);
+        }
     }
 
     /// The probe's word on itself; `start` tells one run of it from another.
@@ -148,7 +189,14 @@ impl Probe {
         for (stream, gap) in [("log_bytes", ProbeGap::LogBytes), ("stacks", ProbeGap::Stacks)] {
             gaps.count(vec![("stream", stream.to_owned())], state.gaps.get(&gap).copied().unwrap_or_default());
         }
-        let mut families = vec![connected, rate, caps, resident, seconds, gaps];
+        let mut faults = Family::counter(
+            "bulkhead_log_file_faults",
+            "Times that text of a log file was missing: a chunk in another encoding, a damaged .gz file, an error of reading.",
+        );
+        for ((path, fault), count) in &state.file_faults {
+            faults.count(vec![("filename", path.clone()), ("reason", fault.words().0.to_owned())], *count);
+        }
+        let mut families = vec![connected, rate, caps, resident, seconds, gaps, faults];
         families.extend(state.counters());
         families
     }

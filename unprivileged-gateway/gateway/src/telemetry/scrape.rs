@@ -221,10 +221,8 @@ impl Scrapes {
             "prometheus_target_scrape_pool_target_limit",
             "Most targets that the job may have; 0: no limit.",
         );
-        let mut missed = Family::counter(
-            "bulkhead_scrapes_missed",
-            "Scrapes that this gateway left out or lost, by reason; nothing is said of their targets.",
-        );
+        let mut missed =
+            Family::counter("bulkhead_scrapes_missed", "Scrapes that this gateway left out or lost, by reason.");
         let counts = roll.missed();
         for reason in ["busy", "late", "refused", "running"] {
             let labels = [component(SCRAPE_ID), vec![("reason", reason.to_owned())]].concat();

@@ -84,6 +84,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
         ..ipc::Status::default()
     };
     telemetry.probe().status([1; 16], &status);
+    telemetry.probe().file_fault("/var/log/app.log", FileFault::Encoding);
     scraped(&telemetry);
     let mut destinations = Vec::new();
     for info in [loki("logs"), tempo(), pyroscope(), mimir()] {

@@ -5,6 +5,7 @@
 //! [`LINE_BYTES_MAX`], shorter than in Loki; the page shows lines, it does not archive them.
 
 use super::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
+use model::ansi;
 use model::chunk::{FileLabels, join};
 use model::envelope::Sidecar;
 use model::loki::{JOURNAL, is_on_lines};
@@ -163,7 +164,7 @@ fn file_line(line: &join::Line<'_>) -> Line {
     Line {
         at: line.at,
         level: level.unwrap_or(UNKNOWN),
-        line: cut(&String::from_utf8_lossy(&line.text), LINE_BYTES_MAX).into(),
+        line: cut(&String::from_utf8_lossy(&ansi::strip(&line.text)), LINE_BYTES_MAX).into(),
         metadata: metadata.into_iter().collect(),
         trace_id: Default::default(),
         span_id: Default::default(),
@@ -278,7 +279,7 @@ fn line(record: &LogRecord, sidecar: &Sidecar) -> Line {
     Line {
         at: at.unwrap_or(sidecar.received_at),
         level,
-        line: text(record.body.as_ref(), LINE_BYTES_MAX).into(),
+        line: String::from_utf8_lossy(&ansi::strip(text(record.body.as_ref(), LINE_BYTES_MAX).as_bytes())).into(),
         metadata: metadata.into(),
         trace_id: record.trace_id.as_slice().try_into().unwrap_or_default(),
         span_id: record.span_id.as_slice().try_into().unwrap_or_default(),

@@ -110,6 +110,13 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
 }
 
 #[test]
+fn colour_codes_are_left_out_of_the_text() {
+    let view = view();
+    view.logs(1, &sidecar(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
+    assert_eq!(texts(&ask(&view, LogFilter::default())), ["payment failed"]);
+}
+
+#[test]
 fn every_filter_narrows_and_all_hold_together() {
     let view = shop();
     let newest_first = ask(&view, LogFilter::default());

@@ -176,6 +176,7 @@ fn store_loki(
             let bytes = bytes?;
             let entry = Entry::read(bytes)?;
             tick(record, faults, door, Lane::Loki, find_id(entry.line));
+            record.door(door).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
                     "lane": Lane::Loki, "labels": labels, "ts_ns": entry.at_ns().to_string(),

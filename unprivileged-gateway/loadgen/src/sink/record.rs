@@ -60,6 +60,8 @@ pub struct Door {
     pub records: u64,
     /// Records stored that carried no number.
     pub unnumbered: u64,
+    /// Of Loki's records: the length of their lines.
+    pub line_bytes: u64,
 }
 
 /// One sender's register, as printed.

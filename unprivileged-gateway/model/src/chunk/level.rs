@@ -1,20 +1,26 @@
-//! A guess at a line's level from its first words.
+//! Finds the level of a log line in its first bytes.
 //!
-//! A doctor's glance across the waiting room: quick, usually right, and no diagnosis. Looked for in this order: a key
-//! (`level`, `lvl`, `severity` in JSON or logfmt), klog's first letter, a level's name as a word of its own. Weakness: a line
-//! that merely speaks of an ERROR early on is taken for one; Loki's own guess has the same one.
+//! The first of these counts: klog's letter, a key of logfmt, a field of the outermost JSON object, a level's name as a word of its own.
+//! Quoted text, inner objects, addresses and values of other keys are passed over. Limitation: ERROR in early prose is taken for a level.
 
 /// Bytes that are looked at.
 const LOOK_BYTES: usize = 512;
 /// A bare word counts only this early in the line; later it is prose.
 const WORD_WITHIN_BYTES: usize = 96;
 
-const KEYS: [&[u8]; 3] = [b"level", b"lvl", b"severity"];
+/// As `log.level`, `@level` and `SeverityText` read in small letters without punctuation.
+const KEYS: [&[u8]; 8] =
+    [b"level", b"lvl", b"severity", b"loglevel", b"levelname", b"severitytext", b"detectedlevel", b"l"];
 
 /// One of Loki's canonical names, if the line says. Pure; never panics.
 pub fn detect(line: &[u8]) -> Option<&'static str> {
-    let line = line.get(..LOOK_BYTES).unwrap_or(line);
-    keyed(line).or_else(|| klog(line)).or_else(|| word(line))
+    let line = crate::ansi::strip(line.get(..LOOK_BYTES).unwrap_or(line));
+    // Docker's files wrap the line in an object.
+    if let Some(inner) = line.strip_prefix(br#"{"log":""#) {
+        let inner = &inner[..quoted_len(inner, b'"')];
+        return detect(&inner.iter().copied().filter(|byte| *byte != b'\\').collect::<Vec<u8>>());
+    }
+    klog(&line).or_else(|| scan(&line))
 }
 
 /// Loki's canonical name of what programs call a level, in any case.
@@ -32,32 +38,59 @@ pub fn named(name: &[u8]) -> Option<&'static str> {
     NAMES.iter().find(|(_, names)| names.iter().any(is)).map(|(level, _)| *level)
 }
 
-fn keyed(line: &[u8]) -> Option<&'static str> {
-    for (at, window) in line.windows(3).enumerate() {
-        // Each key is met at its first letter, at the line's start or behind something that is no letter.
-        if !matches!(window[0] | 0x20, b'l' | b's') || at > 0 && line[at - 1].is_ascii_alphanumeric() {
-            continue;
+fn scan(line: &[u8]) -> Option<&'static str> {
+    let (mut at, mut depth) = (0, 0_u32);
+    while let Some(&byte) = line.get(at) {
+        let (before, mut end) = (at.checked_sub(1).map(|at| line[at]), at + 1);
+        let mut found = None;
+        match byte {
+            // Elastic's schema has the level in an object `log`.
+            b'{' => depth += u32::from(!line[..at].ends_with(br#""log":"#)),
+            b'}' => depth = if depth > 1 || line.get(end) != Some(&b',') { depth.saturating_sub(1) } else { depth },
+            b'"' | b'\'' if byte == b'"' || depth > 0 || before == Some(b'=') => {
+                let text = &line[end..end + quoted_len(&line[end..], byte)];
+                end = (end + text.len() + 1).min(line.len());
+                let is_column = depth == 0 && matches!(before, None | Some(b',' | b';' | b'\t')) && is_capital(text);
+                found = if is_column { named(text) } else { keyed(text, &line[end..]).filter(|_| depth <= 1) };
+            }
+            _ if byte.is_ascii_alphabetic() => {
+                end += line[end..].iter().take_while(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.')).count();
+                let (token, rest) = (&line[at..end], &line[end..]);
+                if depth <= 1 && matches!(before, None | Some(b' ' | b'\t' | b',' | b'|' | b'[' | b'{')) {
+                    found = keyed(token, rest);
+                }
+                if depth == 0 && end <= WORD_WITHIN_BYTES {
+                    found = found.or_else(|| word(before, token, rest.first().copied()));
+                }
+            }
+            _ => {}
         }
-        let rest = &line[at..];
-        let Some(key) =
-            KEYS.iter().find(|key| rest.get(..key.len()).is_some_and(|start| start.eq_ignore_ascii_case(key)))
-        else {
-            continue;
-        };
-        let mut value = &rest[key.len()..];
-        let mut joined = false;
-        while let Some((&first, after)) = value.split_first()
-            && matches!(first, b'"' | b'\\' | b' ' | b':' | b'=')
-        {
-            joined |= matches!(first, b':' | b'=');
-            value = after;
+        if found.is_some() {
+            return found;
         }
-        let end = value.iter().position(|b| !b.is_ascii_alphabetic()).unwrap_or(value.len());
-        if joined && let Some(level) = named(&value[..end]) {
-            return Some(level);
-        }
+        at = end;
     }
     None
+}
+
+/// Length of the text before its closing quote.
+fn quoted_len(text: &[u8], quote: u8) -> usize {
+    let mut at = 0;
+    while text.get(at).is_some_and(|byte| *byte != quote) {
+        at += if text[at] == b'\\' { 2 } else { 1 };
+    }
+    at.min(text.len())
+}
+
+/// The level in `rest`, if it follows a key of levels.
+fn keyed(key: &[u8], rest: &[u8]) -> Option<&'static str> {
+    let [b':' | b'=', value @ ..] = rest.trim_ascii_start() else { return None };
+    let value = &value[value.iter().take_while(|b| matches!(b, b' ' | b'"' | b'\'')).count()..];
+    let level = named(&value[..value.iter().take_while(|b| b.is_ascii_alphabetic()).count()])?;
+    let letters = || key.iter().filter(|b| b.is_ascii_alphanumeric()).map(u8::to_ascii_lowercase);
+    // `LOG_LEVEL=debug` is a variable of the environment.
+    let is_variable = key.contains(&b'_') && !key.iter().any(u8::is_ascii_lowercase);
+    (!is_variable && KEYS.iter().any(|known| letters().eq(known.iter().copied()))).then_some(level)
 }
 
 /// `I0102 15:04:05.000000 ...`
@@ -77,25 +110,21 @@ fn klog(line: &[u8]) -> Option<&'static str> {
 }
 
 /// A level in capitals, or in small letters between brackets or before a colon.
-fn word(line: &[u8]) -> Option<&'static str> {
-    let line = line.get(..WORD_WITHIN_BYTES).unwrap_or(line);
-    let mut from = 0;
-    while let Some(start) = line[from..].iter().position(u8::is_ascii_alphabetic).map(|at| from + at) {
-        let end = line[start..].iter().position(|b| !b.is_ascii_alphanumeric()).map_or(line.len(), |at| start + at);
-        let word = &line[start..end];
-        let before = start.checked_sub(1).map(|at| line[at]);
-        let capital = word.len() > 2 && word.iter().all(u8::is_ascii_uppercase);
-        let marked = matches!(before, Some(b'[' | b'<' | b'(')) || before.is_none() && line.get(end) == Some(&b':');
-        if (capital || marked)
-            && before != Some(b'_')
-            && line.get(end) != Some(&b'_')
-            && let Some(level) = named(word)
-        {
-            return Some(level);
-        }
-        from = end;
+fn word(before: Option<u8>, token: &[u8], after: Option<u8>) -> Option<&'static str> {
+    if matches!(before, Some(b'/' | b'=' | b'?' | b'&' | b'_')) || after == Some(b'=') {
+        return None;
     }
-    None
+    // Monolog writes `channel.ERROR:`.
+    let last = token.rsplit(|b| *b == b'.').find(|part| !part.is_empty())?;
+    match (before, after) {
+        _ if is_capital(last) => named(last),
+        (Some(b'[' | b'<' | b'('), Some(b']' | b'>' | b')' | b' ' | b':')) | (None, Some(b':')) => named(token),
+        _ => None,
+    }
+}
+
+fn is_capital(word: &[u8]) -> bool {
+    word.iter().all(u8::is_ascii_uppercase)
 }
 
 #[cfg(test)]
@@ -105,7 +134,18 @@ mod tests {
 
     #[test]
     fn levels_are_found_where_programs_write_them() {
-        let table: [(&str, Option<&str>); 20] = [
+        let table = [
+            (r#"192.0.2.7 - - "GET /log?level=error HTTP/1.1" 200"#, None),
+            ("GET /ERROR/log?a=1&level=error", None),
+            (r#"msg="search for \"x\" level=error ERROR" level=info"#, Some("info")),
+            (r#"{"filter":{"level":"error"},"level":"info"}"#, Some("info")),
+            (r#"{"msg":"ERROR","log":{"level":"warn"}}"#, Some("warn")),
+            (r#"{"levelname": "ERROR"}"#, Some("error")),
+            ("DEBUG=false LOG_LEVEL=debug battery_level=critical", None),
+            ("INFO set level=debug", Some("info")),
+            ("[2026-01-01] app.ERROR: x", Some("error")),
+            (r#""2026-01-01","WARN","x""#, Some("warn")),
+            ("\x1b[31mERROR\x1b[0m x", Some("error")),
             (r#"{"ts":1,"level":"warn","msg":"x"}"#, Some("warn")),
             (r#"{"severity" : "ERROR","message":"level"}"#, Some("error")),
             (r#"{"log":"{\"lvl\":\"dbg\"}"}"#, Some("debug")),

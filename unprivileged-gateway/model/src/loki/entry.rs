@@ -18,7 +18,7 @@ use super::value::{Any, Odd, hex, text};
 use crate::wire::{Fault, Fields, Value, close, len_key, open, put_bytes, put_varint, varint_len};
 
 /// Stands at the end of a line that was cut.
-pub(super) const CUT_MARKER: &[u8] = b"...[cut]";
+pub const CUT_MARKER: &[u8] = b"...[cut]";
 
 /// Field of a stream that holds its entries.
 pub(super) const ENTRY: u8 = 2;

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 pub use encoder::lines::{LineAdded, RefusedLine};
 pub use encoder::{Encoder, Filled, Packing};
+pub use entry::CUT_MARKER;
 pub use label::metadata_name;
 pub use resource::{JOURNAL, is_on_lines};
 

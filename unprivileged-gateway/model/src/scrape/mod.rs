@@ -9,6 +9,7 @@
 //! Weakness: a target that shuffles its series at every scrape is looked up through a table that has to be built anew each time,
 //! which costs about three times as much.
 
+mod frames;
 mod labels;
 mod round;
 mod shelf;
@@ -20,7 +21,8 @@ use shelf::Shelf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use round::{AHEAD_MAX_MS, RECORD_BYTES_MAX, REPORT};
+pub use frames::{Frame, frames};
+pub use round::{AHEAD_MAX_MS, REPORT};
 
 /// Added to a key, it finds nothing any more, however often.
 const RENEWED: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -164,6 +166,25 @@ impl Memory {
         stamp: Stamp,
         out: &mut Vec<u8>,
     ) -> Result<Sums, Failure> {
+        let read = self.read(how, target, body, format, stamp, out);
+        let is_malformed =
+            format != Format::Protobuf && read.as_ref().is_err_and(|failure| failure.reason == "malformed");
+        match is_malformed.then(|| tidied(body)).flatten() {
+            Some(body) => self.read(how, target, &body, format, stamp, out),
+            None => read,
+        }
+    }
+
+    fn read(
+        &mut self,
+        how: &How,
+        target: &Labels,
+        body: &[u8],
+        format: Format,
+        stamp: Stamp,
+        out: &mut Vec<u8>,
+    ) -> Result<Sums, Failure> {
+        self.tried = [0; 3];
         self.settle();
         self.renew(how);
         let mut round = Round::new(self, how, target, stamp, out);
@@ -242,6 +263,17 @@ impl Memory {
             self.made_with = Some((how.rules.clone(), how.limits, how.honor_labels));
         }
     }
+}
+
+/// A page without a byte order mark, carriage returns at line ends and blanks behind a type. None: it has none of them.
+fn tidied(body: &[u8]) -> Option<Vec<u8>> {
+    let lines = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).split(|byte| *byte == b'\n');
+    let lines = lines.map(|line| match line.starts_with(b"# TYPE") {
+        true => line.trim_ascii_end(),
+        false => line.strip_suffix(b"\r").unwrap_or(line),
+    });
+    let len = lines.clone().map(|line| line.len() + 1).sum::<usize>() - 1;
+    (len < body.len()).then(|| lines.flat_map(|line| line.iter().chain(b"\n")).copied().take(len).collect())
 }
 
 #[cfg(test)]

@@ -24,8 +24,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Samples further ahead of the scrape are dropped, as Prometheus does. Unit: milliseconds.
 pub const AHEAD_MAX_MS: i64 = 10 * 60 * 1000;
-/// One record, which must fit the log (64 MiB).
-pub const RECORD_BYTES_MAX: usize = 60 << 20;
+/// The series of a scrape may take so many times the size of its body, or [`OUT_BYTES_MIN`]: each carries the labels of its target.
+const GROWTH_MAX: usize = 6;
+const OUT_BYTES_MIN: usize = 60 << 20;
 /// What is said of every scrape, beside what the target says.
 pub const REPORT: [&str; 5] = [
     "up",
@@ -121,6 +122,7 @@ pub(super) struct Round<'a> {
     out: &'a mut Vec<u8>,
     /// Where this record begins in `out`, and the shelf ended.
     begin: usize,
+    out_max: usize,
     end: End,
     extra: Vec<Extra>,
     walk: Walk,
@@ -157,6 +159,7 @@ impl<'a> Round<'a> {
             form: Form::new(target),
             stamp,
             begin: out.len(),
+            out_max: OUT_BYTES_MIN,
             out,
             end: memory.shelf.end(),
             extra: memory.extra.clone(),
@@ -173,6 +176,7 @@ impl<'a> Round<'a> {
     }
 
     pub(super) fn body(&mut self, body: &[u8], format: Format) -> Result<(), Failure> {
+        self.out_max = OUT_BYTES_MIN.max(body.len().saturating_mul(GROWTH_MAX));
         let limit = self.how.limits.body;
         if limit > 0 && body.len() as u64 > limit {
             let text = format!("the body has {} bytes, the limit is {limit}", body.len());
@@ -281,7 +285,7 @@ impl<'a> Round<'a> {
         self.passed += 1;
         self.sums.added += u32::from(card >= self.end.cards && !again);
         let limit = self.how.limits.samples;
-        if (limit > 0 && self.passed > limit) || self.out.len() - self.begin > RECORD_BYTES_MAX {
+        if (limit > 0 && self.passed > limit) || self.out.len() - self.begin > self.out_max {
             return None;
         }
         self.sums.items += 1;

@@ -298,3 +298,29 @@ fn the_time_at_which_counting_began_is_written_where_somebody_wants_it() {
         assert_eq!(found, expected);
     }
 }
+
+#[test]
+fn pages_from_windows_mean_the_same() {
+    let page = "# HELP a_total Help.\n# TYPE a_total counter\na_total{b=\"c\"} 1\n";
+    let expected = Target::new(How::default()).rows(page);
+    for page in [page.replace('\n', "\r\n"), format!("\u{feff}{page}"), page.replace("counter", "counter ")] {
+        assert_eq!(Target::new(How::default()).rows(&page), expected, "{page:?}");
+    }
+}
+
+#[test]
+fn a_scrape_larger_than_a_wal_record_is_several_frames_that_each_know_their_family() {
+    let series: String = (0..32_000).map(|n| format!("a{{n=\"{n}\",pad=\"{}\"}} 1\n", "x".repeat(2_000))).collect();
+    let (mut target, mut out) = (Target::new(How::default()), Vec::new());
+    let (body, stamp) = (format!("# HELP a Its help.\n{series}"), target.stamp());
+    let sums = target.memory.scraped(&target.how, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out);
+    let mut left = sums.expect("it is taken").items;
+    for frame in frames(&out, left) {
+        let raw: Vec<&[u8]> = frame.parts.into_iter().map(|part| &out[part]).collect();
+        let raw = raw.concat();
+        assert!(raw.len() < 9 << 20 && memchr::memmem::find(&raw, b"Its help.").is_some());
+        assert_eq!(parts(&raw).filter(|part| matches!(part, Ok(Part::Series(_)))).count(), frame.items as usize);
+        left -= frame.items;
+    }
+    assert!(left == 0 && out.len() > 60 << 20);
+}

@@ -18,6 +18,9 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 /// A book is closed after this much time, so a silent series is forgotten after one to two of it. Unit: milliseconds.
 const IDLE_MS: i64 = 3_600_000;
 
+/// How far the samples of a sum may run ahead of its deltas when more than one comes in a millisecond.
+const AHEAD_MS: i64 = 10_000;
+
 /// XXH3-128 of a label set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Key(u64, u64);
@@ -229,24 +232,24 @@ impl Memory {
         order
     }
 
-    /// Adds a delta to the running sum of its series: `add` gets what there was and gives what there is. None: the point is not newer
-    /// than the last one, so it has been added already. `lost` grows by the running sums that had to go for this one.
+    /// Adds a delta to the running sum of its series, whatever its time: several workers may feed one series. `add` gets what there was and
+    /// gives what there is. `at_ms` becomes the time of the sample, which is later than the one before. `lost` grows by the running sums that
+    /// had to go for this one. None: samples are [`AHEAD_MS`] ahead already, so the sum goes out with a later one.
     pub(super) fn add(
         &mut self,
         key: Key,
-        at_ms: i64,
+        (at_ms, received_ms): (&mut i64, i64),
         lost: &mut u32,
         add: impl FnOnce(Option<Sum>) -> Sum,
     ) -> Option<&Sum> {
         let before = self.sums.take(key);
-        let old = before.as_ref().is_some_and(|before| at_ms <= before.at_ms);
-        let now = match before {
-            Some(before) if old => before,
-            before => Running { at_ms, sum: add(before.map(|before| before.sum)) },
-        };
-        let gone = self.sums.put(key, now, self.room[1]);
+        let last_ms = before.as_ref().map_or(i64::MIN, |before| before.at_ms);
+        let is_written = last_ms < received_ms.max(*at_ms).saturating_add(AHEAD_MS);
+        *at_ms = (*at_ms).max(last_ms + i64::from(is_written));
+        let gone =
+            self.sums.put(key, Running { at_ms: *at_ms, sum: add(before.map(|before| before.sum)) }, self.room[1]);
         *lost = lost.saturating_add(u32::try_from(gone).unwrap_or(u32::MAX));
-        if old { None } else { self.sums.new.get(&key).map(|running| &running.sum) }
+        self.sums.new.get(&key).map(|running| &running.sum).filter(|_| is_written)
     }
 
     /// Nothing is remembered that could change what is written.

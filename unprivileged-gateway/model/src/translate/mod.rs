@@ -55,7 +55,7 @@ pub struct Sums {
     /// Data points translated.
     pub points: u32,
     pub exemplars: u32,
-    /// Points that were there before, and deltas that are no newer than the last one of their series. Nothing of them was written.
+    /// Points that were there before, and deltas of a request that was sent again. Nothing of them was written.
     pub repeated: u32,
     /// Points with a time more than ten minutes after their receipt, as with scraped samples. Nothing of them was written.
     pub too_far_ahead: u32,
@@ -87,6 +87,8 @@ pub struct Translator {
     native: Native,
     /// Series of late points, until the round ends.
     late: Vec<u8>,
+    /// Whether the request at hand came before, once a delta has asked; kept from round to round.
+    is_retry: Option<bool>,
 }
 
 /// Says which layout, and which rules for names, a checkpoint was made with.
@@ -103,7 +105,7 @@ impl Translator {
     pub fn new(room: usize) -> Translator {
         let (row, beside) = (Row::default(), Row::default());
         let (classic, native) = (Buckets::default(), Native::default());
-        Translator { memory: Memory::new(room), row, beside, classic, native, late: Vec::new() }
+        Translator { memory: Memory::new(room), row, beside, classic, native, late: Vec::new(), is_retry: None }
     }
 
     /// Appends one round of a request to `out`, as `prometheus.WriteRequest`: series with sorted labels, and the metadata of their families.

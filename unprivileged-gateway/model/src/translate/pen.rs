@@ -110,8 +110,10 @@ impl Pen<'_, '_> {
 
     /// Those of a point that belong to the series at hand.
     pub(super) fn exemplars(&mut self, point: &Common<'_>, belongs: impl Fn(f64) -> bool) -> Result<(), Odd> {
-        let mut own = point.exemplars.iter().filter(|exemplar| belongs(exemplar.value));
-        own.try_for_each(|exemplar| self.exemplar(exemplar, point.at_ms))
+        let mut own: Vec<_> = point.exemplars.iter().filter(|exemplar| belongs(exemplar.value)).collect();
+        // Receivers take them in order of time; that of a delta is known only once it was added.
+        own.sort_by_key(|exemplar| exemplar.at_ms.unwrap_or(point.at_ms));
+        own.into_iter().try_for_each(|exemplar| self.exemplar(exemplar, point.at_ms))
     }
 
     /// An OTLP `Exemplar` of the series at hand. Its attributes stay away if there are more than receivers take.

@@ -28,7 +28,6 @@ pub(super) struct Family<'a> {
 pub(super) struct Common<'a> {
     pub(super) at_ms: i64,
     pub(super) ended: bool,
-    /// By time.
     pub(super) exemplars: Vec<Exemplar<'a>>,
 }
 
@@ -40,8 +39,8 @@ struct Places {
 }
 
 impl Walk<'_, '_> {
-    /// Lays the point's attributes on the row and hands the fields of its kind to `other`. None: no receiver takes its labels, or its time
-    /// is too far ahead.
+    /// Lays the point's attributes on the row and hands the fields of its kind to `other`. None: no receiver takes its labels, its time
+    /// is too far ahead, or it is a delta that was added before.
     fn common<'a>(
         &mut self,
         family: &Family<'_>,
@@ -50,9 +49,10 @@ impl Walk<'_, '_> {
         mut other: impl FnMut(u32, Value<'a>) -> Result<(), Fault>,
     ) -> Result<Option<Common<'a>>, Odd> {
         let mut common = Common { at_ms: self.received_ms, ended: false, exemplars: Vec::new() };
+        let mut time = None;
         for field in Fields(point) {
             match field? {
-                (3, Value::Fixed64(time)) => common.at_ms = milliseconds(time).unwrap_or(self.received_ms),
+                (3, Value::Fixed64(ns)) => time = milliseconds(ns),
                 (n, Value::Bytes(attribute)) if n == at.attributes => self.pen.row.attribute(attribute)?,
                 (n, Value::Varint(flags)) if n == at.flags => common.ended = flags & NO_RECORDED_VALUE != 0,
                 (n, Value::Bytes(exemplar)) if n == at.exemplars => {
@@ -63,13 +63,16 @@ impl Walk<'_, '_> {
                 (n, value) => other(n, value)?,
             }
         }
+        common.at_ms = time.unwrap_or(self.received_ms);
+        // Without a time, the next delta of the same size has the same bytes.
+        if family.delta && time.is_some() && self.is_retry() {
+            return self.pen.repeated().map(|()| None);
+        }
         // Without a time of receipt there is nothing to compare with.
         if self.received_ms > 0 && common.at_ms > self.received_ms.saturating_add(AHEAD_MAX_MS) {
             self.pen.sums.too_far_ahead += 1;
             return Ok(None);
         }
-        let at_ms = common.at_ms;
-        common.exemplars.sort_by_key(|exemplar| exemplar.at_ms.unwrap_or(at_ms));
         if !self.pen.row.settle() {
             self.unfit("a series would have more than 128 labels, or one longer than 16 KiB");
             return Ok(None);
@@ -92,6 +95,12 @@ impl Walk<'_, '_> {
         order != Order::Repeated
     }
 
+    /// A point gives no sample: a delta is in the next one of its sum, any other was there before.
+    fn unwritten(&mut self, family: &Family<'_>) -> Result<(), Odd> {
+        self.pen.sums.points += u32::from(family.delta);
+        if family.delta { Ok(()) } else { self.pen.repeated() }
+    }
+
     pub(super) fn unfit(&mut self, why: &'static str) {
         self.pen.sums.unfit += 1;
         self.pen.sums.why.get_or_insert(why);
@@ -109,7 +118,7 @@ impl Walk<'_, '_> {
             }
             Ok(())
         })?;
-        let Some(common) = common else { return Ok(()) };
+        let Some(mut common) = common else { return Ok(()) };
         // A point that says neither that it has a value nor that it has none has none.
         let value = value.filter(|_| !common.ended);
         let begun = self.pen.begin((family.name, ""), None);
@@ -121,14 +130,14 @@ impl Walk<'_, '_> {
                 (Some(Sum::Number(sum)), Some(value)) => Sum::Number(sum + value),
                 (_, Some(value)) => Sum::Number(value),
             };
-            let sum = self.memory.add(key, common.at_ms, &mut self.pen.sums.restarted, add);
+            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
             sum.map(|sum| if let Sum::Number(sum) = sum { *sum } else { STALE })
         } else {
             self.is_new(key, common.at_ms).then(|| value.unwrap_or(STALE))
         };
         let Some(shown) = shown else {
             self.pen.take_back(begun);
-            return self.pen.repeated();
+            return self.unwritten(family);
         };
         self.pen.value(shown, common.at_ms);
         self.pen.exemplars(&common, |_| true)?;
@@ -159,7 +168,7 @@ impl Walk<'_, '_> {
             }
             Ok(())
         })?;
-        let Some(common) = common else { return Ok(()) };
+        let Some(mut common) = common else { return Ok(()) };
         if !fits || self.pen.row.bytes().saturating_mul(now.bounds.len()) > POINT_BYTES_MAX {
             self.unfit("a histogram has too many bounds, or too many for its labels");
             return Ok(());
@@ -183,12 +192,12 @@ impl Walk<'_, '_> {
             }
             _ => Sum::Classic(Box::new(now.clone())),
         };
-        let sum = self.memory.add(key, common.at_ms, &mut self.pen.sums.restarted, add);
+        let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
         self.pen.sums.restarted += restarted;
         match sum {
             Some(Sum::Classic(sum)) => sum.put(&mut self.pen, family.name, &common),
             Some(_) => now.put(&mut self.pen, family.name, &common),
-            None => self.pen.repeated(),
+            None => self.unwritten(family),
         }
     }
 
@@ -217,7 +226,7 @@ impl Walk<'_, '_> {
             }
             Ok(())
         })?;
-        let Some(common) = common else { return Ok(()) };
+        let Some(mut common) = common else { return Ok(()) };
         if let Err(why) = now.read(scale, &positive, &negative)? {
             self.unfit(why);
             return Ok(());
@@ -241,7 +250,7 @@ impl Walk<'_, '_> {
                     Sum::Native(Box::new(now.clone()))
                 }
             };
-            let sum = self.memory.add(key, common.at_ms, &mut self.pen.sums.restarted, add);
+            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
             self.pen.sums.restarted += restarted;
             sum.map(|sum| if let Sum::Native(sum) = sum { &**sum } else { &*now })
         } else {
@@ -249,7 +258,7 @@ impl Walk<'_, '_> {
         };
         let Some(shown) = shown else {
             self.pen.take_back(begun);
-            return self.pen.repeated();
+            return self.unwritten(family);
         };
         match common.ended {
             true => Native::put_stale(self.pen.out, common.at_ms),

@@ -19,6 +19,7 @@ use crate::prometheus_name::{self as names, Shape};
 use crate::series::{LABEL_BYTES_MAX, Type};
 use crate::wire::{Fault, Fields, Value};
 use std::borrow::Cow;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// `AggregationTemporality`.
 const DELTA: u64 = 1;
@@ -41,10 +42,23 @@ pub(super) fn request(
     let until = out.len() + ROUND_BYTES;
     let received_ms = (sidecar.received_at / 1_000_000) as i64;
     translator.memory.at(received_ms);
-    let Translator { memory, row, beside, classic, native, late } = translator;
+    let Translator { memory, row, beside, classic, native, late, is_retry } = translator;
+    is_retry.take_if(|_| from == Place::default());
     late.clear();
     let pen = Pen { row, beside, out, late, is_late: false, sums: Sums::default() };
-    let mut walk = Walk { memory, classic, native, pen, until, received_ms, skip: from.0, done: from.0, full: false };
+    let mut walk = Walk {
+        request: (raw, sidecar),
+        is_retry,
+        memory,
+        classic,
+        native,
+        pen,
+        until,
+        received_ms,
+        skip: from.0,
+        done: from.0,
+        full: false,
+    };
     let mut fields = Fields(raw);
     let (mut resource, mut at) = (0, 0);
     while let Some(field) = fields.next() {
@@ -68,6 +82,8 @@ pub(super) fn request(
 }
 
 pub(super) struct Walk<'t, 'o> {
+    request: (&'t [u8], &'t Sidecar),
+    is_retry: &'t mut Option<bool>,
     pub(super) memory: &'t mut Memory,
     /// Room for the point at hand.
     pub(super) classic: &'t mut Buckets,
@@ -103,6 +119,15 @@ fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, Fault> {
 }
 
 impl Walk<'_, '_> {
+    /// Whether the same request came before: its sender did not see the answer. Times cannot tell, since those of workers cross.
+    pub(super) fn is_retry(&mut self) -> bool {
+        let (raw, sidecar) = self.request;
+        *self.is_retry.get_or_insert_with(|| {
+            let pod = sidecar.known_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
+            self.memory.meet(xxh3_128_with_seed(raw, pod).into(), 0) == Order::Repeated
+        })
+    }
+
     fn is_full(&mut self) -> bool {
         self.full |= self.pen.out.len() + self.pen.late.len() >= self.until;
         self.full
@@ -140,6 +165,9 @@ impl Walk<'_, '_> {
         row.back_to(Mark::default());
         let mut service = Service::default();
         for (name, value) in sidecar.known_of(at) {
+            if let Some(part) = service.origin(name.as_bytes()) {
+                value.as_bytes().clone_into(part);
+            }
             match service.part(name.as_bytes()) {
                 Some(part) => value.as_bytes().clone_into(part),
                 None => row.set(&names::label(name), value.as_bytes()),
@@ -152,7 +180,7 @@ impl Walk<'_, '_> {
                 taken => taken?,
             }
         }
-        Ok([job(&service.namespace, &service.name), service.instance])
+        Ok([job(&service.namespace, &service.name), service.instance()])
     }
 
     fn target_info(&mut self) {
@@ -250,9 +278,32 @@ struct Service {
     namespace: Vec<u8>,
     name: Vec<u8>,
     instance: Vec<u8>,
+    /// Values of [`ORIGIN`].
+    origin: [Vec<u8>; ORIGIN.len()],
 }
 
+/// Attributes that tell instances apart where `service.instance.id` is missing.
+const ORIGIN: [&str; 6] =
+    ["k8s.namespace.name", "k8s.pod.name", "k8s.container.name", "k8s.pod.uid", "host.name", "container.id"];
+
 impl Service {
+    /// Its id; else `namespace.pod.container`, as OpenTelemetry's conventions for Kubernetes have it; else whatever names its origin.
+    fn instance(self) -> Vec<u8> {
+        let [namespace, pod, container, uid, host, container_id] = self.origin;
+        if self.instance.is_empty() && !pod.is_empty() {
+            return [namespace, pod, container]
+                .into_iter()
+                .filter(|part| !part.is_empty())
+                .collect::<Vec<_>>()
+                .join(&b'.');
+        }
+        [self.instance, uid, host, container_id].into_iter().find(|id| !id.is_empty()).unwrap_or_default()
+    }
+
+    fn origin(&mut self, attribute: &[u8]) -> Option<&mut Vec<u8>> {
+        self.origin.get_mut(ORIGIN.iter().position(|name| name.as_bytes() == attribute)?)
+    }
+
     fn part(&mut self, attribute: &[u8]) -> Option<&mut Vec<u8>> {
         match attribute {
             b"service.namespace" => Some(&mut self.namespace),
@@ -265,6 +316,10 @@ impl Service {
     /// Takes a `KeyValue`, or lays it on the row.
     fn take(&mut self, attribute: &[u8], row: &mut Row) -> Result<(), Odd> {
         let (name, value) = key_value(attribute)?;
+        if let Some(part) = self.origin(name) {
+            part.clear();
+            text(part, Any::parse(value)?, LABEL_BYTES_MAX)?;
+        }
         let Some(part) = self.part(name) else { return row.attribute(attribute) };
         part.clear();
         text(part, Any::parse(value)?, LABEL_BYTES_MAX)

@@ -393,14 +393,17 @@ fn deltas_add_up_and_what_comes_twice_is_added_once() {
     let by = &mut Translator::default();
     let hits = |points: Vec<m::NumberDataPoint>| vec![a("hits", "", sum(DELTA, true, points))];
     assert_eq!(lines(by, hits(vec![at(1, 3.0), at(2, 4.0)])), ["hits_total{} 3", "hits_total{} 7"]);
-    assert!(lines(by, hits(vec![at(2, 4.0)])).is_empty(), "the sender did not see our answer and sent it again");
+    assert!(
+        lines(by, hits(vec![at(1, 3.0), at(2, 4.0)])).is_empty(),
+        "the sender did not see our answer and sent it again"
+    );
     let mut by = restored(by);
     assert_eq!(lines(&mut by, hits(vec![at(3, 1.0)])), ["hits_total{} 8"]);
     assert_eq!(lines(&mut Translator::default(), hits(vec![at(3, 1.0)])), ["hits_total{} 1"], "a counter reset");
 }
 
 #[test]
-fn late_points_are_written_apart_from_the_others_and_late_deltas_are_not() {
+fn late_points_are_written_apart_from_the_others() {
     let by = &mut Translator::default();
     let heat = |points: Vec<m::NumberDataPoint>| a("heat", "", Data::Gauge(m::Gauge { data_points: points }));
     assert_eq!(lines(by, vec![heat(vec![at(60, 1.0)])]), ["heat{} 1"]);
@@ -411,9 +414,49 @@ fn late_points_are_written_apart_from_the_others_and_late_deltas_are_not() {
     assert_eq!(rows, ["heat{} 3", "hits_total{} 4", "heat{} 2"], "the late one is the last");
     let (made, rounds) = translated(&mut restored(by), &request_of(metrics), &[], 77_000).expect("it is legal");
     assert_eq!((made.timeseries.len(), rounds[0].repeated, rounds[0].late_bytes), (0, 3, 0), "the same again");
-    let hits = |second| vec![a("hits", "", sum(DELTA, true, vec![at(second, 1.0)]))];
-    assert_eq!(lines(by, hits(70)), ["hits_total{} 1"]);
-    assert!(lines(by, hits(65)).is_empty(), "it cannot be added to a sum of later");
+}
+
+#[test]
+fn deltas_of_several_workers_add_up_whatever_their_times() {
+    let by = &mut Translator::default();
+    let mut samples = |seconds: &[u64]| -> Vec<(i64, String)> {
+        let request = request_of(vec![a("hits", "", sum(DELTA, true, seconds.iter().map(|s| at(*s, 1.0)).collect()))]);
+        let rows = translated(by, &request, &[], 77_000).expect("it is legal").0.timeseries;
+        rows.iter().map(naive::read).map(|row| (row.at_ms, shown(&row))).filter(|row| row.1.contains("hits")).collect()
+    };
+    let total = |at_ms, sum| (at_ms, format!("hits_total{{}} {sum}"));
+    assert_eq!(samples(&[70, 70]), [total(70_000, 1), total(70_001, 2)]);
+    assert_eq!(samples(&[65]), [total(70_002, 3)]);
+    assert_eq!(samples(&[70, 70]), [], "a retry, behind another worker's request");
+    assert_eq!(
+        samples(&[77; 20_000]).last().map(|sample| sample.0),
+        Some(87_000),
+        "samples do not run ahead without end"
+    );
+    assert_eq!(samples(&[90]), [total(90_000, 20_004)]);
+}
+
+#[test]
+fn a_missing_instance_is_made_of_the_pod_or_the_host() {
+    let metrics = vec![a("up", "", Data::Gauge(m::Gauge { data_points: vec![at(1, 1.0)] }))];
+    let scope_metrics = vec![m::ScopeMetrics { metrics, ..Default::default() }];
+    let resource_metrics = vec![m::ResourceMetrics { scope_metrics, ..Default::default() }];
+    let request = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
+    let known = [
+        ("host.name", "h"),
+        ("k8s.namespace.name", "n"),
+        ("k8s.pod.name", "p"),
+        ("k8s.container.name", "c"),
+        ("service.instance.id", "i"),
+    ];
+    let known = known.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    for (count, instance) in [(2, "h"), (3, "n.p"), (4, "n.p.c"), (5, "i")] {
+        let (made, _) = translated(&mut Translator::default(), &request, &known[..count], 77_000).expect("it is legal");
+        assert_eq!(
+            made.timeseries.iter().map(|series| naive::read(series).labels["instance"].clone()).collect::<Vec<_>>(),
+            [instance; 2]
+        );
+    }
 }
 
 #[test]

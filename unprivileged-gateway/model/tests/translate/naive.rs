@@ -85,6 +85,8 @@ pub(crate) struct Translator {
     late: Vec<Row>,
     is_late: bool,
     now_ms: i64,
+    requests: BTreeSet<Vec<u8>>,
+    is_retry: bool,
 }
 
 fn labels_of(attributes: &[KeyValue]) -> Labels {
@@ -101,6 +103,7 @@ impl Translator {
         now_ms: i64,
     ) -> Vec<Row> {
         self.now_ms = now_ms;
+        self.is_retry = !self.requests.insert(format!("{request:?} {extra:?}").into_bytes());
         for resource in &request.resource_metrics {
             self.resource(resource, extra);
         }
@@ -137,7 +140,11 @@ impl Translator {
             (namespace, name) if namespace.is_empty() => name,
             (namespace, name) => format!("{namespace}/{name}"),
         };
-        let mut base = Labels::from([("job".to_owned(), job), ("instance".to_owned(), of("service.instance.id"))]);
+        let mut pod = ["k8s.namespace.name", "k8s.pod.name", "k8s.container.name"].map(of).to_vec();
+        pod.retain(|part| !part.is_empty() && !of("k8s.pod.name").is_empty());
+        let ids = [of("service.instance.id"), pod.join("."), of("k8s.pod.uid"), of("host.name"), of("container.id")];
+        let instance = ids.into_iter().find(|id| !id.is_empty()).unwrap_or_default();
+        let mut base = Labels::from([("job".to_owned(), job), ("instance".to_owned(), instance)]);
         base.retain(|_, value| !value.is_empty());
         info.extend(base.clone());
         let now = self.now_ms;
@@ -156,7 +163,7 @@ impl Translator {
     fn newer(&mut self, kind: &'static str, name: &str, labels: &Labels, at_ms: i64) -> bool {
         let times = self.times.entry((kind, named(name, labels))).or_default();
         let last = times.last().copied();
-        self.is_late = !kind.ends_with("sum") && last.is_some_and(|last| at_ms < last);
+        self.is_late = last.is_some_and(|last| at_ms < last);
         if !self.is_late && last.is_some_and(|last| at_ms <= last) || !times.insert(at_ms) {
             return false;
         }
@@ -164,6 +171,21 @@ impl Translator {
             times.pop_first();
         }
         true
+    }
+
+    /// The time of a point's sample. None: it has none.
+    fn time(&mut self, kind: &'static str, name: &str, labels: &Labels, ns: u64) -> Option<i64> {
+        let at_ms = self.at(ns);
+        if !kind.ends_with("sum") {
+            return self.newer(kind, name, labels, at_ms).then_some(at_ms);
+        }
+        if self.is_retry && ns > 0 {
+            return None;
+        }
+        self.is_late = false;
+        let times = self.times.entry((kind, named(name, labels))).or_default();
+        times.insert(times.last().map_or(at_ms, |last| at_ms.max(last + 1)));
+        times.last().copied()
     }
 
     fn push(&mut self, row: Row) {
@@ -221,16 +243,15 @@ impl Translator {
     }
 
     fn number(&mut self, name: &str, labels: Labels, point: &m::NumberDataPoint, delta: bool, counter: bool) {
-        let at_ms = self.at(point.time_unix_nano);
         let value = match point.value {
             _ if point.flags & 1 == 1 => None,
             None => None,
             Some(m::number_data_point::Value::AsDouble(value)) => Some(value),
             Some(m::number_data_point::Value::AsInt(value)) => Some(value as f64),
         };
-        if !self.newer(if delta { "sum" } else { "number" }, name, &labels, at_ms) {
+        let Some(at_ms) = self.time(if delta { "sum" } else { "number" }, name, &labels, point.time_unix_nano) else {
             return;
-        }
+        };
         let value = if delta {
             let sum = self.sums.entry(("sum", named(name, &labels))).or_insert(Sum::Ended);
             *sum = match (sum.clone(), value) {
@@ -247,10 +268,10 @@ impl Translator {
     }
 
     fn classic(&mut self, name: &str, labels: Labels, point: &m::HistogramDataPoint, delta: bool) {
-        let at_ms = self.at(point.time_unix_nano);
-        if !self.newer(if delta { "classic sum" } else { "classic" }, name, &labels, at_ms) {
+        let Some(at_ms) = self.time(if delta { "classic sum" } else { "classic" }, name, &labels, point.time_unix_nano)
+        else {
             return;
-        }
+        };
         let ended = point.flags & 1 == 1;
         let mut all = point.clone();
         if delta {
@@ -293,10 +314,10 @@ impl Translator {
         if point.scale < -4 {
             return;
         }
-        let at_ms = self.at(point.time_unix_nano);
-        if !self.newer(if delta { "native sum" } else { "native" }, name, &labels, at_ms) {
+        let Some(at_ms) = self.time(if delta { "native sum" } else { "native" }, name, &labels, point.time_unix_nano)
+        else {
             return;
-        }
+        };
         let side = |buckets: &Option<m::exponential_histogram_data_point::Buckets>| {
             let mut found = BTreeMap::new();
             for (nth, count) in buckets.iter().flat_map(|buckets| buckets.bucket_counts.iter().enumerate()) {

@@ -310,7 +310,11 @@ impl Runner {
         match self.sorter.sort(&self.log, frame) {
             Ok(Sorted { lane, received_at, cuts, unfit, restarted }) => {
                 self.ledger.account().remote.restarted(restarted);
-                self.active.insert(lane, (cuts.parts.iter().map(|part| part.tally.items()).sum(), received_at));
+                // A large scrape is several frames with one time.
+                let before =
+                    self.active.get(&lane).filter(|(_, at)| *at == received_at).map_or(0, |(series, _)| *series);
+                let series = cuts.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
+                self.active.insert(lane, (series, received_at));
                 if let Some(Unfit { why, points, request }) = unfit {
                     self.belt.hold(batch);
                     self.bad.push((batch, aside("no_series", why, "otlp", request, points.into())));

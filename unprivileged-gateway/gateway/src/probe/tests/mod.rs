@@ -75,7 +75,7 @@ impl House {
         let setup = Setup {
             socket: self.socket(),
             node: "n1".into(),
-            sources: ["pods".to_owned()].into(),
+            sources: [("pods".to_owned(), None)].into(),
             window: None,
             store: store.clone(),
             budget: Budget::new(64 << 20),
@@ -236,6 +236,7 @@ pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {
         length: 0,
         position,
         rotated: false,
+        text: Default::default(),
     }
 }
 

@@ -6,13 +6,16 @@
 //! was found to lose values silently: a gauge of "NaN", an enum by name. Weakness: nested lengths are not known beforehand, so
 //! each message of 128 bytes or more is moved once, by a byte or two, when its length is written in front of it.
 
+mod characters;
 mod schema;
 
 use super::answer::Fault;
 use crate::seam::Signal;
+use model::otlp::Repair;
 use schema::{Field, Message, Presence, Type};
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use std::fmt;
 
 /// How deep messages may lie inside one another; a record's body lies at 4, each list inside it adds 2.
@@ -20,19 +23,33 @@ const NESTING_MAX: u32 = 32;
 /// The most that text can grow: `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
 
-/// The protobuf form of `text`, at most `max` bytes.
-pub(super) fn to_protobuf(signal: Signal, text: &[u8], max: usize) -> Result<Vec<u8>, Fault> {
+/// Arrays whose elements are records.
+const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
+
+/// The protobuf form of `text`, at most `max` bytes. Text that cannot be read as it is gets a second, slower reading, in which invalid
+/// characters are replaced and unreadable records left out.
+pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), Fault> {
+    match read(signal, text, max, None) {
+        Err(Fault::Malformed(_)) => {
+            let too_large = || Fault::TooLarge(format!("the request is larger than {max} bytes as valid UTF-8"));
+            read(signal, &characters::replace_invalid(text, max).ok_or_else(too_large)?, max, Some(Repair::default()))
+        }
+        read => read,
+    }
+}
+
+fn read(signal: Signal, text: &[u8], max: usize, repair: Option<Repair>) -> Result<(Vec<u8>, Option<Repair>), Fault> {
     let message = match signal {
         Signal::Logs => &schema::EXPORT_LOGS_SERVICE_REQUEST,
         Signal::Traces => &schema::EXPORT_TRACE_SERVICE_REQUEST,
         Signal::Metrics => &schema::EXPORT_METRICS_SERVICE_REQUEST,
         Signal::Profiles => return Err(Fault::Unserved("profiles have no JSON form here".into())),
     };
-    let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false };
+    let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
     let mut json = serde_json::Deserializer::from_slice(text);
     let read = MessageSeed { message, out: &mut out, depth: 0 }.deserialize(&mut json).and_then(|()| json.end());
     match read {
-        Ok(()) => Ok(out.bytes),
+        Ok(()) => Ok((out.bytes, out.repair)),
         Err(_) if out.full => Err(Fault::TooLarge(format!("the request is larger than {max} bytes as protobuf"))),
         Err(error) => Err(Fault::Malformed(format!("not OTLP/JSON: {error}"))),
     }
@@ -43,6 +60,8 @@ struct Out {
     bytes: Vec<u8>,
     max: usize,
     full: bool,
+    /// None: an unreadable record is an error.
+    repair: Option<Repair>,
 }
 
 impl Out {
@@ -196,6 +215,19 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<(), A::Error> {
         let ArrayVisitor { field, out, depth } = self;
+        if out.repair.is_some() && RECORDS.contains(&field.name) {
+            while let Some(record) = array.next_element::<&RawValue>()? {
+                let start = out.bytes.len();
+                let read =
+                    record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, packed: false, element: true });
+                out.check_room()?;
+                if let (Err(error), Some(repair)) = (read, &mut out.repair) {
+                    repair.add_malformed(error);
+                    out.bytes.truncate(start);
+                }
+            }
+            return Ok(());
+        }
         let packed = !matches!(field.kind, Type::Message(_) | Type::Text | Type::Base64 | Type::Id(_));
         let start = out.bytes.len();
         loop {
@@ -369,11 +401,11 @@ impl<'de> Visitor<'de> for ValueVisitor<'_> {
                 let bytes = base64(text).ok_or_else(|| self.wrong::<E>())?;
                 self.delimited(&bytes);
             }
-            Type::Id(length) => {
-                let mut id = [0u8; 16];
-                let length = hex(text, &mut id[..length]).ok_or_else(|| self.wrong::<E>())?;
-                self.delimited(&id[..length]);
-            }
+            Type::Id(length) => match id(text, length) {
+                Some(id) => self.delimited(&id[16 - length..]),
+                None if text.is_empty() || self.out.repair.is_some() => {}
+                None => return Err(self.wrong()),
+            },
             Type::Double => {
                 let value = double(text).ok_or_else(|| self.wrong::<E>())?;
                 self.fixed(value.to_le_bytes());
@@ -409,19 +441,15 @@ fn double(text: &str) -> Option<f64> {
     }
 }
 
-/// Hex in either case, of exactly the target's size or empty; how many bytes there were.
-fn hex(text: &str, id: &mut [u8]) -> Option<usize> {
-    if text.is_empty() {
-        return Some(0);
-    }
-    if text.len() != id.len() * 2 {
-        return None;
-    }
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    for (byte, pair) in id.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
-    }
-    Some(id.len())
+/// An id of `length` bytes at the end of 16: from hex, also with dashes or without its leading zeros, or from base64 as protobuf's own JSON.
+fn id(text: &str, length: usize) -> Option<[u8; 16]> {
+    let mut digits = text.chars().filter(|c| *c != '-').map(|c| c.to_digit(16));
+    let hex = digits.try_fold((0_u128, 0), |(id, count), digit| Some((id << 4 | u128::from(digit?), count + 1)));
+    let id = match hex {
+        Some((id, count)) if (1..=2 * length).contains(&count) => id,
+        _ => base64(text).filter(|bytes| bytes.len() == length)?.iter().fold(0, |id, byte| id << 8 | u128::from(*byte)),
+    };
+    Some(id.to_be_bytes())
 }
 
 /// Base64 in either alphabet, padded or not.

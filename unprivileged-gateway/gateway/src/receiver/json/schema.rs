@@ -10,7 +10,7 @@ pub(super) enum Type {
     Text,
     /// Base64.
     Base64,
-    /// Hex of exactly so many bytes, or empty: trace and span ids (OTLP's exception to the JSON mapping of protobuf).
+    /// Hex of so many bytes, or empty: trace and span ids (OTLP's exception to the JSON mapping of protobuf).
     Id(usize),
     Bool,
     Int32,

@@ -151,6 +151,11 @@ fn the_tables_are_the_published_ones() {
     }
 }
 
+/// The first reading, which repairs nothing.
+fn to_protobuf(signal: Signal, text: &[u8], max: usize) -> Result<Vec<u8>, Fault> {
+    read(signal, text, max, None).map(|(bytes, _)| bytes)
+}
+
 fn logs_of(json: &str) -> Result<ExportLogsServiceRequest, Fault> {
     let bytes = to_protobuf(Signal::Logs, json.as_bytes(), MAX)?;
     Ok(ExportLogsServiceRequest::decode(&bytes[..]).unwrap())
@@ -241,7 +246,6 @@ fn a_value_that_would_be_lost_is_refused() {
         r#"{"timeUnixNano":"18446744073709551616"}"#,
         r#"{"severityNumber":"LOUD"}"#,
         r#"{"severityNumber":2147483648}"#,
-        r#"{"traceId":"abc"}"#,
         r#"{"traceId":"000102030405060708090a0b0c0d0e0g"}"#,
         r#"{"spanId":"000102030405060708"}"#,
         r#"{"body":"text"}"#,
@@ -303,7 +307,7 @@ fn mutated_json_never_panics_and_never_makes_broken_protobuf() {
                 text.push(b'{');
             }
         }
-        if let Ok(bytes) = to_protobuf(Signal::Logs, &text, MAX) {
+        if let Ok((bytes, _)) = convert(Signal::Logs, &text, MAX) {
             taken += 1;
             assert!(ExportLogsServiceRequest::decode(&bytes[..]).is_ok());
         }

@@ -3,7 +3,7 @@
 use super::grpc::{framed, raw};
 use super::*;
 use crate::receiver::answer::RpcStatus;
-use model::{ids, otlp};
+use model::otlp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// 8 MiB of zeros, packed.
@@ -40,19 +40,6 @@ async fn bombs_are_defused_in_any_packing() -> Outcome {
     assert_eq!((code, headers.get("grpc-status-details-bin")), (8, None));
     assert!(doors.intake.got().is_empty());
     eventually("permits given back", || doors.budget.used() == 0).await;
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_small_body_may_be_as_repetitive_as_it_likes_and_a_large_one_may_not() -> Outcome {
-    let doors = open_doors();
-    for (size, expected) in [(900_000, StatusCode::OK), (4 << 20, StatusCode::PAYLOAD_TOO_LARGE)] {
-        let body = logs(1, size).encode_to_vec();
-        let packed = zstd(&body);
-        assert!(packed.len() * 100 < body.len());
-        let (status, ..) = send(doors.http, post("/v1/logs", &[("content-encoding", "zstd")], packed)).await?;
-        assert_eq!(status, expected, "{size}");
-    }
     Ok(())
 }
 
@@ -96,7 +83,12 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
     for n in 0..2000 {
         let whole = logs(random.usize(..4), random.usize(..40)).encode_to_vec();
         let bytes = mutate(&mut random, &whole);
-        let expected = items_of(&bytes);
+        // What another decoder reads is kept as it came, but for ids of a wrong length; of the rest, what a repair makes readable.
+        let mut repair = otlp::Repair::default();
+        let is_sound = otlp::check(otlp::Request::Logs, &bytes).is_ok_and(|counts| !counts.odd_ids);
+        let repaired = otlp::repaired(otlp::Request::Logs, &bytes, 1 << 20, &mut repair).filter(|_| !is_sound);
+        let stored = repaired.unwrap_or_else(|| bytes.clone());
+        let expected = items_of(&bytes).or(items_of(&stored).filter(|items| *items > 0 || repair.malformed == 0));
         let accepted = if n % 4 == 0 {
             let code = raw(doors.grpc, &[], framed(0, &bytes)).await?.0;
             assert!(code == 0 || code == 3, "gRPC status {code}");
@@ -112,11 +104,7 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
         if let Some(items @ 1..) = expected {
             kept += 1;
             let last = doors.intake.got().pop().ok_or("nothing kept")?;
-            // Ids of a wrong length are put right; all else is kept as it came.
-            let has_odd_ids = otlp::check(otlp::Request::Logs, &bytes).is_ok_and(|counts| counts.odd_ids);
-            let mended = has_odd_ids.then(|| ids::mended(otlp::Request::Logs, &bytes)).flatten();
-            let expected = mended.map_or(bytes, |mended| mended.body);
-            assert_eq!((last.items, &last.body[..]), (items, &expected[..]), "case {n}");
+            assert_eq!((last.items, &last.body[..]), (items, &stored[..]), "case {n}");
         }
     }
     assert_eq!(doors.intake.got().len(), kept);

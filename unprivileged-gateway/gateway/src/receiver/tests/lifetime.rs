@@ -150,33 +150,3 @@ async fn a_silent_grpc_connection_is_closed_and_http_1_is_told_where_to_go() -> 
     assert!(answer.starts_with("HTTP/1.1 400 Bad Request\r\n") && answer.contains("4318"), "{answer}");
     Ok(())
 }
-
-#[tokio::test]
-async fn one_address_cannot_fill_the_lobby() -> Outcome {
-    let lobby = connection::Lobby::new(64 << 20);
-    let far: std::net::IpAddr = "192.0.2.7".parse()?;
-    let enter = async |peer| {
-        let place = lobby.places().acquire_owned().await.ok()?;
-        lobby.enter(peer, place)
-    };
-    let mut inside = Vec::new();
-    for _ in 0..connection::CONNECTIONS_PER_PEER_MAX {
-        inside.push(enter(far).await.ok_or("turned away")?);
-    }
-    assert!(enter(far).await.is_none());
-    assert!(enter("192.0.2.8".parse()?).await.is_some());
-    inside.clear();
-    assert!(enter(far).await.is_some());
-    let windows: Vec<u64> = {
-        let mut guests = Vec::new();
-        for _ in 0..40 {
-            guests.push(enter(far).await.ok_or("turned away")?);
-        }
-        guests.iter().map(|guest| guest.room()).collect()
-    };
-    assert_eq!((windows[0], windows[39]), (4 << 20, 64 << 10));
-    assert!(windows.iter().sum::<u64>() <= (16 << 20) + 40 * (64 << 10));
-    let again = enter(far).await.ok_or("turned away")?;
-    assert_eq!(again.room(), 4 << 20, "windows come back");
-    Ok(())
-}

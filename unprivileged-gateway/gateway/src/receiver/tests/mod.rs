@@ -5,6 +5,7 @@ mod hostile;
 mod http;
 mod lifetime;
 mod pressure;
+mod senders;
 mod tls;
 
 use super::counters::{Answered, Counters};
@@ -126,6 +127,7 @@ impl Counters for Tally {
     fn refused(&self, _: Source, _: Option<Signal>, reason: &'static str, records: u32) {
         self.refused.lock().unwrap().push((reason, records));
     }
+    fn repaired(&self, _: Source) {}
     fn answered(&self, call: Answered) {
         self.calls.lock().unwrap().push(call);
     }

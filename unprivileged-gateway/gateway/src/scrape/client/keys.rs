@@ -12,7 +12,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use std::collections::HashMap;
-use std::io::Read;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Instant;
 
@@ -139,8 +138,6 @@ fn bytes(what: &str, pem: &Pem) -> Result<Vec<u8>, Fault> {
         Pem::Text(text) => return Ok(text.expose().as_bytes().to_vec()),
         Pem::File(path) => path,
     };
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(PEM_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|e| Fault::new("tls", format!("the {what} in {} cannot be read: {e}", path.display())))?;
-    Ok(bytes)
+    let read = crate::text_file::read_pem(path, PEM_BYTES_MAX);
+    read.map_err(|e| Fault::new("tls", format!("the {what} in {} cannot be read: {e}", path.display())))
 }

@@ -57,6 +57,8 @@ pub struct Line {
     pub(super) step: Step,
     /// The last question had no answer: the next one waits in the line of the ailing.
     pub(super) failed: bool,
+    /// The last body was too large for the shared memory budget.
+    pub(super) is_large: bool,
 }
 
 impl Line {

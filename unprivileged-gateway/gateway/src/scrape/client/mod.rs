@@ -13,14 +13,15 @@ mod dial;
 mod keys;
 mod line;
 pub mod negotiate;
-mod patience;
 mod sockets;
 #[cfg(test)]
 mod tests;
 
+pub use body::Room;
 pub use line::Line;
+pub(crate) use sockets::raise_limit;
 
-use crate::budget::{Budget, Permit};
+use crate::budget::Budget;
 use crate::destination::http::chain;
 use crate::discovery::dns::Names;
 use crate::discovery::{Access, Settings, Target};
@@ -33,10 +34,8 @@ use hyper_util::rt::TokioIo;
 use line::{Door, Step};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
-/// Largest body that is taken where a job sets no limit, after decompression. Unit: bytes.
-pub const BODY_BYTES_MAX: u64 = 256 << 20;
 /// Most redirects in a row.
 const REDIRECTS_MAX: usize = 10;
 /// Most bytes of an answer's head, and of what is read ahead of a body.
@@ -48,7 +47,7 @@ const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
 pub struct Client(Arc<Inner>);
 
 struct Inner {
-    budget: Budget,
+    memory: body::Memory,
     names: Names,
     keys: keys::Keyring,
     badges: badge::Badges,
@@ -62,8 +61,8 @@ pub struct Answer {
     pub content_type: String,
     /// Unpacked.
     pub body: Bytes,
-    /// What the body holds of the memory budget: drop it with the body.
-    pub room: Permit,
+    /// The right to the memory of the body: drop it with the body.
+    pub room: Room,
 }
 
 /// Why there is no answer. Nothing of it was used.
@@ -108,7 +107,7 @@ impl Client {
     pub fn new(budget: Budget, names: Names) -> Client {
         let sockets = sockets::Sockets::new(sockets::raise_limit());
         Client(Arc::new(Inner {
-            budget,
+            memory: body::Memory::new(budget),
             names,
             keys: keys::Keyring::default(),
             badges: badge::Badges::default(),
@@ -118,7 +117,7 @@ impl Client {
 
     /// One GET of the target within its timeout. `line`: what stayed of the last question to the same target.
     ///
-    /// Only time in which we waited for others counts against the timeout. Errors name the step that failed. Anything but status 200
+    /// The timeout is wall time up to the last byte. Errors name the step that failed. Anything but status 200
     /// is one.
     pub async fn ask(
         &self,
@@ -130,8 +129,8 @@ impl Client {
         let begun = Instant::now();
         let deadline = begun + target.timeout;
         line.step = Step::Queue;
-        let asked = patience::timed(target.timeout, self.follow(target, settings, accept, line, deadline)).await;
-        let answer = asked.unwrap_or_else(|_| Err(line.late(target.timeout)));
+        let asked = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
+        let answer = asked.unwrap_or_else(|| Err(line.late(target.timeout)));
         line.failed = answer.is_err();
         answer
     }
@@ -219,11 +218,10 @@ impl Client {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(READ_AHEAD);
         let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|e| broken(&e))?;
-        let step = &mut line.step;
         let talk = async {
             let response = sender.send_request(request).await.map_err(|e| broken(&e))?;
             let stays = stays_open(&response);
-            let reply = self.read(response, settings, step, deadline).await?;
+            let reply = self.read(response, settings, line, deadline).await?;
             drop(sender);
             Ok::<_, Fault>((reply, stays))
         };
@@ -242,10 +240,10 @@ impl Client {
         &self,
         response: Response<Incoming>,
         settings: &Settings,
-        step: &mut Step,
+        line: &mut Line,
         deadline: Instant,
     ) -> Result<Reply, Fault> {
-        *step = Step::Body(0);
+        line.step = Step::Body(0);
         let status = response.status();
         let text = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         if let (true, Some(to)) = (is_redirect(status), text(header::LOCATION)) {
@@ -253,15 +251,22 @@ impl Client {
         }
         if status != StatusCode::OK {
             let reason = if status == StatusCode::UNAUTHORIZED { "unauthorized" } else { "status" };
-            return Err(Fault::new(reason, format!("server returned HTTP status {status}")));
+            let excerpt = body::excerpt(response, deadline).await.map(|text| format!(": {text}")).unwrap_or_default();
+            return Err(Fault::new(reason, format!("server returned HTTP status {status}{excerpt}")));
         }
         let content_type = text(header::CONTENT_TYPE).unwrap_or_default().to_owned();
-        let max = match settings.limits.body {
-            0 => BODY_BYTES_MAX,
-            limit => limit,
-        };
-        let (body, room) = body::read(response, max, &self.0.budget, step, deadline).await?;
+        let (body, room) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
         Ok(Reply::Answer(Answer { content_type, body, room }))
+    }
+}
+
+/// The result of `work` by the deadline. A gateway that notices the deadline late first reads what has arrived meanwhile.
+async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    const LATE: Duration = Duration::from_millis(100);
+    let mut work = Box::pin(work);
+    match timeout_at(deadline, &mut work).await {
+        Err(_) if deadline.elapsed() >= LATE => timeout(LATE, work).await.ok(),
+        done => done.ok(),
     }
 }
 

@@ -14,7 +14,7 @@ const FILES_OF_OTHERS: u64 = 1024;
 const PLACES_MAX: u64 = 60_000;
 
 /// Raises the soft limit of open files to the hard one, as every server should. Returns what is allowed now.
-pub(super) fn raise_limit() -> u64 {
+pub(crate) fn raise_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_OF_OTHERS };
     match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,

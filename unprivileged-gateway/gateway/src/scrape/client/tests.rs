@@ -122,7 +122,7 @@ async fn ask(say: Say) -> Result<(String, usize), Fault> {
 async fn ask_with(say: Say, settings: Settings) -> Result<(String, usize), Fault> {
     let host = Host::new(vec![say]).await;
     let answer = client().ask(&host.target(), &settings, "*/*", &mut Line::default()).await?;
-    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.bytes() as usize))
+    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.permit.bytes() as usize))
 }
 
 #[tokio::test]
@@ -191,9 +191,10 @@ async fn bodies_that_are_no_answers_fail_with_their_reason() {
     let packed = Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
     assert_eq!(fault(ask_with(packed, limited).await).reason, "body_limit");
 
-    let bomb = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 20 << 20])))).await);
-    assert_eq!(bomb.reason, "body_limit");
-    assert!(bomb.text.contains("100 times its size"), "{bomb}");
+    let bomb = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await);
+    assert!(bomb.reason == "body_limit" && bomb.text.contains("limits.body"), "{bomb}");
+    let error = fault(ask(Say::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await);
+    assert_eq!(error.text, "server returned HTTP status 500 Internal Server Error: no database");
 
     let short = fault(ask(Say::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
     assert_eq!(short.reason, "broken");
@@ -344,4 +345,28 @@ async fn an_answer_that_came_in_time_counts_however_late_we_look() {
     let (client, settings, mut line) = (client(), Settings::default(), Line::default());
     let (answer, _socket) = tokio::join!(client.ask(&target, &settings, "*/*", &mut line), busy);
     assert_eq!(&answer.expect("it was there").body[..], b"a 1\n");
+}
+
+#[tokio::test]
+async fn a_page_without_end_fails_at_its_limit_and_a_large_one_holds_none_of_the_budget() {
+    let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+    let endless = Say::Endless(chunked, [&b"1000\r\n"[..], &[b'x'; 4096], b"\r\n"].concat());
+    let host = Host::new(vec![endless, Say::Bytes(ok("", &vec![b'x'; 3 << 20]))]).await;
+    let (budget, mut line) = (Budget::new(1 << 20), Line::default());
+    let client = Client::new(budget.clone(), Names::system());
+    let fault = client.ask(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap_err();
+    assert_eq!(fault.reason, "body_limit", "{fault}");
+    let raised = Settings { limits: Limits { body: 4 << 20, ..Limits::default() }, ..Settings::default() };
+    let answer = client.ask(&host.target(), &raised, "*/*", &mut line).await.unwrap();
+    assert_eq!((answer.body.len(), budget.used()), (3 << 20, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_passes_although_there_is_always_more_to_read() {
+    let reading = async {
+        for _ in 0..1_000 {
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+    };
+    assert_eq!(until(Instant::now() + Duration::from_secs(2), reading).await, None);
 }

@@ -1,6 +1,6 @@
 //! The end of a scrape: who is missing, what is said of the scrape itself, and the shelf in its new order.
 
-use super::{ByHash, FRACTIONS, LIVE, NATIVE, RECORD_BYTES_MAX, REPORT, Round, before};
+use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, Round, before};
 use crate::scrape::shelf::{Shelf, Walk};
 use crate::scrape::{Failure, Sums};
 use crate::series::{Count, Histogram, STALE, Type, put_family};
@@ -16,10 +16,12 @@ impl Round<'_> {
             let text = format!("{} samples are left after relabelling, the limit is {limit}", self.passed);
             return Err(Failure { reason: "sample_limit", text });
         }
-        if self.out.len() - self.begin > RECORD_BYTES_MAX {
-            let text =
-                "the series of this scrape take more than 60 MiB: drop some by metric relabelling, or split the target";
-            return Err(Failure { reason: "record_limit", text: text.to_owned() });
+        if self.out.len() - self.begin > self.out_max {
+            let most = self.out_max >> 20;
+            let text = format!(
+                "the series of this scrape take more than {most} MiB with their labels: drop some by relabelling"
+            );
+            return Err(Failure { reason: "record_limit", text });
         }
         if self.late {
             let sums = Sums { items: 0, ..self.sums };

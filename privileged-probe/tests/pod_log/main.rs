@@ -1,6 +1,9 @@
 //! Log files as they live: rotated, shortened, removed, replaced, while the reader is there and while it is not.
 
+#[path = "../common/mod.rs"]
 mod common;
+mod compressed;
+mod plain_files;
 
 use common::{Desk, Event, Node, Reader, append};
 use std::fs;
@@ -42,14 +45,7 @@ fn two_rotations_between_two_looks_lose_nothing_and_keep_the_order() {
     append(&live, "c1\n");
     let desk = desk.reconnect();
     let reader = Reader::start(&desk, &node.options());
-    let all = |held: &common::Held| {
-        let bytes = held.events.iter().filter_map(|e| match e {
-            Event::Bytes { bytes, .. } => Some(String::from_utf8_lossy(bytes).into_owned()),
-            _ => None,
-        });
-        bytes.collect::<String>()
-    };
-    desk.until("all volumes", |held| all(held) == "a1\na2\nb1\nc1\n");
+    desk.until_all("a1\na2\nb1\nc1\n");
     reader.stop();
     desk.with(|held| {
         assert_eq!(held.trimmed, 0);
@@ -226,29 +222,6 @@ fn a_line_of_any_length_crosses_whole_in_pieces() {
             .collect();
         assert_eq!(chunks[0], 700_001, "up to 1 MiB a line is one piece: {chunks:?}");
     });
-}
-
-#[test]
-fn what_was_compressed_is_left_out_if_it_was_read_and_counted_if_not() {
-    let (node, desk) = (Node::new(), Desk::new());
-    let (live, old) = (node.container().join("0.log"), node.container().join("0.log.20260101-000000"));
-    append(&live, "one\n");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_text(&node.shown("0.log"), "one\n");
-    fs::rename(&live, &old).expect("renamed");
-    append(&live, "two\n");
-    desk.until("the old volume is closed", |held| held.closed().iter().any(|(_, reason)| reason == "rotated"));
-    reader.stop();
-    append(&node.container().join("0.log.20260101-000000.tmp"), "half a gz");
-    fs::rename(&old, node.container().join("0.log.20260101-000000.gz")).expect("packed");
-    append(&node.container().join("0.log.20251231-000000.gz"), "never read\n");
-    let desk = desk.reconnect();
-    let reader = Reader::start(&desk, &node.options());
-    append(&live, "three\n");
-    desk.until_refused("gz_unread", 1);
-    desk.until("the live file", |held| held.streams.values().any(|s| s == b"two\nthree\n"));
-    reader.stop();
-    desk.with(|held| assert!(held.opened().all(|o| !o.path.ends_with(b".gz") && !o.path.ends_with(b".tmp"))));
 }
 
 #[test]

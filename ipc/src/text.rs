@@ -1,0 +1,68 @@
+//! Where the lines of a log file end. Both sides cut bytes by this rule, so that each piece can be decoded by itself.
+
+use serde::{Deserialize, Serialize};
+
+/// What the probe knows about a file's text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Text {
+    /// The file begins with this byte order mark.
+    pub mark: Option<Mark>,
+    /// The text before this offset was sent as a line; a newline there ends no further one.
+    pub flushed_at: Option<u64>,
+}
+
+impl Text {
+    /// Whether there is nothing to say.
+    pub fn is_plain(&self) -> bool {
+        *self == Text::default()
+    }
+}
+
+/// A byte order mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mark {
+    /// `EF BB BF`.
+    Utf8,
+    /// `FF FE` or `FE FF`.
+    Utf16(ByteOrder),
+}
+
+impl Mark {
+    /// The one that a file begins with.
+    pub fn of(bytes: &[u8]) -> Option<Mark> {
+        match bytes {
+            [0xef, 0xbb, 0xbf, ..] => Some(Mark::Utf8),
+            [0xff, 0xfe, ..] => Some(Mark::Utf16(ByteOrder::Little)),
+            [0xfe, 0xff, ..] => Some(Mark::Utf16(ByteOrder::Big)),
+            _ => None,
+        }
+    }
+}
+
+/// Of UTF-16.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ByteOrder {
+    /// As Windows writes it.
+    Little,
+    /// The high byte first.
+    Big,
+}
+
+impl ByteOrder {
+    /// The bytes of a line feed.
+    pub fn newline(self) -> [u8; 2] {
+        match self {
+            ByteOrder::Little => [b'\n', 0],
+            ByteOrder::Big => [0, b'\n'],
+        }
+    }
+}
+
+/// Length of the whole lines in `bytes`, which begin at `offset` of their file. None: there is no newline.
+pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Option<usize> {
+    let Some(order) = utf16 else { return bytes.iter().rposition(|b| *b == b'\n').map(|at| at + 1) };
+    let odd = (offset % 2) as usize;
+    let units = bytes.get(odd..)?.as_chunks::<2>().0;
+    units.iter().rposition(|unit| *unit == order.newline()).map(|at| odd + 2 * at + 2)
+}

@@ -1,0 +1,189 @@
+//! Decompression of rotated log files. [`serve`] runs in a sandboxed process that holds one file and one pipe ([`crate::nursery`]).
+//!
+//! Offsets count decompressed bytes behind the file's leading NUL bytes, as for a plain file, so that both forms have the same positions.
+//! A file that is cut or corrupt gives the bytes before the damage. At most [`CONTENT_BYTES_MAX`] are decompressed.
+
+use crate::pod_log::identity::{HEAD_BYTES, TAIL_BYTES, Tail, leading_nuls};
+use flate2::read::MultiGzDecoder;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
+
+/// A file that holds more counts as damaged there.
+const CONTENT_BYTES_MAX: u64 = 16 << 30;
+/// Offsets of one [`Request::Survey`].
+pub(crate) const OFFSETS_MAX: usize = 128;
+/// Longest answer to [`Request::Head`] and [`Request::Survey`].
+pub(crate) const ANSWER_BYTES_MAX: usize = 8 << 10;
+const BLOCK_BYTES: usize = 64 << 10;
+/// Last byte of those answers: a process that was killed has not written it.
+pub(crate) const COMPLETE: u8 = 0xff;
+
+/// What to do with a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// The first [`HEAD_BYTES`].
+    Head,
+    /// A [`Survey`] with tails at these offsets.
+    Survey(Vec<u64>),
+    /// The content from this offset on.
+    Read(u64),
+}
+
+/// Starts [`serve`] where a hostile file can do no harm.
+pub trait Sandbox: Send + Sync {
+    /// Returns the reading end of a pipe, non-blocking, into which the answer is written.
+    fn gunzip(&self, file: &File, request: &Request) -> io::Result<File>;
+}
+
+/// What tells a file's content from another.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Survey {
+    pub(crate) size: u64,
+    pub(crate) is_damaged: bool,
+    /// Hash of the [`Tail`] at `size` and at each requested offset below it.
+    pub(crate) tails: BTreeMap<u64, u64>,
+}
+
+fn to_bytes(numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
+    numbers.into_iter().flat_map(u64::to_le_bytes).collect()
+}
+
+fn to_numbers(bytes: &[u8]) -> Vec<u64> {
+    bytes.as_chunks::<8>().0.iter().map(|number| u64::from_le_bytes(*number)).collect()
+}
+
+impl Request {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self {
+            Request::Head => to_bytes([0]),
+            Request::Survey(offsets) => to_bytes([1].iter().chain(offsets).copied()),
+            Request::Read(from) => to_bytes([2, *from]),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Request> {
+        match &to_numbers(bytes)[..] {
+            [0] => Some(Request::Head),
+            [1, offsets @ ..] if offsets.len() <= OFFSETS_MAX => Some(Request::Survey(offsets.to_vec())),
+            [2, from] => Some(Request::Read(*from)),
+            _ => None,
+        }
+    }
+}
+
+impl Survey {
+    fn encode(&self) -> Vec<u8> {
+        let tails = self.tails.iter().flat_map(|(offset, hash)| [*offset, *hash]);
+        to_bytes([self.size, self.is_damaged.into()].into_iter().chain(tails))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Survey> {
+        let numbers = to_numbers(bytes);
+        let ([size, is_damaged], tails) = numbers.split_first_chunk()?;
+        let tails = tails.as_chunks::<2>().0.iter().map(|[offset, hash]| (*offset, *hash)).collect();
+        (*size <= CONTENT_BYTES_MAX).then_some(Survey { size: *size, is_damaged: *is_damaged != 0, tails })
+    }
+}
+
+/// Answers one request. Errors: `out` takes no more.
+pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result<()> {
+    let mut blocks = Blocks::new(file);
+    let mut answer = match request {
+        Request::Head => {
+            let mut head = Vec::new();
+            while head.len() < HEAD_BYTES
+                && let Some(block) = blocks.next()
+            {
+                head.extend(block.iter().take(HEAD_BYTES - head.len()));
+            }
+            head
+        }
+        Request::Survey(offsets) => survey(blocks, offsets).encode(),
+        Request::Read(from) => {
+            let mut skip = *from;
+            while let Some(block) = blocks.next() {
+                let skipped = skip.min(block.len() as u64);
+                skip -= skipped;
+                out.write_all(&block[skipped as usize..])?;
+            }
+            return Ok(());
+        }
+    };
+    answer.push(COMPLETE);
+    out.write_all(&answer)
+}
+
+fn survey(mut blocks: Blocks<'_>, offsets: &[u64]) -> Survey {
+    let (mut size, mut tail, mut tails) = (0, Tail::default(), BTreeMap::new());
+    while let Some(block) = blocks.next() {
+        let range = size..size + block.len() as u64;
+        for offset in offsets.iter().filter(|offset| range.contains(offset)) {
+            let mut there = tail.clone();
+            there.extend(&block[..(offset - size) as usize]);
+            tails.insert(*offset, there.hash());
+        }
+        tail.extend(block);
+        size = range.end;
+    }
+    tails.insert(size, tail.hash());
+    Survey { size, is_damaged: blocks.is_damaged, tails }
+}
+
+/// The content of a file, in blocks that are the same at every reading.
+struct Blocks<'a> {
+    decoder: MultiGzDecoder<Positioned<'a>>,
+    block: Vec<u8>,
+    decompressed: u64,
+    has_text: bool,
+    is_damaged: bool,
+}
+
+impl Blocks<'_> {
+    fn new(file: &File) -> Blocks<'_> {
+        let decoder = MultiGzDecoder::new(Positioned { file, offset: 0 });
+        Blocks { decoder, block: vec![0; BLOCK_BYTES], decompressed: 0, has_text: false, is_damaged: false }
+    }
+
+    fn next(&mut self) -> Option<&[u8]> {
+        loop {
+            let len = Some(self.fill()).filter(|len| *len > 0)?;
+            let start = if self.has_text { Some(0) } else { leading_nuls(&self.block[..len]) };
+            if let Some(start) = start {
+                self.has_text = true;
+                return Some(&self.block[start..len]);
+            }
+        }
+    }
+
+    fn fill(&mut self) -> usize {
+        self.is_damaged |= self.decompressed >= CONTENT_BYTES_MAX;
+        let mut len = 0;
+        while len < BLOCK_BYTES && !self.is_damaged {
+            // In small steps: the output of the step that meets corrupt data is lost.
+            match self.decoder.read(&mut self.block[len..BLOCK_BYTES.min(len + 4 * TAIL_BYTES)]) {
+                Ok(0) => break,
+                Ok(read) => len += read,
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) => self.is_damaged = true,
+            }
+        }
+        self.decompressed += len as u64;
+        len
+    }
+}
+
+/// Reads with `pread`, the only way that the sandbox allows.
+struct Positioned<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl Read for Positioned<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, self.offset)?;
+        self.offset += read as u64;
+        Ok(read)
+    }
+}

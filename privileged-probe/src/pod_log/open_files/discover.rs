@@ -1,0 +1,167 @@
+//! Applies scans and change notifications: opens new and changed files, follows renames, reports what is not read.
+//!
+//! When all descriptors are in use, the files that have been idle for longest are closed. A write to one opens it again.
+
+use super::{Inode, Name, OpenFiles};
+use crate::pod_log::beneath::{Attempt, Refusal};
+use crate::pod_log::compressed::Compressed;
+use crate::pod_log::find::{Census, Found};
+use crate::pod_log::names::{container_log, is_gzip};
+use crate::pod_log::tailed::TailedFile;
+use crate::pod_log::{Door, Now};
+use std::collections::HashSet;
+
+/// One in so many open files is closed when a descriptor is needed, so that choosing them is rare.
+const EVICT_ONE_IN: usize = 16;
+
+impl OpenFiles {
+    pub(in crate::pod_log) fn apply_scan(&mut self, mut census: Census, door: &dyn Door, now: Now) {
+        self.scans += 1;
+        // A container's files in their order; a file under its own name before a link to it.
+        census.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
+        let mut seen: HashSet<Inode> = HashSet::with_capacity(census.files.len());
+        self.by_name.clear();
+        self.queued.clear();
+        for found in census.files {
+            let inode = (found.device, found.inode);
+            if seen.insert(inode) {
+                self.by_name.insert((found.place, found.path.clone()), inode);
+                let state = (found.size, found.changed);
+                self.apply_found(inode, found, now);
+                if self.open.get(&inode).is_some_and(|file| (file.len, file.modified) != state) {
+                    self.poll(inode, door, now);
+                }
+            }
+        }
+        self.closed.retain(|inode, _| seen.contains(inode));
+        self.by_key.retain(|_, inode| seen.contains(inode) || self.open.contains_key(inode));
+        let gone: Vec<Inode> = self.open.keys().filter(|inode| !seen.contains(inode)).copied().collect();
+        for inode in gone {
+            self.mark_gone(inode, now);
+            self.poll(inode, door, now);
+        }
+        let several = self.groups.iter().filter(|(_, files)| files.len() > 1);
+        for group in several.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
+            self.sort_group(&group, now);
+        }
+        let refused: HashSet<&Name> = census.refused.iter().map(|(name, _)| name).collect();
+        self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
+        census.refused.into_iter().for_each(|(name, why)| self.refuse(name, why));
+    }
+
+    fn apply_found(&mut self, inode: Inode, found: Found, now: Now) {
+        let (key, is_new) = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
+            (Some(file), _) => {
+                file.gone_since = None;
+                if file.place != found.place {
+                    return;
+                }
+                file.path.clone_from(&found.path);
+                file.rank.clone_from(&found.path);
+                (file.stream.as_ref().map(|stream| stream.key), false)
+            }
+            (None, Some(closed)) if (closed.len, closed.modified) == (found.size, found.changed) => (closed.key, false),
+            (None, _) => (None, true),
+        };
+        if let Some(key) = key {
+            self.positions.seen(&key, &found.path, now.wall_s());
+        }
+        if is_new {
+            self.queued.push_back(found);
+        }
+    }
+
+    /// A file was written to.
+    pub(in crate::pod_log) fn written(&mut self, name: &Name, door: &dyn Door, now: Now) {
+        let Some(&inode) = self.by_name.get(name) else { return };
+        if self.open.contains_key(&inode) {
+            self.poll(inode, door, now);
+        } else if let Some(closed) = self.closed.get_mut(&inode)
+            && closed.len != u64::MAX
+            && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
+        {
+            // No file has this size: it is queued once, and again by the next scan if it still waits then.
+            closed.len = u64::MAX;
+            self.queued.push_back(found);
+        }
+    }
+
+    /// Whether a container's file waits for the scan that confirms it.
+    pub(in crate::pod_log) fn wants_scan(&self) -> bool {
+        let mut files = self.unresolved.keys().filter_map(|inode| self.open.get(inode));
+        files.any(|file| file.scan >= self.scans && self.is_pods(file))
+    }
+
+    /// Opens queued files while there are descriptors. True: there was one.
+    pub(super) fn open_queued(&mut self, door: &dyn Door, now: Now) -> bool {
+        let before = self.queued.len();
+        while !self.queued.is_empty()
+            && (self.open.len() < self.files_max || self.evict(door, now))
+            && let Some(found) = self.queued.pop_front()
+        {
+            self.open_file(found, now);
+        }
+        self.queued.len() < before
+    }
+
+    fn open_file(&mut self, found: Found, now: Now) {
+        let place = &self.places[found.place];
+        let Some(root) = &place.root else { return };
+        let (file, stat) = match root.open_file(found.target.as_ref().unwrap_or(&found.path), place.is_pods()) {
+            Attempt::Open(file, stat) => (file, stat),
+            Attempt::Refused(why) => return self.refuse((found.place, found.path), why),
+            Attempt::Gone => return,
+        };
+        let inode = (stat.st_dev, stat.st_ino);
+        if self.open.contains_key(&inode) {
+            return;
+        }
+        let name = if place.is_pods() { container_log(&found.path) } else { &found.path };
+        let group = [&found.place.to_le_bytes(), name].concat();
+        let Ok(mut file) = TailedFile::new(found.place, found.path.clone(), file, now.mono) else {
+            return self.refuse((found.place, found.path), Refusal::Other);
+        };
+        self.opened += 1;
+        (file.group, file.order, file.scan) = (group.clone(), self.opened, self.scans);
+        let key = self.closed.remove(&inode).and_then(|closed| closed.key);
+        if key.and_then(|key| self.positions.get(&key)).is_some_and(|known| !known.ended && known.high <= file.len) {
+            // It was only closed for its descriptor, and needs no second scan.
+            file.scan = 0;
+        }
+        if is_gzip(&file.path) {
+            file.compressed = Some(Compressed::new(self.decompressor.clone()));
+            self.ending.insert(inode);
+        }
+        self.open.insert(inode, file);
+        self.unresolved.insert(inode, 0);
+        self.groups.entry(group.clone()).or_default().push(inode);
+        self.sort_group(&group, now);
+    }
+
+    /// Closes some of the files that have nothing to read. False: there is none.
+    fn evict(&mut self, door: &dyn Door, now: Now) -> bool {
+        let idle = self.open.iter().filter(|(inode, file)| self.is_read(**inode, file) && !self.ending.contains(inode));
+        let mut idle: Vec<(i128, Inode)> = idle.map(|(inode, file)| (file.modified, *inode)).collect();
+        idle.sort_unstable();
+        idle.truncate(self.files_max.div_ceil(EVICT_ONE_IN));
+        for (_, inode) in &idle {
+            *self.dropped.entry("files_evicted").or_default() += 1;
+            self.close_file(*inode, "evicted", false, door, now);
+        }
+        !idle.is_empty()
+    }
+
+    fn refuse(&mut self, name: Name, why: Refusal) {
+        let place = &self.places[name.0];
+        if self.refusals.insert((name.clone(), why.name())) {
+            *self.refused.entry(why.name()).or_default() += 1;
+            let (path, remedy) = (place.absolute(&name.1), place.remedy(&name.1, why));
+            tracing::warn!(?path, reason = why.name(), remedy, "a log file is not read");
+        }
+    }
+}
+
+fn scan_order(found: &Found) -> impl Ord {
+    let log = container_log(&found.path);
+    (found.target.is_some(), found.place, log, log == found.path, &found.path)
+}

@@ -1,0 +1,316 @@
+//! The set of open log files, from discovery to acknowledgement.
+//!
+//! [`discover`] opens what a scan found, [`resume`] decides where each file is read from, [`send`] hands chunks over in turn. This module
+//! follows changes of open files and closes them.
+//!
+//! Invariants: a container's file is announced only when all its earlier files are closed; a position belongs to at most one open file;
+//! at most [`FILES_MAX`] files are open. Work for a chunk does not depend on the number of files.
+
+mod discover;
+mod resume;
+mod send;
+
+use super::compressed::{Compressed, Decompressor};
+use super::find::{Found, Place};
+use super::identity::Id;
+use super::names::container_log;
+use super::positions::Positions;
+use super::tailed::TailedFile;
+use super::{Door, Now};
+use send::{Turns, Unacked};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+pub(super) const FILES_MAX: usize = 4096;
+/// A file is final when it has not changed for so long since another one continues it, since it was deleted, or since it was moved out of
+/// its pattern: its writer may not know yet.
+const ROTATED_QUIET_MS: u64 = 1_000;
+const DELETED_QUIET_MS: u64 = 2_000;
+const MOVED_QUIET_MS: u64 = 10_000;
+/// Text without a newline is a line when its file has not changed for so long. A container runtime leaves such text only when it dies.
+const LINE_QUIET_MS: u64 = 3_000;
+const RECORD_QUIET_MS: u64 = 10_000;
+
+/// Device and inode.
+type Inode = (u64, u64);
+/// Index of a place, and a path beneath its root.
+pub(super) type Name = (usize, Vec<u8>);
+/// Counts by reason.
+pub(super) type Counts = BTreeMap<&'static str, u64>;
+
+/// A file with nothing to read that is not open. It is opened again when it changes.
+struct ClosedFile {
+    len: u64,
+    modified: i128,
+    key: Option<Id>,
+}
+
+pub(super) struct OpenFiles {
+    pub(super) places: Vec<Place>,
+    pub(super) positions: Positions,
+    decompressor: Arc<Decompressor>,
+    files_max: usize,
+    open: HashMap<Inode, TailedFile>,
+    closed: HashMap<Inode, ClosedFile>,
+    /// Files that wait for a descriptor.
+    queued: VecDeque<Found>,
+    /// As of the last scan.
+    by_name: HashMap<Name, Inode>,
+    /// The file that had a position last; see [`OpenFiles::holder`].
+    by_key: HashMap<Id, Inode>,
+    /// Open files of each group in reading order.
+    groups: HashMap<Vec<u8>, Vec<Inode>>,
+    /// Open files with content and without a stream, and when to try each again. Monotonic milliseconds.
+    unresolved: HashMap<Inode, u64>,
+    /// Open files that are closed once they are final and read.
+    ending: HashSet<Inode>,
+    /// Files that wait for a decompressing process.
+    stalled: HashSet<Inode>,
+    turns: Turns,
+    unacked: HashMap<u32, Unacked>,
+    unacked_bytes: u64,
+    next_number: u32,
+    scans: u64,
+    opened: u64,
+    /// Refusals of the last scan: each is reported once.
+    refusals: HashSet<(Name, &'static str)>,
+    pub(super) refused: Counts,
+    pub(super) dropped: Counts,
+    pub(super) read_bytes: u64,
+}
+
+impl OpenFiles {
+    pub(super) fn new(
+        places: Vec<Place>,
+        positions: Positions,
+        decompressor: Arc<Decompressor>,
+        files_max: usize,
+    ) -> OpenFiles {
+        OpenFiles {
+            places,
+            positions,
+            decompressor,
+            files_max: files_max.clamp(1, FILES_MAX),
+            open: HashMap::new(),
+            closed: HashMap::new(),
+            queued: VecDeque::new(),
+            by_name: HashMap::new(),
+            by_key: HashMap::new(),
+            groups: HashMap::new(),
+            unresolved: HashMap::new(),
+            ending: HashSet::new(),
+            stalled: HashSet::new(),
+            turns: Turns::default(),
+            unacked: HashMap::new(),
+            unacked_bytes: 0,
+            next_number: 1,
+            scans: 0,
+            opened: 0,
+            refusals: HashSet::new(),
+            refused: Counts::new(),
+            dropped: Counts::new(),
+            read_bytes: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn has_unacked(&self) -> bool {
+        self.unacked_bytes > 0
+    }
+
+    /// Whether some file waits for time to pass.
+    pub(super) fn is_waiting(&self) -> bool {
+        !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
+    }
+
+    /// Pipes whose output lets a file go on.
+    pub(super) fn pipes(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.stalled.iter().filter_map(|inode| self.open.get(inode)?.compressed.as_ref()?.pipe())
+    }
+
+    /// Opens, reads and closes what can be now. True: there is more to do immediately.
+    pub(super) fn advance(&mut self, door: &dyn Door, now: Now) -> bool {
+        std::mem::take(&mut self.stalled).into_iter().for_each(|inode| self.wake(inode));
+        let has_opened = self.open_queued(door, now);
+        let has_resolved = self.resolve_all(door, now);
+        let has_more = self.send(door, now);
+        self.close_finished(door, now) || has_opened || has_resolved || has_more
+    }
+
+    /// Looks for changes of all open files.
+    pub(super) fn poll_all(&mut self, door: &dyn Door, now: Now) {
+        let inodes: Vec<Inode> = self.open.keys().copied().collect();
+        inodes.into_iter().for_each(|inode| self.poll(inode, door, now));
+    }
+
+    fn poll(&mut self, inode: Inode, door: &dyn Door, now: Now) {
+        let Some(file) = self.open.get_mut(&inode) else { return };
+        let polled = file.poll(now.mono).and_then(|is_changed| Ok((is_changed, is_changed && file.is_rewritten()?)));
+        match polled {
+            Ok((_, true)) => self.rewritten(inode, door, now),
+            Ok((true, false)) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_default(),
+            Ok(_) => {}
+            Err(e) => return self.unreadable(inode, &e, door, now),
+        }
+        let can_flush = self.open.get(&inode).is_some_and(|file| self.can_flush(file, now));
+        let Some(file) = self.open.get_mut(&inode) else { return };
+        file.is_in_line &= !can_flush;
+        if file.is_deleted() {
+            self.mark_gone(inode, now);
+        }
+        self.wake(inode);
+    }
+
+    /// The file has new content, which is read from its beginning. The old position is kept for a copy of the old content.
+    fn rewritten(&mut self, inode: Inode, door: &dyn Door, now: Now) {
+        // A read may notice it before a poll does. An error shows again when the file is resolved.
+        let _ = self.open.get_mut(&inode).map(|file| file.poll(now.mono));
+        let Some(stream) = self.open.get_mut(&inode).and_then(TailedFile::take_stream) else { return };
+        self.close_stream(&stream, "truncated", false, door);
+        self.retire(stream.key, u64::try_from(self.open[&inode].modified).ok());
+        self.unresolved.insert(inode, 0);
+    }
+
+    fn unreadable(&mut self, inode: Inode, error: &io::Error, door: &dyn Door, now: Now) {
+        let Some(file) = self.open.get(&inode) else { return };
+        let path = self.places[file.place].absolute(&file.path);
+        tracing::warn!(?path, %error, "a log file cannot be read; it is tried again when it changes or the probe starts");
+        *self.refused.entry("unreadable").or_default() += 1;
+        self.close_file(inode, ipc::UNREADABLE, false, door, now);
+    }
+
+    /// The file has no name within its pattern any more.
+    fn mark_gone(&mut self, inode: Inode, now: Now) {
+        let Some(file) = self.open.get(&inode).filter(|file| file.gone_since.is_none()) else { return };
+        // It may never have been seen under its rotated name; it keeps its place behind the files before it.
+        let rank = self.earlier(inode, file).chain([file]).map(|file| &file.rank).max().cloned().unwrap_or_default();
+        let Some(file) = self.open.get_mut(&inode) else { return };
+        (file.gone_since, file.rank) = (Some(now.mono), rank);
+        self.ending.insert(inode);
+    }
+
+    fn is_pods(&self, file: &TailedFile) -> bool {
+        self.places[file.place].is_pods()
+    }
+
+    /// The open files of its group that are read before a file.
+    fn earlier<'a>(&'a self, inode: Inode, file: &TailedFile) -> impl Iterator<Item = &'a TailedFile> + use<'a> {
+        let group = self.groups.get(&file.group).into_iter().flatten();
+        group.take_while(move |other| **other != inode).filter_map(|other| self.open.get(other))
+    }
+
+    /// Whether an earlier file of its group comes first.
+    fn is_blocked(&self, inode: Inode, file: &TailedFile) -> bool {
+        match self.is_pods(file) {
+            // A scan that meets a rotation may see the newest file and miss the one before, so a second scan must confirm it.
+            true => file.scan >= self.scans || self.earlier(inode, file).next().is_some(),
+            // A plain file may be written to long after it was moved away.
+            false => self.earlier(inode, file).any(TailedFile::is_ready),
+        }
+    }
+
+    /// Orders a container's files: rotated ones by name, which ends in a time, then the live one. Plain files stay in order of discovery.
+    fn sort_group(&mut self, group: &[u8], now: Now) {
+        let Some(mut inodes) = self.groups.remove(group) else { return };
+        inodes.retain(|inode| self.open.contains_key(inode));
+        let Some(first) = inodes.first().and_then(|inode| self.open.get(inode)) else { return };
+        if self.is_pods(first) {
+            inodes.sort_by_key(|inode| self.open.get(inode).map(|file| (is_live(file), &file.rank, file.order)));
+            for (at, inode) in inodes.iter().enumerate() {
+                let Some(file) = self.open.get_mut(inode) else { continue };
+                file.next_since = (at + 1 < inodes.len()).then(|| file.next_since.unwrap_or(now.mono));
+                if file.next_since.is_some() {
+                    self.ending.insert(*inode);
+                }
+                file.compressed.iter_mut().filter(|_| at > 0).for_each(Compressed::pause);
+            }
+        }
+        inodes.iter().for_each(|inode| self.wake(*inode));
+        self.groups.insert(group.to_vec(), inodes);
+    }
+
+    /// Whether nothing more can come.
+    fn is_final(&self, file: &TailedFile, now: Now) -> bool {
+        let is_quiet = |since: u64, ms: u64| now.mono.saturating_sub(since.max(file.changed_at)) >= ms;
+        match (file.next_since, file.gone_since) {
+            _ if file.compressed.is_some() => true,
+            (Some(since), _) => is_quiet(since, ROTATED_QUIET_MS) || now.age_ms(file.modified) >= ROTATED_QUIET_MS,
+            (_, Some(since)) if file.is_deleted() => is_quiet(since, DELETED_QUIET_MS),
+            (_, Some(since)) => is_quiet(since, MOVED_QUIET_MS),
+            _ => false,
+        }
+    }
+
+    /// Whether text at the end of a file is a line although it has no newline.
+    fn can_flush(&self, file: &TailedFile, now: Now) -> bool {
+        let quiet_ms = if self.is_pods(file) { RECORD_QUIET_MS } else { LINE_QUIET_MS };
+        now.mono.saturating_sub(file.changed_at) >= quiet_ms || self.is_final(file, now)
+    }
+
+    /// Whether all that is in a file now has been handed over.
+    fn is_read(&self, inode: Inode, file: &TailedFile) -> bool {
+        !self.unresolved.contains_key(&inode) && (file.stream.is_none() || file.unread() == 0)
+    }
+
+    /// Closes the files that are final and read. True: there was one.
+    fn close_finished(&mut self, door: &dyn Door, now: Now) -> bool {
+        let can_end = |file: &TailedFile| file.next_since.or(file.gone_since).is_some() || file.compressed.is_some();
+        self.ending.retain(|inode| self.open.get(inode).is_some_and(can_end));
+        let is_due = |file: &TailedFile| !file.is_ready() && self.is_final(file, now);
+        let resolved = self.ending.iter().copied().filter(|inode| !self.unresolved.contains_key(inode));
+        let due: Vec<Inode> = resolved.filter(|inode| self.open.get(inode).is_some_and(is_due)).collect();
+        let before = self.open.len();
+        for inode in due {
+            self.poll(inode, door, now);
+            let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file)) else { continue };
+            let is_deleted = file.is_deleted() && file.next_since.is_none();
+            // An editor saves a file as a new one with the same name, which goes on at this position.
+            let is_replaced =
+                is_deleted && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|now| *now != inode);
+            let reason = match () {
+                () if file.is_damaged() => ipc::DAMAGED,
+                () if is_deleted => "deleted",
+                () => "rotated",
+            };
+            self.close_file(inode, reason, !is_replaced, door, now);
+        }
+        self.open.len() < before
+    }
+
+    /// `is_ended`: it was read to its end and will not grow.
+    fn close_file(&mut self, inode: Inode, reason: &'static str, is_ended: bool, door: &dyn Door, now: Now) {
+        let stream = self.open.get_mut(&inode).and_then(|file| file.stream.take());
+        if let Some(stream) = &stream {
+            self.close_stream(stream, reason, is_ended, door);
+        }
+        self.release(inode, stream.map(|stream| stream.key), now);
+    }
+
+    /// Gives up the descriptor of a file that has no stream. `key`: of its position.
+    fn release(&mut self, inode: Inode, key: Option<Id>, now: Now) {
+        let Some(file) = self.open.remove(&inode) else { return };
+        self.unresolved.remove(&inode);
+        if file.gone_since.is_none() {
+            self.closed.insert(inode, ClosedFile { len: file.len, modified: file.modified, key });
+            self.by_key.extend(key.map(|key| (key, inode)));
+        }
+        self.sort_group(&file.group, now);
+    }
+
+    /// The file, open or closed, that holds the content of a position.
+    fn holder(&self, key: &Id) -> Option<Inode> {
+        let inode = self.by_key.get(key)?;
+        let open = self.open.get(inode).and_then(|file| file.stream.as_ref()).map(|stream| stream.key);
+        (open.or_else(|| self.closed.get(inode)?.key) == Some(*key)).then_some(*inode)
+    }
+}
+
+/// Whether a file has the name under which it is written.
+fn is_live(file: &TailedFile) -> bool {
+    file.gone_since.is_none() && file.compressed.is_none() && container_log(&file.path) == file.path
+}

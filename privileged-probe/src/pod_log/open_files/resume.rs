@@ -1,0 +1,330 @@
+//! Decides where a file is read from: at its own position, at that of the file it is a copy of, or from its beginning.
+//!
+//! A position applies if the first line and the tail before it are the same ([`crate::pod_log::identity`]). Two programs may write equal
+//! bytes, so the position of another file also needs a sign of rotation: the file is compressed, is named after the other, has replaced
+//! it, or the other was just truncated. In doubt a file is read again: lines may come twice rather than never.
+
+use super::{Inode, OpenFiles};
+use crate::gzip::{OFFSETS_MAX, Survey};
+use crate::pod_log::identity::{Head, Id, id_of, tail_hash};
+use crate::pod_log::names::{container_log, is_named_after};
+use crate::pod_log::positions::Position;
+use crate::pod_log::tailed::TailedFile;
+use crate::pod_log::{Door, Now};
+use std::io::{self, ErrorKind};
+
+/// Pause before a file that has to wait is looked at again.
+const RETRY_MS: u64 = 200;
+/// A file that may be a copy has this long to be completed, and its original to be truncated.
+const SETTLE_MS: u64 = 1_000;
+/// How long a growing file may pass for a copy in the making, if it is not named after its original.
+const COPYING_MS: u64 = 10_000;
+/// A damaged compressed file that was written to so lately may be unfinished.
+const COMPRESSING_MS: u64 = 5_000;
+/// How long after a truncation its copy is expected under any name, and under a name of rotation.
+const TRUNCATED_ANY_NAME_S: u64 = 10;
+const TRUNCATED_S: u64 = 600;
+/// Positions with the same first line that are looked at, and compared; each needs two offsets of a survey, as do a file's own three.
+const ALIKE_MAX: usize = 1_024;
+const CANDIDATES_MAX: usize = OFFSETS_MAX / 2 - 3;
+
+/// The keys under which a file's position may be kept.
+struct Keys {
+    /// Of its set or container, and its first line.
+    content: Id,
+    /// Of its location and its first line.
+    own: Id,
+    /// Of its location alone, for a file whose first line was incomplete when it was read.
+    early: Id,
+    /// No other content has this first line: `content` is its key.
+    is_unique: bool,
+}
+
+enum Verdict {
+    /// Nothing of it has been read.
+    New,
+    /// It has the content of this position.
+    Continues(Id),
+    /// All of it has been read from another file.
+    Duplicate,
+    Wait,
+}
+
+impl OpenFiles {
+    /// True: some file was announced or closed.
+    pub(super) fn resolve_all(&mut self, door: &dyn Door, now: Now) -> bool {
+        let due = self.unresolved.iter().filter(|(_, at)| **at <= now.mono);
+        let due = due.filter_map(|(inode, _)| Some((*inode, self.open.get(inode)?)));
+        let due = due.filter(|(inode, file)| !(self.is_pods(file) && self.is_blocked(*inode, file)));
+        let mut due: Vec<(u64, Inode)> = due.map(|(inode, file)| (file.order, inode)).collect();
+        due.sort_unstable();
+        let before = self.unresolved.len();
+        for (_, inode) in due {
+            match self.resolve(inode, door, now) {
+                Ok(()) => self.unresolved.get_mut(&inode).into_iter().for_each(|at| *at = now.mono + RETRY_MS),
+                Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
+                Err(e) => self.unreadable(inode, &e, door, now),
+            }
+        }
+        self.unresolved.len() < before
+    }
+
+    /// Announces a file or closes it; if it has to wait, it stays unresolved.
+    fn resolve(&mut self, inode: Inode, door: &dyn Door, now: Now) -> io::Result<()> {
+        let Some(head) = self.read_head(inode, now)? else { return Ok(()) };
+        let file = &self.open[&inode];
+        let keys = self.keys(file, &head);
+        let is_free = |key: &Id| self.holder(key).is_none_or(|holder| !self.open.contains_key(&holder));
+        let own = [keys.own, keys.early].into_iter().chain(keys.is_unique.then_some(keys.content));
+        let own: Vec<Id> = own.filter(|key| self.positions.current(key).is_some() && is_free(key)).collect();
+        if let Some(key) = own.iter().find(|key| self.was_read_whole(file, key)) {
+            self.release(inode, Some(*key), now);
+            return Ok(());
+        }
+        let others = self.candidates(file, &keys, now);
+        let known =
+            own.iter().chain(others.iter().filter(|key| is_free(key))).filter_map(|key| self.positions.get(key));
+        let offsets: Vec<u64> = known.flat_map(|position| [position.high, position.given]).collect();
+        let Some(file) = self.open.get_mut(&inode) else { return Ok(()) };
+        let survey = file.survey(&offsets)?;
+        if survey.is_damaged && quiet_ms(file, now) < COMPRESSING_MS {
+            return Ok(());
+        }
+        let key = match own.iter().find(|key| self.positions.get(key).is_some_and(|known| known.fits(&survey))) {
+            Some(key) => *key,
+            None => {
+                own.iter().filter(|key| **key != keys.content).for_each(|key| self.retire(*key, None));
+                let Some(key) = self.assign(inode, &keys, &head, &others, &survey, now) else { return Ok(()) };
+                key
+            }
+        };
+        self.begin(inode, (key, keys.content), head, &survey, door, now);
+        Ok(())
+    }
+
+    /// None: there is not enough of it yet.
+    fn read_head(&mut self, inode: Inode, now: Now) -> io::Result<Option<Head>> {
+        let Some(file) = self.open.get_mut(&inode) else { return Ok(None) };
+        file.poll(now.mono)?;
+        let is_compressed = file.compressed.is_some();
+        if is_compressed && self.positions.predates_gzip(&file.path, file.modified) {
+            self.release(inode, None, now);
+            return Ok(None);
+        }
+        // The kubelet renames a compressed file into its place; logrotate writes it there.
+        if is_compressed && !self.places[file.place].is_pods() && quiet_ms(file, now) < SETTLE_MS {
+            return Ok(None);
+        }
+        let head = file.head(|key| self.positions.current(key).is_some())?;
+        if head.line.is_empty() && !is_compressed {
+            self.unresolved.remove(&inode);
+            return Ok(None);
+        }
+        file.new_since.get_or_insert(now.mono);
+        Ok((head.is_complete() || self.can_flush(&self.open[&inode], now)).then_some(head))
+    }
+
+    fn keys(&self, file: &TailedFile, head: &Head) -> Keys {
+        let set = self.places[file.place].name.as_ref().map_or(container_log(&file.path), |name| name.as_bytes());
+        Keys {
+            content: id_of(&[set, b"\0", &head.line]),
+            own: file.location.id(&head.line),
+            early: file.location.id(b""),
+            is_unique: self.is_pods(file) && head.has_timestamp() && head.is_complete(),
+        }
+    }
+
+    /// Whether a compressed file needs no decompressing, as is the rule after a rotation.
+    fn was_read_whole(&self, file: &TailedFile, key: &Id) -> bool {
+        let Some(position) = self.positions.get(key).filter(|_| file.compressed.is_some()) else { return false };
+        let is_ending = || self.unacked.values().any(|unacked| unacked.key == *key && unacked.is_ended);
+        (position.ended || is_ending()) && file.states_size(position.given)
+    }
+
+    /// Positions of other files with the same first line; those with a sign of rotation first.
+    fn candidates(&self, file: &TailedFile, keys: &Keys, now: Now) -> Vec<Id> {
+        let alike = self.positions.with_content(&keys.content).take(ALIKE_MAX);
+        let others = alike.filter(|(key, _)| ![keys.own, keys.early].contains(key));
+        let (related, unrelated): (Vec<_>, Vec<_>) = others.partition(|(_, other)| is_related(file, other, now));
+        // An open file may yet be truncated.
+        let is_open = |key: &Id| self.holder(key).is_some_and(|holder| self.open.contains_key(&holder));
+        let open = unrelated.into_iter().filter(|(key, _)| is_open(key));
+        related.into_iter().chain(open).map(|(key, _)| key).take(CANDIDATES_MAX).collect()
+    }
+
+    /// Gives a position to a file that has none. None: not yet.
+    fn assign(
+        &mut self,
+        inode: Inode,
+        keys: &Keys,
+        head: &Head,
+        others: &[Id],
+        survey: &Survey,
+        now: Now,
+    ) -> Option<Id> {
+        let (key, id) = match () {
+            () if keys.is_unique && self.positions.get(&keys.content).is_none() => (keys.content, keys.content),
+            () if head.is_complete() => (keys.own, keys.own),
+            () => (keys.early, keys.own),
+        };
+        let generation = [key, id].iter().map(|key| self.positions.next_generation(key)).max().unwrap_or(0);
+        let fresh = Position { id, generation, ..Position::default() };
+        match self.compare(&self.open[&inode], keys, others, survey, now) {
+            Verdict::Wait => return None,
+            Verdict::Continues(other) => self.transfer(other, key),
+            Verdict::Duplicate => {
+                let (end, given, high) = (survey.size, survey.size, survey.size);
+                self.positions.put(key, Position { end, given, high, ended: true, is_copy: true, ..fresh });
+            }
+            Verdict::New => {
+                self.positions.put(key, Position { seen: now.wall_s(), ..fresh });
+                // After a restart, bytes of a generation that was never saved would pass for the old ones.
+                if generation > 0
+                    && let Err(error) = self.positions.save()
+                {
+                    tracing::error!(%error, "positions cannot be written; a rewritten file waits");
+                    self.positions.take(&key);
+                    return None;
+                }
+            }
+        }
+        Some(key)
+    }
+
+    fn compare(&self, file: &TailedFile, keys: &Keys, others: &[Id], survey: &Survey, now: Now) -> Verdict {
+        if others.is_empty() || survey.size == 0 {
+            return Verdict::New;
+        }
+        if !self.is_pods(file) && age_ms(file, now) < SETTLE_MS {
+            return Verdict::Wait;
+        }
+        let mut orphans: Vec<(Id, &Position)> = Vec::new();
+        for (key, other) in others.iter().filter_map(|key| Some((*key, self.positions.current(key)?))) {
+            let holder = self.holder(&key);
+            let verdict = match holder.and_then(|holder| self.open.get(&holder)) {
+                Some(original) => self.compare_open(file, original, other, survey, now),
+                None if holder.is_some() || other.is_copy => {
+                    (other.fits(survey) && other.given == survey.size).then_some(Verdict::Duplicate)
+                }
+                None => {
+                    orphans.push((key, other));
+                    None
+                }
+            };
+            if let Some(verdict) = verdict {
+                return verdict;
+            }
+        }
+        if let Some((key, _)) =
+            orphans.iter().filter(|(_, other)| other.fits(survey)).max_by_key(|(_, other)| other.high)
+        {
+            return Verdict::Continues(*key);
+        }
+        // The tail of a copy that is shorter than what was read is not known: lines came between copy and truncation, or a `.gz` is cut.
+        let is_shorter_copy = |other: &Position| {
+            let is_expected =
+                other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
+            survey.size < other.high && (is_expected || keys.is_unique && file.compressed.is_some())
+        };
+        orphans
+            .iter()
+            .find(|(_, other)| is_shorter_copy(other))
+            .map_or(Verdict::New, |(key, _)| Verdict::Continues(*key))
+    }
+
+    /// Against a file that is being read. None: it is no copy of that one.
+    fn compare_open(
+        &self,
+        file: &TailedFile,
+        original: &TailedFile,
+        position: &Position,
+        survey: &Survey,
+        now: Now,
+    ) -> Option<Verdict> {
+        // A container's other open files wait for this one, so it cannot wait for them.
+        let wait = (!self.is_pods(file)).then_some(Verdict::Wait);
+        let is_related = is_related(file, position, now);
+        if original.is_deleted() || original.compressed.is_some() {
+            return wait.filter(|_| is_related);
+        }
+        let is_prefix = original.tail_at(survey.size).is_ok_and(|tail| survey.tails.get(&survey.size) == Some(&tail));
+        if original.is_rewritten().unwrap_or(false) {
+            return wait;
+        }
+        // With the same path, the original was renamed and this is its successor.
+        if !is_prefix || original.path == file.path {
+            return None;
+        }
+        let is_growing = now.mono.saturating_sub(file.changed_at) < SETTLE_MS;
+        match is_related {
+            true => wait.filter(|_| is_growing || position.end < survey.size).or(Some(Verdict::Duplicate)),
+            false => wait.filter(|_| is_growing && age_ms(file, now) < COPYING_MS),
+        }
+    }
+
+    /// Reads on at the position `key`, if there is anything to read.
+    fn begin(
+        &mut self,
+        inode: Inode,
+        (key, content): (Id, Id),
+        head: Head,
+        survey: &Survey,
+        door: &dyn Door,
+        now: Now,
+    ) {
+        let Some(mut position) = self.positions.get(&key).cloned() else { return };
+        let file = &self.open[&inode];
+        if position.high > survey.size {
+            // Offsets behind its end stand for other bytes already, so it must not be read on if it grows.
+            (position.high, position.is_copy) = (survey.size, true);
+            (position.end, position.given) = (position.end.min(survey.size), position.given.min(survey.size));
+        }
+        let tail_at = |offset| survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""));
+        let (tail, is_over) = (tail_at(position.given), position.ended && position.end == survey.size);
+        (position.tail, position.content, position.ended) = (Some(tail_at(position.high)), Some(content), is_over);
+        (position.path, position.seen, position.truncated) = (file.path.clone(), now.wall_s(), None);
+        self.positions.put(key, position);
+        match is_over {
+            true => self.release(inode, Some(key), now),
+            false => self.open_stream(inode, key, head, tail, door),
+        }
+    }
+
+    /// A position's file has other content now. `truncated`: see [`Position::truncated`].
+    pub(super) fn retire(&mut self, key: Id, truncated: Option<u64>) {
+        /// Earlier contents that are remembered of one file and first line.
+        const KEPT: u32 = 4;
+        let Some(position) = self.positions.current(&key) else { return };
+        let retired = id_of(&[&key, &(position.generation % KEPT).to_le_bytes()]);
+        self.transfer(key, retired);
+        self.positions.change(&retired, |position| (position.ended, position.truncated) = (true, truncated));
+    }
+
+    fn transfer(&mut self, from: Id, to: Id) {
+        let Some(position) = self.positions.take(&from) else { return };
+        self.positions.put(to, position);
+        self.unacked.values_mut().filter(|unacked| unacked.key == from).for_each(|unacked| unacked.key = to);
+    }
+}
+
+/// Whether there is a sign that a file was made from the one of another position.
+fn is_related(file: &TailedFile, other: &Position, now: Now) -> bool {
+    if file.path == other.path {
+        return !other.ended;
+    }
+    // A copy is complete before its original is truncated.
+    let is_older = other.truncated.is_some_and(|at| file.modified <= at.into());
+    file.compressed.is_some()
+        || is_named_after(&file.path, &other.path)
+        || is_older && other.was_truncated_within(TRUNCATED_ANY_NAME_S, now.wall_s())
+}
+
+/// Since its content was first seen.
+fn age_ms(file: &TailedFile, now: Now) -> u64 {
+    now.mono.saturating_sub(file.new_since.unwrap_or(now.mono))
+}
+
+/// Since its last write.
+fn quiet_ms(file: &TailedFile, now: Now) -> u64 {
+    now.age_ms(file.modified).max(now.mono.saturating_sub(file.changed_at))
+}

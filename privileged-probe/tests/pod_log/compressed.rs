@@ -1,0 +1,96 @@
+//! Rotated files that are compressed by `gzip` before, while or after they are read.
+
+use crate::common::{Desk, Node, Reader, append};
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+fn records(numbers: Range<u32>) -> String {
+    numbers.map(|n| format!("2026-01-01T00:00:00.{n:09}Z stdout F order {}\n", n.wrapping_mul(2_654_435_761))).collect()
+}
+
+/// Renames a file by appending `suffix`, and compresses it.
+fn rotate(live: &Path, suffix: &str) -> PathBuf {
+    let rotated = format!("{}.{suffix}", live.display());
+    fs::rename(live, &rotated).expect("renamed");
+    assert!(Command::new("gzip").arg(&rotated).status().expect("gzip").success());
+    (rotated + ".gz").into()
+}
+
+#[test]
+fn files_that_were_compressed_while_the_probe_was_away_are_read_on_in_order() {
+    for keeps_positions in [true, false] {
+        let (node, desk) = (Node::new(), Desk::new());
+        let live = node.container().join("0.log");
+        append(&live, &records(0..500));
+        let reader = Reader::start(&desk, &node.options());
+        desk.until_all(&records(0..500));
+        reader.stop();
+
+        append(&live, &records(500..20_000));
+        rotate(&live, "20260101-000000");
+        append(&live, &records(20_000..20_050));
+        rotate(&live, "20260101-000010");
+        append(&node.container().join("0.log.20260101-000020.tmp"), "an unfinished archive\n");
+        append(&live, &records(20_050..20_060));
+        if !keeps_positions {
+            fs::remove_file(node.path("state/positions")).expect("positions");
+        }
+        let desk = desk.reconnect();
+        let reader = Reader::start(&desk, &node.options());
+        desk.until_all(&records(0..20_060));
+        reader.stop();
+        assert_eq!(desk.with(|held| held.trimmed == 0), keeps_positions);
+    }
+}
+
+#[test]
+fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
+    let (node, mut desk) = (Node::new(), Desk::new());
+    let live = node.container().join("0.log");
+    for round in 0..3 {
+        append(&live, &records(round * 10..round * 10 + 10));
+        let reader = Reader::start(&desk, &node.options());
+        desk.until_all(&records(0..round * 10 + 10));
+        reader.stop();
+        rotate(&live, &format!("20260101-00000{round}"));
+        desk = desk.reconnect();
+    }
+    assert_eq!(desk.with(|held| held.trimmed), 0);
+}
+
+#[test]
+fn a_cut_archive_gives_its_readable_part_and_is_reported() {
+    let (node, desk) = (Node::new(), Desk::new());
+    let live = node.container().join("0.log");
+    append(&live, &records(0..10_000));
+    let archive = fs::File::options().write(true).open(rotate(&live, "20260101-000000")).expect("the archive");
+    archive.set_len(archive.metadata().expect("its size").len() / 2).expect("cut");
+    append(&live, &records(10_000..10_001));
+    let reader = Reader::start(&desk, &node.options());
+    desk.until_text(&node.shown("0.log"), &records(10_000..10_001));
+    reader.stop();
+    let name = node.shown("0.log.20260101-000000.gz");
+    let read = desk.text(&name);
+    assert!(read.starts_with(&records(0..4_500)) && records(0..10_000).starts_with(&read));
+    assert_eq!(desk.with(|held| held.closed()), [(name, ipc::DAMAGED.to_owned())]);
+}
+
+#[test]
+fn an_archive_of_logrotate_goes_on_where_its_plain_file_was_left() {
+    let (node, desk) = (Node::new(), Desk::new());
+    let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
+    append(&live, "one\ntwo\n");
+    let reader = Reader::start(&desk, &options);
+    desk.until_all("one\ntwo\n");
+    reader.stop();
+    append(&live, "three\n");
+    rotate(&live, "1");
+    append(&node.path("plain/app.log.2.xz"), "not text\n");
+    let desk = desk.reconnect();
+    let reader = Reader::start(&desk, &options);
+    desk.until_all("one\ntwo\nthree\n");
+    desk.until_refused("compression", 1);
+    reader.stop();
+}

@@ -1,0 +1,60 @@
+//! Reads systemd's journal export format with bounded memory, however large a field is and however often it is repeated.
+//!
+//! A field is `NAME=value\n`, or `NAME\n`, a length of 64 bits, that many bytes and `\n`. An empty line ends an entry.
+
+use model::loki::CUT_MARKER;
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, Read};
+
+/// Bytes that are kept of the message and of any other field; the rest is replaced by a marker.
+pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const FIELD_BYTES_MAX: usize = 4096;
+/// The journal's own limit, and the character behind the name.
+const NAME_BYTES_MAX: u64 = 65;
+
+/// Values by name. Those of a repeated field are joined by newlines.
+pub(super) type Fields = BTreeMap<&'static str, Vec<u8>>;
+
+/// The `wanted` fields of the next entry. Errors: the input ends before the entry does.
+pub(super) fn next_entry(input: &mut impl BufRead, wanted: &[&'static str]) -> io::Result<Fields> {
+    let mut fields = Fields::new();
+    loop {
+        let mut start = Vec::new();
+        input.take(NAME_BYTES_MAX).read_until(b'\n', &mut start)?;
+        let end = start.iter().position(|byte| matches!(byte, b'=' | b'\n')).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (name, mut value) = (&start[..end], start[end + 1..].to_vec());
+        let max = if name == b"MESSAGE" { MESSAGE_BYTES_MAX } else { FIELD_BYTES_MAX };
+        match start[end] {
+            b'\n' if name.is_empty() => return Ok(fields),
+            b'\n' => read_binary(input, &mut value, max as u64 + 1)?,
+            _ => read_text(input, &mut value, max as u64 + 1)?,
+        }
+        let Some(name) = wanted.iter().find(|wanted| wanted.as_bytes() == name) else { continue };
+        let kept = fields.entry(name).and_modify(|kept| kept.push(b'\n')).or_default();
+        kept.append(&mut value);
+        if kept.len() > max {
+            kept.truncate(max - CUT_MARKER.len());
+            kept.extend_from_slice(CUT_MARKER);
+        }
+    }
+}
+
+/// Completes a value that ends with its line, by at most `max` bytes.
+fn read_text(input: &mut impl BufRead, value: &mut Vec<u8>, max: u64) -> io::Result<()> {
+    if !value.ends_with(b"\n") {
+        input.take(max).read_until(b'\n', value)?;
+    }
+    if value.pop_if(|last| *last == b'\n').is_none() {
+        input.skip_until(b'\n')?;
+    }
+    Ok(())
+}
+
+fn read_binary(input: &mut impl BufRead, value: &mut Vec<u8>, max: u64) -> io::Result<()> {
+    let mut length = [0; 8];
+    input.read_exact(&mut length)?;
+    let mut field = input.take(u64::from_le_bytes(length));
+    field.by_ref().take(max).read_to_end(value)?;
+    io::copy(&mut field, &mut io::sink())?;
+    input.read_exact(&mut [0])
+}

@@ -1,0 +1,86 @@
+//! Turns a chunk of a plain log file into UTF-8 before `process` and the WAL see it.
+//!
+//! The encoding is the one of the file's byte order mark, else the configured one, else UTF-8. Chunks end with a line, so each is decoded by
+//! itself. The mark and NUL bytes before a line are left out; bytes that the encoding does not have become U+FFFD.
+
+use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use ipc::{ByteOrder, Mark, Text};
+use std::borrow::Cow;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Decoder {
+    encoding: &'static Encoding,
+    flushed_at: Option<u64>,
+}
+
+impl Decoder {
+    pub(super) fn new(text: Text, configured: Option<&'static Encoding>) -> Decoder {
+        let encoding = match text.mark {
+            Some(Mark::Utf8) => UTF_8,
+            Some(Mark::Utf16(ByteOrder::Little)) => UTF_16LE,
+            Some(Mark::Utf16(ByteOrder::Big)) => UTF_16BE,
+            None => configured.unwrap_or(UTF_8),
+        };
+        Decoder { encoding, flushed_at: text.flushed_at }
+    }
+
+    pub(super) fn utf16(&self) -> Option<ByteOrder> {
+        let orders = [(UTF_16LE, ByteOrder::Little), (UTF_16BE, ByteOrder::Big)];
+        orders.into_iter().find(|(encoding, _)| *encoding == self.encoding).map(|(_, order)| order)
+    }
+
+    /// The text of the bytes at `offset`, and whether they seem to have another encoding.
+    pub(super) fn decode(&self, offset: u64, bytes: &Bytes) -> (Bytes, bool) {
+        // A position of storage format 1 may lie within a unit.
+        let odd = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
+        let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[odd..]);
+        let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);
+        if self.flushed_at == Some(offset) {
+            text = text.strip_prefix("\r\n").or_else(|| text.strip_prefix('\n')).unwrap_or(text);
+        }
+        if text.contains('\0') {
+            let text: String = text.split_inclusive('\n').map(|line| line.trim_start_matches('\0')).collect();
+            // UTF-16 that is read as something else has a NUL in every other byte.
+            let is_misread = text.matches('\0').count() * 4 > text.len();
+            return (text.into(), has_errors || is_misread);
+        }
+        match decoded {
+            Cow::Borrowed(_) => (bytes.slice_ref(text.as_bytes()), has_errors),
+            Cow::Owned(_) => (Bytes::copy_from_slice(text.as_bytes()), has_errors),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use encoding_rs::WINDOWS_1251;
+
+    fn decoded(text: Text, configured: Option<&'static Encoding>, bytes: &'static [u8]) -> (String, bool) {
+        let (text, is_wrong) = Decoder::new(text, configured).decode(0, &Bytes::from_static(bytes));
+        (String::from_utf8(text.to_vec()).expect("UTF-8"), is_wrong)
+    }
+
+    #[test]
+    fn a_mark_wins_over_the_setting_and_is_left_out() {
+        let marked = |mark, bytes| decoded(Text { mark: Some(mark), ..Text::default() }, Some(WINDOWS_1251), bytes);
+        assert_eq!(marked(Mark::Utf8, b"\xef\xbb\xbf\xc3\xa4\n"), ("ä\n".into(), false));
+        assert_eq!(marked(Mark::Utf16(ByteOrder::Little), b"\xff\xfe\x0a\x4e\n\0"), ("上\n".into(), false));
+        assert_eq!(marked(Mark::Utf16(ByteOrder::Big), b"\xfe\xff\x4e\x0a\0\n"), ("上\n".into(), false));
+        assert_eq!(decoded(Text::default(), Some(WINDOWS_1251), b"\xe4\xe0\n"), ("да\n".into(), false));
+    }
+
+    #[test]
+    fn another_encoding_is_noticed_and_a_hole_is_not() {
+        assert_eq!(decoded(Text::default(), None, b"Ger\xe4t\n"), ("Ger\u{fffd}t\n".into(), true));
+        assert!(decoded(Text::default(), None, b"o\0k\0\n\0").1);
+        assert_eq!(decoded(Text::default(), None, b"\0a\n\0\0\0\0b\n"), ("a\nb\n".into(), false));
+    }
+
+    #[test]
+    fn the_newline_of_a_flushed_line_makes_no_empty_one() {
+        let flushed = Text { flushed_at: Some(0), ..Text::default() };
+        assert_eq!(decoded(flushed, None, b"\r\n\nnext\n").0, "\nnext\n");
+    }
+}

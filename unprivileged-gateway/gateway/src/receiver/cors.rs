@@ -1,0 +1,39 @@
+//! Lets web pages of the hosts in `http.hosts` send OTLP. Other origins get no CORS header, and their requests are refused.
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::Full;
+
+/// True if the page's host was listed. `null` (a sandboxed page, a file) is nobody's host.
+pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
+    let host = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()).and_then(|uri| {
+        let host = uri.host()?.to_ascii_lowercase();
+        Some((host, uri.authority()?.as_str().to_ascii_lowercase()))
+    });
+    host.is_some_and(|(host, authority)| known.iter().any(|known| *known == host || *known == authority))
+}
+
+/// The answer to a browser's preflight, which carries no credentials. None: the request is none.
+pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Full<Bytes>>> {
+    if request.method() != Method::OPTIONS || !request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
+        return None;
+    }
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    let headers = response.headers_mut();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST"));
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("7200"));
+    for wanted in request.headers().get_all(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.append(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
+    }
+    Some(response)
+}
+
+/// Lets a page of `origin` read the response with these headers.
+pub(super) fn allow(origin: HeaderValue, headers: &mut HeaderMap) {
+    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    // `navigator.sendBeacon`, which SDKs use when a page closes, always asks for it.
+    headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+    headers.insert(header::VARY, HeaderValue::from_static("Origin"));
+}

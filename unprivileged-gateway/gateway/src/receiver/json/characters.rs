@@ -1,0 +1,31 @@
+//! Makes JSON text readable whose strings are no valid Unicode.
+
+/// `text` without a byte order mark, and with U+FFFD for invalid UTF-8 and for escapes of half a surrogate pair. None: longer than `max`.
+pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(text.len());
+    for chunk in text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).utf8_chunks() {
+        out.extend_from_slice(chunk.valid().as_bytes());
+        if !chunk.invalid().is_empty() {
+            out.extend_from_slice("\u{fffd}".as_bytes());
+        }
+        if out.len() > max {
+            return None;
+        }
+    }
+    let mut at = 0;
+    while let Some(next) = out.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == b'\\')) {
+        at += next;
+        match (escape(&out, at), escape(&out, at + 6)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => at += 6,
+            (Some(0xd800..0xe000), _) => out[at + 2..at + 6].copy_from_slice(b"fffd"),
+            _ => {}
+        }
+        at += 2;
+    }
+    Some(out)
+}
+
+/// The value of the `\uXXXX` at an offset.
+fn escape(text: &[u8], at: usize) -> Option<u16> {
+    u16::from_str_radix(str::from_utf8(text.get(at..at + 6)?.strip_prefix(b"\\u")?).ok()?, 16).ok()
+}

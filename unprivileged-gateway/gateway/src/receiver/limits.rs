@@ -1,0 +1,119 @@
+//! Limits on the connections of both OTLP listeners.
+//!
+//! Up to `max_connections` stay open, a quarter of them for one address off loopback. Beyond that a connection is brief: it is served, and
+//! closed after one request, so no sender goes unanswered because others are idle. At most [`BRIEF_MAX`] are brief at a time; further ones
+//! wait in the kernel's queue for that moment. Receive windows come from one pool, a quarter of the memory budget.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const BRIEF_MAX: usize = 512;
+/// Of these, for one address off loopback; its further connections are closed unanswered.
+const BRIEF_PER_PEER_MAX: usize = 256;
+/// Window of an HTTP/2 connection, read buffer of an HTTP/1.1 connection. Unit: bytes.
+const WINDOW_MAX: u64 = 8 << 20;
+const WINDOW_MIN: u64 = 64 << 10;
+
+pub(super) struct Limits {
+    max: usize,
+    slots: Arc<Semaphore>,
+    state: Mutex<State>,
+    warning: Once,
+}
+
+#[derive(Default)]
+struct State {
+    /// Connections that are not brief.
+    kept: usize,
+    by_peer: HashMap<IpAddr, usize>,
+    free_window: u64,
+}
+
+/// One admitted connection; dropping it frees what it holds.
+pub(super) struct Admitted {
+    limits: Arc<Limits>,
+    pub(super) peer: IpAddr,
+    pub(super) is_brief: bool,
+    /// Of the pool; 0 when that was empty.
+    window: u64,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Limits {
+    pub(super) fn new(max: usize, budget_bytes: u64) -> Arc<Limits> {
+        let state = Mutex::new(State { free_window: budget_bytes / 4, ..State::default() });
+        Arc::new(Limits { max, slots: Arc::new(Semaphore::new(max + BRIEF_MAX)), state, warning: Once::new() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until one more connection may be accepted.
+    pub(super) async fn slot(&self) -> Option<OwnedSemaphorePermit> {
+        self.slots.clone().acquire_owned().await.ok()
+    }
+
+    /// None: the peer has too many connections.
+    pub(super) fn admit(self: &Arc<Limits>, peer: IpAddr, slot: OwnedSemaphorePermit) -> Option<Admitted> {
+        let mut state = self.state();
+        let of_peer =
+            if peer.to_canonical().is_loopback() { 0 } else { state.by_peer.get(&peer).copied().unwrap_or(0) };
+        let share = self.max.div_ceil(4);
+        if of_peer >= share + BRIEF_PER_PEER_MAX {
+            return None;
+        }
+        let is_brief = state.kept >= self.max || of_peer >= share;
+        if is_brief {
+            self.warning.call_once(|| {
+                tracing::warn!(%peer, limit = self.max, per_address = share, "too many OTLP connections, further ones are closed after one request: raise `receive.otlp.max_connections`, and the limit of open files to twice that");
+            });
+        }
+        let window = Some((state.free_window / 4).min(WINDOW_MAX)).filter(|part| *part >= WINDOW_MIN).unwrap_or(0);
+        state.free_window -= window;
+        state.kept += usize::from(!is_brief);
+        *state.by_peer.entry(peer).or_default() += 1;
+        Some(Admitted { limits: self.clone(), peer, is_brief, window, _slot: slot })
+    }
+}
+
+impl Admitted {
+    /// Bytes that this connection may hold unread.
+    pub(super) fn window(&self) -> u64 {
+        self.window.max(WINDOW_MIN)
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let mut state = self.limits.state();
+        state.free_window += self.window;
+        state.kept -= usize::from(!self.is_brief);
+        if let Some(open @ 2..) = state.by_peer.remove(&self.peer) {
+            state.by_peer.insert(self.peer, open - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_address_cannot_take_all_connections_or_windows() {
+        let limits = Limits::new(40, 64 << 20);
+        let admit = async |last: u8| limits.admit([192, 0, 2, last].into(), limits.slot().await?);
+        let mut open = Vec::new();
+        while let Some(admitted) = admit(7).await {
+            open.push(admitted);
+        }
+        assert_eq!((open.iter().filter(|one| !one.is_brief).count(), open.len()), (10, 10 + BRIEF_PER_PEER_MAX));
+        assert!(admit(8).await.is_some_and(|other| !other.is_brief));
+        assert_eq!((open[0].window(), open[39].window()), (4 << 20, WINDOW_MIN));
+        assert!(open.iter().map(|one| one.window).sum::<u64>() <= 16 << 20);
+        open.clear();
+        assert!(admit(7).await.is_some_and(|again| !again.is_brief && again.window() == 4 << 20));
+    }
+}

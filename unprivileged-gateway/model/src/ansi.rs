@@ -1,0 +1,32 @@
+//! Leaves the escape sequences of terminals out of text that is searched or judged. Destinations get lines with them.
+
+use std::borrow::Cow;
+
+const ESCAPE: u8 = 0x1b;
+
+/// `text` without control sequences (`ESC [ 31 m`) and choices of a character set (`ESC ( B`). Valid UTF-8 stays valid.
+pub fn strip(text: &[u8]) -> Cow<'_, [u8]> {
+    let Some(first) = memchr::memchr(ESCAPE, text) else { return Cow::Borrowed(text) };
+    let mut out = text[..first].to_vec();
+    for part in text[first + 1..].split(|byte| *byte == ESCAPE) {
+        let parameters = part.iter().skip(1).take_while(|byte| (0x20..0x40).contains(*byte)).count();
+        let length = match (part.first(), part.get(1 + parameters)) {
+            (Some(b'[' | b'('), Some(0x40..0x7f)) => parameters + 2,
+            _ => 0,
+        };
+        out.extend_from_slice(&part[length..]);
+    }
+    Cow::Owned(out)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn sequences_go_and_all_text_stays() {
+        for (text, plain) in
+            [("\x1b[35m\x1b[1mGET /\x1b(B\x1b[m ä", "GET / ä"), ("a\x1b[38;5;1mb\x1b[", "ab["), ("\x1b[ä\x1b", "[ä")]
+        {
+            assert_eq!(super::strip(text.as_bytes()), plain.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Copies a request so that one bad record does not cost its batch.
+//!
+//! Invalid UTF-8 becomes U+FFFD and ids get OTLP's length ([`crate::ids`]). A record that cannot be decoded, and a span without a usable id,
+//! is left out and counted. Damage outside of a record cannot be repaired.
+
+use super::{Request, Shape, Type, check_message};
+use crate::wire::{self, Fault, LEN, NESTING_MAX, Value};
+
+/// The records that a repair left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Repair {
+    pub without_id: u32,
+    pub malformed: u32,
+    /// What was wrong with the first malformed one.
+    pub first_error: String,
+}
+
+impl Repair {
+    pub fn add_malformed(&mut self, error: impl std::fmt::Display) {
+        if self.malformed == 0 {
+            self.first_error = format!("a record cannot be read: {:.200}", error.to_string());
+        }
+        self.malformed += 1;
+    }
+}
+
+/// The request, repaired; what it lacks is added to `repair`. None: it cannot be repaired, or would grow by more than `growth_max` bytes.
+pub fn repaired(kind: Request, request: &[u8], growth_max: usize, repair: &mut Repair) -> Option<Vec<u8>> {
+    let mut copy =
+        Copier { out: Vec::with_capacity(request.len() + 64), max: request.len().saturating_add(growth_max), repair };
+    copy.message(request, kind.shape(), NESTING_MAX).ok().map(|_| copy.out)
+}
+
+struct Copier<'a> {
+    out: Vec<u8>,
+    max: usize,
+    repair: &'a mut Repair,
+}
+
+impl Copier<'_> {
+    /// False: the message lacks an id that it needs.
+    fn message(&mut self, bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<bool, Fault> {
+        let (mut fields, mut ids) = (wire::Fields(bytes), 0);
+        loop {
+            let (before, start) = (fields.0, self.out.len());
+            let Some((number, value)) = fields.next().transpose()? else { return Ok(ids & shape.ids == shape.ids) };
+            match (shape.fields.get(number as usize), value) {
+                (Some(Type::Message(inner)), Value::Bytes(content)) => {
+                    match self.inner(content, inner, levels.checked_sub(1).ok_or(Fault::Depth)?)? {
+                        true => self.close(number, start),
+                        false => self.out.truncate(start),
+                    }
+                }
+                (Some(Type::Text), Value::Bytes(text)) => {
+                    self.text(text)?;
+                    self.close(number, start);
+                }
+                (Some(Type::Id(length)), Value::Bytes(id)) => {
+                    let id = crate::ids::id(id, usize::from(*length));
+                    ids |= u32::from(id.iter().any(|byte| *byte != 0)) << number;
+                    if !id.is_empty() {
+                        wire::put_bytes(&mut self.out, number as u8, &id);
+                    }
+                }
+                _ => self.out.extend_from_slice(&before[..before.len() - fields.0.len()]),
+            }
+            if self.out.len() > self.max {
+                return Err(Fault::Text);
+            }
+        }
+    }
+
+    /// False: it is a record that is left out.
+    fn inner(&mut self, bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<bool, Fault> {
+        let start = self.out.len();
+        match self.message(bytes, shape, levels) {
+            copied if !shape.item => return copied,
+            Err(fault) => self.repair.add_malformed(fault.text()),
+            Ok(has_ids) => match check_message(shape, &self.out[start..], levels) {
+                Ok(_) if has_ids => return Ok(true),
+                Ok(_) => self.repair.without_id += 1,
+                Err(error) => self.repair.add_malformed(error),
+            },
+        }
+        Ok(false)
+    }
+
+    fn text(&mut self, text: &[u8]) -> Result<(), Fault> {
+        for chunk in text.utf8_chunks() {
+            self.out.extend_from_slice(chunk.valid().as_bytes());
+            if !chunk.invalid().is_empty() {
+                self.out.extend_from_slice("\u{fffd}".as_bytes());
+            }
+            if self.out.len() > self.max {
+                return Err(Fault::Text);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the output from `start` on the content of a field.
+    fn close(&mut self, number: u32, start: usize) {
+        let end = self.out.len();
+        wire::put_varint(&mut self.out, u64::from(number << 3 | u32::from(LEN)));
+        wire::put_varint(&mut self.out, (end - start) as u64);
+        let header = self.out.len() - end;
+        self.out[start..].rotate_right(header);
+    }
+}

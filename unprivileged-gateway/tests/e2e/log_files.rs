@@ -1,0 +1,124 @@
+//! Log files on their whole way: the probe with its sandboxed decompression, the gateway, a backend.
+
+use crate::{alone, shared};
+use e2e::gateway::Setup;
+use e2e::load::sink;
+use e2e::probe::{ProbeSetup, missing};
+use e2e::rotation::{BusyContainer, LINE_BYTES, Written};
+use e2e::{rounds, say, skip, wait_for};
+use loadgen::sink::record::Lane;
+use loadgen::sink::{Options, Sink};
+use nix::sys::signal::Signal;
+use std::fs;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+use tokio::task::block_in_place;
+
+const PATIENCE: Duration = Duration::from_secs(180);
+const SENDERS: [u32; 2] = [9_100, 9_101];
+const BYTES_A_SECOND: u64 = 10_000_000;
+/// Long enough for a file to be written, rotated and compressed.
+const AWAY: Duration = Duration::from_millis(3_200);
+
+fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
+    let (mut setup, mut probe) = (Setup::default().loki("logs", sink.loki, ""), ProbeSetup::default());
+    probe.arguments = vec!["--no-cpu".into()];
+    setup.extra = format!("probe: {{ socket: {} }}\nlogs: {logs}\n", probe.socket().display());
+    (setup, probe)
+}
+
+/// Ends probe and gateway in turns with `signal` while containers write. Returns the lines that came twice.
+fn campaign(sink: &Sink, signal: Signal) -> u64 {
+    let (setup, probe_setup) = setups(sink, "{ pods: {} }");
+    let (mut probe, mut gateway) = (probe_setup.start(), setup.start());
+    let begun = Instant::now();
+    let containers = SENDERS.map(|sender| BusyContainer::start(&probe_setup.log_root, sender, BYTES_A_SECOND));
+    let ends = 2 * u64::from(rounds("BULKHEAD_ROTATION_ROUNDS", 1));
+    for round in 0..ends {
+        // Spreads the moments over a rotation; no result depends on the lengths.
+        sleep(Duration::from_millis(1_500 + round * 617 % 2_300));
+        if round % 2 == 0 {
+            probe.signal(signal);
+            probe.wait(PATIENCE);
+            sleep(AWAY);
+            probe = probe_setup.start();
+        } else {
+            gateway.signal(signal);
+            gateway.wait_exit(PATIENCE);
+            gateway = setup.start();
+        }
+    }
+    let (written, seconds) = (containers.map(BusyContainer::stop), begun.elapsed().as_secs_f64());
+    wait_for("every line at the backend", PATIENCE, || {
+        SENDERS
+            .iter()
+            .zip(&written)
+            .all(|(sender, all)| sink.missing(Lane::Loki, *sender, all.lines) == 0)
+            .then_some(())
+    });
+    let report = sink.report(false);
+    let loki = &report.doors["loki"];
+    assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "broken lines");
+    let sum = |of: fn(&Written) -> u64| written.iter().map(of).sum::<u64>();
+    say(&format!(
+        "rotation, {ends} times {signal}: {} lines at {:.1} MB/s, {} rotations; missing 0, broken 0, twice {}",
+        sum(|all| all.lines),
+        sum(|all| all.bytes) as f64 / 1e6 / seconds,
+        sum(|all| all.rotations),
+        report.duplicates
+    ));
+    report.duplicates
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_kill() {
+    if let Some(why) = missing() {
+        return skip("rotation with compression", &why);
+    }
+    let _stage = alone().await;
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        let options = Options { loki: Some(([127, 0, 0, 1], 0).into()), ..Options::default() };
+        let sink = Sink::start(options).await.expect("a backend");
+        let twice = block_in_place(|| campaign(&sink, signal));
+        assert!(twice == 0 || signal == Signal::SIGKILL, "{twice} lines twice after {signal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
+    if let Some(why) = missing() {
+        return skip("encodings of log files", &why);
+    }
+    let _stage = shared().await;
+    let sink = sink().await;
+    let (setup, mut probe) = setups(&sink, "{ files: { app: {}, old: { encoding: windows-1251 } } }");
+    for set in ["app", "old"] {
+        probe.arguments.extend(["--files".into(), format!("{set}={}/{set}-*", probe.folder.display())]);
+    }
+    let write = |name: &str, bytes: &[u8]| fs::write(probe.folder.join(name), bytes).expect("a log file");
+    let units = || "\u{feff}Gerät 上\r\nlast words".encode_utf16();
+    write("app-little", &units().flat_map(u16::to_le_bytes).collect::<Vec<u8>>());
+    write("app-big", &units().flat_map(u16::to_be_bytes).collect::<Vec<u8>>());
+    write("app-marked", "\u{feff}läuft\n".as_bytes());
+    write("app-latin", b"\xfcber\n");
+    write("old-cyrillic", b"\xe4\xe0\n");
+    write("plain", b"archived\n");
+    let archive = Command::new("gzip").arg("-c").arg(probe.folder.join("plain")).output().expect("gzip").stdout;
+    write("app-cut.gz", &archive[..archive.len() - 6]);
+
+    block_in_place(|| {
+        let _running = (probe.start(), setup.start());
+        let expected = ["Gerät 上", "Gerät 上", "archived", "last words", "last words", "läuft", "да", "\u{fffd}ber"];
+        let records =
+            wait_for("every line", PATIENCE, || Some(sink.recent()).filter(|all| all.len() >= expected.len()));
+        let mut lines: Vec<&str> = records.iter().filter_map(|record| record["line"].as_str()).collect();
+        lines.sort_unstable();
+        assert_eq!(lines, expected);
+        let faults = |labels: &str| setup.metric("bulkhead_log_file_faults_total", labels);
+        for labels in [r#"app-latin",reason="encoding""#, r#"app-cut.gz",reason="damaged""#] {
+            wait_for(labels, PATIENCE, || faults(labels));
+        }
+        assert_eq!(faults(""), Some(2.0));
+    });
+}
