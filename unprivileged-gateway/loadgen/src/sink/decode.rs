@@ -223,6 +223,7 @@ pub(super) fn store_streams(
     for (stream, stored) in streams.iter().zip(stored) {
         for (entry, _) in stream.entries.iter().zip(stored).filter(|(_, is_stored)| **is_stored) {
             tick(record, faults, door, lane, find_id(&entry.line));
+            record.door(door).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
                     "lane": lane, "labels": stream.labels, "ts_ns": entry.at_ns.to_string(),
