@@ -2,6 +2,7 @@
 
 The application uses OpenTelemetry's SDK; its counter is scraped too, and it pushes a profile after each round of orders. Found by the
 requests that Grafana makes. Tempo is killed when it has written what it took: it confirms spans that are in its memory only.
+What the gateway sent just before its own kill is sent again; Tempo and Pyroscope keep such repeats.
 """
 
 import subprocess
@@ -123,7 +124,7 @@ class World:
         """Each has a bit of the sum. One that the gateway had sent in the last second before it was killed may count twice."""
         total = ticks(self.pyroscope, TENANT, "checkout")
         last = range(self.before_kill - 2, self.before_kill)
-        twice = [0, *(1 << number for number in last)]
+        twice = [0, *(1 << number for number in last), sum(1 << number for number in last)]
         total -= next((extra for extra in twice if total - extra == (1 << self.profiles) - 1), 0)
         return {number for number in range(total.bit_length()) if total >> number & 1}
 
@@ -137,13 +138,19 @@ class World:
         series = self.prometheus.ask("/api/v1/query_range", query)["data"]["result"]
         return float(series[0]["values"][-1][1]) if series else -1
 
+    def spans(self, trace: str, order: int) -> Counter[str]:
+        """Without one repeat of those that were in flight when the gateway was killed."""
+        found = spans_of(self.tempo, TENANT, trace)
+        was_in_flight = order >= (self.before_kill - 2) * ORDERS
+        return found - Counter(name for name, count in found.items() if was_in_flight and count == 2)
+
     def check_traces(self) -> None:
         streams = loki_streams(self.loki, TENANT, '{service_name="checkout"}')
-        traces = [stream["stream"]["trace_id"] for stream in streams for _ in stream["values"]]
-        expect("trace ids of the lines", len(set(traces)), self.served)
+        traces = {stream["stream"]["trace_id"]: int(value[1].split()[1]) for stream in streams for value in stream["values"]}
+        expect("trace ids of the lines", len(traces), self.served)
         wanted = Counter({"POST /order": 1, "insert": 1})
-        for trace in traces:
-            wait_equal(f"spans of trace {trace}", partial(spans_of, self.tempo, TENANT, trace), wanted)
+        for trace, order in traces.items():
+            wait_equal(f"spans of order {order}", partial(self.spans, trace, order), wanted)
         found = self.tempo.ask("/api/search", {"q": '{ resource.service.name = "checkout" }', "limit": 5}, TENANT)
         expect("traces by search", len(found["traces"]), 5)
 
