@@ -20,6 +20,8 @@ from servers import Loki
 from wire import Snappy, blob, text, uint
 
 STREAMS, A_REQUEST, TENANT = 20, 500, "work"
+# The gateway with attributes as structured metadata, the gateway with them in the line, and the client below.
+SENDERS = ["gateway", "alloy_json", "alloy"]
 Sink = Callable[[int, list[Line]], None]
 
 
@@ -132,17 +134,17 @@ def main(program: Path, gateway: Path, folder: Path, arguments: list[str]) -> No
     parser.add_argument("--idle", type=int, default=20, help="seconds without load that are measured first")
     parser.add_argument("--profile", type=int, default=0, help="seconds of a processor profile of Loki; it costs a little itself")
     parser.add_argument("--out", type=Path, default=folder, help="folder of the profiles")
-    parser.add_argument("--only", choices=["gateway", "alloy"])
+    parser.add_argument("--only", choices=SENDERS)
     options = parser.parse_args(arguments)
     rows: dict[str, dict[str, float]] = {}
-    for sender in [options.only] if options.only else ["gateway", "alloy"]:
+    for sender in [options.only] if options.only else SENDERS:
         with Loki(program, folder / f"loki-{sender}") as loki:
             loki.limits[TENANT] = {"ingestion_rate_mb": 100, "ingestion_burst_size_mb": 200, "per_stream_rate_limit": "100MB"}
             loki.start().wait_ready()
             file = options.out / f"loki-{sender}.pprof"
-            if sender == "gateway":
-                send = {"loki": {"l": {"url": loki.push_url(), "tenant": TENANT}}}
-                with Gateway(gateway, folder / "gateway", send) as process:
+            if sender != "alloy":
+                send = {"loki": {"l": {"url": loki.push_url(), "tenant": TENANT, "line": "body" if sender == "gateway" else sender}}}
+                with Gateway(gateway, folder / sender, send) as process:
                     process.start().wait_ready()
                     rows[sender] = measure(loki, options, file, partial(by_gateway, process, options))
             else:
