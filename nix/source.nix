@@ -9,13 +9,25 @@ lib.fileset.toSource {
     ../ebpf
     ../ipc
     ../privileged-probe
+    ../unprivileged-gateway/admin
     ../unprivileged-gateway/benches
     ../unprivileged-gateway/cluster
+    ../unprivileged-gateway/config
     ../unprivileged-gateway/convert
+    ../unprivileged-gateway/deliver
+    ../unprivileged-gateway/discovery
     ../unprivileged-gateway/gateway
     ../unprivileged-gateway/loadgen
     ../unprivileged-gateway/model
+    ../unprivileged-gateway/net
+    ../unprivileged-gateway/peers
+    ../unprivileged-gateway/pods
+    ../unprivileged-gateway/receive
+    ../unprivileged-gateway/scrape
+    ../unprivileged-gateway/store
+    ../unprivileged-gateway/telemetry
     ../unprivileged-gateway/tests
+    ../unprivileged-gateway/view
     ../unprivileged-gateway/wal
     # The page as it is committed: Nix needs no Node.
     ../unprivileged-gateway/ui/dist

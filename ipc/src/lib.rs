@@ -6,7 +6,7 @@
 //! question who stands at the other end ([`peer`]). Drawn byte by byte in `docs/wire.md`. The weakness: one version; a
 //! reader of version 1 refuses every other, so both ends of a node are updated together.
 
-mod durable;
+mod ack;
 mod frame;
 mod message;
 pub mod peer;
@@ -14,7 +14,7 @@ pub mod stacks;
 mod sys;
 mod text;
 
-pub use durable::{DURABLE_BYTES, Durable, Judge, Lie};
+pub use ack::{DURABLE_BYTES, Durable, Judge, Lie};
 pub use frame::{
     CONTROL_BYTES_MAX, CONTROL_DEPTH_MAX, Decoder, Frame, HEADER_BYTES, LOG_BULK_BYTES_MAX, Malformed,
     STACKS_BULK_BYTES_MAX, TooLarge, encode_head, write_frame,

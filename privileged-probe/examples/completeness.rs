@@ -7,8 +7,8 @@
 use clap::Parser;
 use ipc::stacks::{End, Kind, Table};
 use nix::poll::PollTimeout;
-use probe::nursery::Nursery;
 use probe::outbox::Outbox;
+use probe::parser_sandbox::Nursery;
 use probe::profiler::{Options, Profiler};
 use std::collections::BTreeMap;
 use std::process::ExitCode;

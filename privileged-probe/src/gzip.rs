@@ -1,4 +1,4 @@
-//! Decompression of rotated log files. [`serve`] runs in a sandboxed process that holds one file and one pipe ([`crate::nursery`]).
+//! Decompression of rotated log files. [`serve`] runs in a sandboxed process that holds one file and one pipe ([`crate::parser_sandbox`]).
 //!
 //! Offsets count decompressed bytes behind the file's leading NUL bytes, as for a plain file, so that both forms have the same positions.
 //! A file that is cut or corrupt gives the bytes before the damage. At most [`CONTENT_BYTES_MAX`] are decompressed.

@@ -1,8 +1,8 @@
-//! `probe`: reads the command line and hands over to [`probe::life`].
+//! `probe`: reads the command line and hands over to `probe::lifecycle`.
 
 use clap::Parser;
 use probe::cli::{Cli, Command};
-use probe::{config, doctor, life, prepare};
+use probe::{config, doctor, lifecycle, prepare};
 use std::process::ExitCode;
 
 /// Bad configuration.
@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         }
     };
     match report {
-        None => life::run(&options, flags.log_format),
+        None => lifecycle::run(&options, flags.log_format),
         Some(json) => {
             let rows = doctor::checks(&options);
             if json {

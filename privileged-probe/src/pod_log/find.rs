@@ -2,10 +2,10 @@
 //!
 //! Only folders are opened, and names stay bytes. Names that do not match a pattern cost no memory and count towards no limit.
 
-use super::beneath::{Entry, Refusal, Root, unfit};
 use super::glob::{Glob, fits};
 use super::names::{file_name, has_other_compression};
 use super::open_files::Name;
+use super::safe_open::{Entry, Refusal, Root, unfit};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;

@@ -1,12 +1,11 @@
 //! Reads log files and hands their bytes to the outbox.
 //!
-//! Files are found by scanning ([`find`]), promptly through inotify ([`watch`]), and opened beneath their root only ([`beneath`]). They are
+//! Files are found by scanning ([`find`]), promptly through inotify ([`watch`]), and opened beneath their root only ([`safe_open`]). They are
 //! recognised by their content ([`identity`]), read in turn ([`open_files`]), `.gz` files through a sandbox ([`compressed`]), and a
 //! position moves when the gateway has the bytes on its disk ([`positions`]).
 //!
 //! Bytes are only cut at their last newline; records, encodings and labels are the gateway's work (ADR 0003).
 
-mod beneath;
 mod compressed;
 mod find;
 mod glob;
@@ -14,6 +13,7 @@ pub(crate) mod identity;
 mod names;
 mod open_files;
 mod positions;
+mod safe_open;
 mod tailed;
 mod watch;
 
@@ -338,20 +338,20 @@ fn files_max() -> usize {
 /// often it was refused. Panics if what was opened is not the honest one.
 #[doc(hidden)]
 pub fn race(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
-    let Ok(root) = beneath::Root::open(root) else { return (0, 0) };
+    let Ok(root) = safe_open::Root::open(root) else { return (0, 0) };
     let (mut opened, mut refused) = (0, 0);
     for i in 0..times {
         // Half of them without the first look: what was swapped in after it.
         let attempt = if i % 2 == 0 { root.open_file(path, true) } else { root.open_unseen(path, true) };
         match attempt {
-            beneath::Attempt::Open(file, _) => {
+            safe_open::Attempt::Open(file, _) => {
                 let mut text = String::new();
                 let read = std::io::Read::read_to_string(&mut &file, &mut text);
                 assert!(read.is_ok() && (text.is_empty() || text == "honest\n"), "{text:?}");
                 opened += 1;
             }
-            beneath::Attempt::Refused(_) => refused += 1,
-            beneath::Attempt::Gone => {}
+            safe_open::Attempt::Refused(_) => refused += 1,
+            safe_open::Attempt::Gone => {}
         }
     }
     (opened, refused)

@@ -8,8 +8,8 @@
 use super::files::Card;
 use super::shared::{Program, Shared};
 use super::window::{Raw, Seen, Who, Window};
-use crate::nursery::{Loss, Nursery};
 use crate::parser::{ADDRESSES_MAX, Answer, Question};
+use crate::parser_sandbox::{Loss, Nursery};
 use ipc::stacks::{End, Kind, Location, Mapping, Stack, Strings, Table};
 use ipc::{Process, Stacks};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

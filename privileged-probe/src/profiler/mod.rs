@@ -20,9 +20,9 @@ mod shared;
 mod vdso;
 mod window;
 
-use crate::nursery::Nursery;
 use crate::outbox::Outbox;
-use crate::vitals::unix_ns;
+use crate::parser_sandbox::Nursery;
+use crate::process_status::unix_ns;
 use aya::Ebpf;
 use aya::maps::{Array, HashMap as BpfHash, MapData, PerCpuArray};
 use ebpf_abi::{CONTROL_KEEP_ONE_OF, Counter, KERNEL_NAME_BYTES, ROWS_MAX};

@@ -5,7 +5,7 @@
 //! connection, so a client that stalls costs one frame of memory beyond the outbox. The weakness: a note is believed within
 //! what was sent, see `ipc`.
 
-use super::pace::Limits;
+use super::reconnect_delay::Limits;
 use super::{ready, status, wait};
 use crate::outbox::{Outbox, Parcel};
 use ipc::{DURABLE_BYTES, Durable, Hello, Judge, Message, encode_head};

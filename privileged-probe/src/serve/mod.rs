@@ -7,20 +7,19 @@
 
 mod client;
 mod listen;
-mod pace;
+mod reconnect_delay;
 
 pub use listen::{Door, ListenError};
-pub use pace::Limits;
+pub use reconnect_delay::Limits;
 
 use crate::outbox::Outbox;
-use crate::vitals;
+use crate::process_status;
 use client::{Client, Ended};
-use ipc::Hello;
-use ipc::Judge;
 use ipc::peer::{Peer, Rule};
+use ipc::{Hello, Judge};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use pace::Pace;
+use reconnect_delay::Pace;
 use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
@@ -128,9 +127,9 @@ impl Serve {
 
 /// The numbers of this moment, with the process's own.
 pub(crate) fn status(outbox: &Outbox) -> ipc::Status {
-    outbox.status(vitals::refresh);
+    outbox.status(process_status::refresh);
     let mut status = outbox.snapshot();
-    status.at_ns = vitals::unix_ns();
+    status.at_ns = process_status::unix_ns();
     status
 }
 

@@ -8,7 +8,7 @@ mod kernel;
 mod parsers;
 mod programs;
 
-use probe::nursery::Nursery;
+use probe::parser_sandbox::Nursery;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;

@@ -5,9 +5,9 @@
 //! gateway costs above it is the price of being a product. It uses the product's own codec (crate `model`), so the comparison is
 //! about everything around the transform. Weakness: a floor for this design, not for the problem; a faster idea lowers both.
 
-mod door;
 mod log;
 mod push;
+mod server;
 
 use std::collections::HashMap;
 use std::process::ExitCode;
@@ -36,5 +36,5 @@ fn start() -> Result<(), String> {
     let (writer, reader) = log::create(get("--data")?.as_ref()).map_err(|e| format!("--data: {e}"))?;
     let pushing = std::thread::Builder::new().name("push".into()).spawn(move || push::run(reader, sink));
     pushing.map_err(|e| e.to_string())?;
-    door::run(grpc, writer).map_err(|e| e.to_string())
+    server::run(grpc, writer).map_err(|e| e.to_string())
 }

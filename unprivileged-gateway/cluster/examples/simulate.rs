@@ -5,17 +5,17 @@
 //!
 //! `--estates N` and `--estate S` do the same for members that hold something when they leave.
 
-#[path = "../tests/simulated/estate/mod.rs"]
-mod estate;
-#[path = "../tests/simulated/story.rs"]
-mod story;
-#[path = "../tests/simulated/world.rs"]
-mod world;
+#[path = "../tests/simulated/hand_over/mod.rs"]
+mod hand_over;
+#[path = "../tests/simulated/network.rs"]
+mod network;
+#[path = "../tests/simulated/scenarios.rs"]
+mod scenarios;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use story::Report;
+use scenarios::Report;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         words.get(at + 1)?.parse::<u64>().ok()
     };
     if let Some(seed) = number("--seed") {
-        return match story::run(seed, true) {
+        return match scenarios::run(seed, true) {
             Ok(report) => {
                 println!("{report:?}");
                 ExitCode::SUCCESS
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         };
     }
     if let Some(seed) = number("--estate") {
-        let told = estate::run(seed, estate::Rule::None, true);
+        let told = hand_over::run(seed, hand_over::Rule::None, true);
         println!("{}", told.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
         return if told.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let (mut reports, mut broken) = (Vec::new(), 0);
     for seed in from..from + seeds {
-        match story::run(seed, false) {
+        match scenarios::run(seed, false) {
             Ok(report) => reports.push(report),
             Err(why) => {
                 fail(&why);
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     say("leave known to all", &reports, |report| report.leave);
     say("one ring after a split", &reports, |report| report.heal);
     for (size, loss) in [(2, 0), (3, 0), (6, 0), (6, 50), (30, 0), (30, 50)] {
-        let runs = (from..from + seeds.min(200)).map(|seed| story::crash_in(seed, size, loss));
+        let runs = (from..from + seeds.min(200)).map(|seed| scenarios::crash_in(seed, size, loss));
         let (known, lost): (Vec<_>, Vec<_>) = runs.partition(Result::is_ok);
         for why in lost.iter().filter_map(|run| run.as_ref().err()) {
             fail(why);
@@ -73,8 +73,8 @@ fn main() -> ExitCode {
         let known: Vec<Report> = known.into_iter().map(|run| Report { crash: run.ok(), ..Report::default() }).collect();
         say(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
     }
-    for what in [story::Move::Joins, story::Move::Leaves, story::Move::Crashes] {
-        let runs: Vec<_> = (from..from + seeds.min(200)).filter_map(|seed| story::moved(seed, what).ok()).collect();
+    for what in [scenarios::Move::Joins, scenarios::Move::Leaves, scenarios::Move::Crashes] {
+        let runs: Vec<_> = (from..from + seeds.min(200)).filter_map(|seed| scenarios::moved(seed, what).ok()).collect();
         let worst = |side: fn(&(Duration, Duration)) -> Duration| runs.iter().map(side).max().unwrap_or_default();
         let (neglected, shared) = (worst(|run| run.0), worst(|run| run.1));
         println!(
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
         );
     }
     for size in [2, 3, 6, 30] {
-        match story::idle(1, size) {
+        match scenarios::idle(1, size) {
             Ok(bytes) => println!("idle, {size} nodes: {bytes:.0} bytes/s sent by each"),
             Err(why) => {
                 fail(&why);
@@ -96,9 +96,9 @@ fn main() -> ExitCode {
 
 fn estates(from: u64, seeds: u64) -> ExitCode {
     let started = Instant::now();
-    let (mut sum, mut broken) = (estate::Report::default(), 0);
+    let (mut sum, mut broken) = (hand_over::Report::default(), 0);
     for seed in from..from + seeds {
-        match estate::run(seed, estate::Rule::None, false) {
+        match hand_over::run(seed, hand_over::Rule::None, false) {
             Ok(report) => sum += report,
             Err(why) => {
                 println!("{why}");
@@ -109,13 +109,13 @@ fn estates(from: u64, seeds: u64) -> ExitCode {
     let took = started.elapsed().as_secs_f64();
     println!("{seeds} stories of leaving, {broken} broken promises, {took:.1} s");
     println!("{:.0} cluster-hours an hour", sum.time.as_secs_f64() / took);
-    let estate::Report { letters, handed_over, twice, left: (clean, rest), .. } = sum;
+    let hand_over::Report { letters, handed_over, twice, left: (clean, rest), .. } = sum;
     println!("{letters} letters acknowledged, {handed_over} handed over, {twice} arrived twice with an excuse");
     println!("{clean} members left with nothing, {rest} with a rest that nobody could take in time");
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn fail(broken: &story::Broken) -> ExitCode {
+fn fail(broken: &scenarios::Broken) -> ExitCode {
     println!("{broken}");
     ExitCode::FAILURE
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use foca::Member;
 
 use crate::bytes::{Put, Reader};
-use crate::card::{Card, NAME_BYTES_MAX, State};
 use crate::id::Id;
+use crate::member::{Card, NAME_BYTES_MAX, State};
 use crate::ring::Name;
 
 /// A [`Card`] without the identity, and when it was written.

@@ -7,23 +7,23 @@
 //! Time is a [`Duration`](std::time::Duration) since an origin that the caller chooses.
 #![forbid(unsafe_code)]
 
-mod agenda;
 mod bytes;
-mod card;
 mod counters;
 mod entry;
+mod hand_over;
 mod id;
-mod leave;
+mod member;
 mod node;
 mod orphans;
 mod ring;
 mod seal;
 mod settings;
 mod swim;
+mod timers;
 
-pub use card::{Card, Member, NAME_BYTES_MAX, State, View};
 pub use counters::{Counters, Refused};
-pub use leave::{AGAIN, Back, Gave, Heir, LOYAL, Leaving, NOTED_MAX, Note, Returning, Step};
+pub use hand_over::{AGAIN, Back, Gave, Heir, LOYAL, Leaving, NOTED_MAX, Note, Returning, Step};
+pub use member::{Card, Member, NAME_BYTES_MAX, State, View};
 pub use node::{Do, Node};
 pub use orphans::{ORPHANS_MAX, Orphan, Orphans};
 pub use ring::{Name, Ring, TOKENS_A_NODE};

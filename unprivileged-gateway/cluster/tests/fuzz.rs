@@ -2,8 +2,8 @@
 
 #[path = "../../fuzz/bodies/gossip.rs"]
 mod gossip;
-#[path = "../../fuzz/bodies/play.rs"]
-mod play;
+#[path = "../../fuzz/bodies/smoke.rs"]
+mod smoke;
 
 /// An address, a start, a session, an incarnation: somebody who lives, as `docs/wire.md` writes a member.
 fn member(n: u8, session: u64) -> Vec<u8> {
@@ -25,7 +25,7 @@ fn packets_from_anybody() {
     let swim = |message: &[u8]| [&[0xe8, 3, 0, 0, 0, 0, 0xe8, 0, 0][..], message, &member(3, 33)].concat();
     let messages = [&[1, 1][..], &[2, 1], &[8], &[9], &[11]].map(|message| gossip::piece(1, &swim(message)));
     let news = gossip::piece(2, &[entry(3, 33), entry(4, 44)].concat());
-    play::play(&[messages.concat(), news, gossip::piece(0, b"\xb1noise")], gossip::packets);
+    smoke::play(&[messages.concat(), news, gossip::piece(0, b"\xb1noise")], gossip::packets);
 }
 
 #[test]
@@ -34,5 +34,5 @@ fn streams_from_anybody() {
     let requests = [gossip::piece(16, &[]), gossip::piece(17, &[0; 8]), gossip::piece(18, &push)].concat();
     let state = [vec![0; 8], entry(3, 33), entry(6, 66)].concat();
     let answers = [gossip::piece(32, &[0; 8]), gossip::piece(33, &[0; 2]), gossip::piece(34, &state)].concat();
-    play::play(&[requests, answers], gossip::streams);
+    smoke::play(&[requests, answers], gossip::streams);
 }

@@ -1,9 +1,9 @@
 //! Addresses, credentials and certificates, which Alloy, Prometheus and Promtail all write alike.
 
-use crate::desk::{Desk, Hidden, Part};
+use crate::conversion::{Desk, Hidden, Part};
 use crate::source::At;
 use crate::value::{Entry, Piece, Text, Value, secretish};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 /// The address of a destination. `user:password@` becomes `basic` beside it; see [`put_url`].
 pub(crate) fn put_address(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {

@@ -5,13 +5,12 @@
 //!
 //! Weakness: templates (`{{ ... }}`) in the text are Helm's business; render them first.
 
-use crate::alloy;
-use crate::desk::{Desk, Part, as_text};
-use crate::document;
+use crate::conversion::{Desk, Part, as_text};
 use crate::report::Fate;
 use crate::source::{At, Files, Input, Mistake};
 use crate::value::{Body, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
+use crate::{alloy, yaml_input};
 
 /// The Secret whose keys are the files that the report asks for.
 const SECRET: &str = "from-alloy";
@@ -20,7 +19,7 @@ const SECRET: &str = "from-alloy";
 pub(crate) fn is_values(inputs: &[Input]) -> bool {
     let [only] = inputs else { return false };
     let is_yaml = only.name.ends_with(".yaml") || only.name.ends_with(".yml");
-    is_yaml && document::parse(&only.text, 0, document::typed).is_ok_and(|body| content(&body).is_some())
+    is_yaml && yaml_input::parse(&only.text, 0, yaml_input::typed).is_ok_and(|body| content(&body).is_some())
 }
 
 /// The Secret with the keys of our own pods.
@@ -29,7 +28,7 @@ const KEYS: &str = "bulkhead-keys";
 /// Adds Alloy's configuration as a text of its own, moved down so that its lines are those of the values.
 pub(crate) fn unfold(inputs: &mut Vec<Input>) {
     let [values] = inputs.as_slice() else { return };
-    let Ok(body) = document::parse(&values.text, 0, document::typed) else { return };
+    let Ok(body) = yaml_input::parse(&values.text, 0, yaml_input::typed) else { return };
     let Some(content) = content(&body) else { return };
     let before = values.text.get(..content.1.byte).unwrap_or_default().matches('\n').count();
     let is_block = values.text[content.1.byte..]
@@ -50,7 +49,7 @@ fn content(values: &Body) -> Option<(String, At)> {
 
 pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
     let first = files.iter().next().map_or("", |input| &input.text);
-    let values = document::parse(first, 0, document::typed).map_err(|mistake| vec![mistake])?;
+    let values = yaml_input::parse(first, 0, yaml_input::typed).map_err(|mistake| vec![mistake])?;
     let start = At::default();
     let whole = Part { id: "values", at: start, body: &values };
     if files.iter().count() != 2 {

@@ -9,10 +9,9 @@
 mod access;
 mod alloy;
 mod chart;
-mod desk;
-mod document;
-mod job;
-mod lines;
+mod conversion;
+mod derived_sections;
+mod log_sources;
 mod otelcol;
 mod otlp;
 mod pods;
@@ -21,17 +20,18 @@ mod prometheus;
 mod promtail;
 mod relabel;
 mod report;
+mod scrape_job;
 mod source;
-mod tail;
 mod unit;
 mod value;
 mod wrapped;
-mod yaml;
+mod yaml_input;
+mod yaml_output;
 
-pub use document::{NO_BREAK_SPACE, no_break_space};
 use source::Files;
 pub use source::{Input, Unreadable};
 use std::path::Path;
+pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 
 /// Whose files these are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub fn convert_in(folder: &Path, from: Whose, mut inputs: Vec<Input>) -> Result<
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
     let first =
-        inputs.first().and_then(|input| document::parse(&input.text, 0, document::bare).ok()).unwrap_or_default();
+        inputs.first().and_then(|input| yaml_input::parse(&input.text, 0, yaml_input::bare).ok()).unwrap_or_default();
     if let Some(mistake) = wrapped::mistake(&first) {
         return Err(Unreadable(Files::new(inputs).show(&mistake)));
     }
@@ -85,7 +85,7 @@ pub fn convert_in(folder: &Path, from: Whose, mut inputs: Vec<Input>) -> Result<
     }
     let files = Files::new(inputs);
     let result = match from {
-        Whose::Alloy => alloy::convert(&files, 0, desk::Desk::default()),
+        Whose::Alloy => alloy::convert(&files, 0, conversion::Desk::default()),
         Whose::AlloyChart => chart::convert(&files),
         Whose::Prometheus => prometheus::convert(&files, folder),
         Whose::Promtail => promtail::convert(&files),

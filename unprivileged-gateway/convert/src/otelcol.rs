@@ -3,18 +3,14 @@
 //! Its pipelines name who takes part: a receiver or exporter that none of them names does nothing, and is left out. Pipelines of one signal that end at different
 //! exporters become one, which is said.
 
-use crate::access;
-use crate::desk::{Desk, Part, slug};
-use crate::document;
-use crate::lines;
-use crate::otlp;
+use crate::conversion::{Desk, Part, slug};
+use crate::derived_sections::SENDING;
 use crate::process::{Action, otel, put};
-use crate::prometheus;
 use crate::report::Fate;
 use crate::source::{At, Files, Mistake};
-use crate::tail::SENDING;
 use crate::value::{Body, Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, log_sources, otlp, prometheus, yaml_input};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
@@ -25,10 +21,10 @@ const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
 pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
     let mut desk = Desk::default();
     for (at, input) in files.iter().enumerate() {
-        let body = document::parse(&input.text, at, document::of_otelcol).map_err(|mistake| vec![mistake])?;
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|mistake| vec![mistake])?;
         whole(&mut desk, Part { id: "collector", at: At { file: at, byte: 0 }, body: &body });
     }
-    crate::tail::sections(&mut desk);
+    crate::derived_sections::sections(&mut desk);
     Ok(desk)
 }
 
@@ -187,7 +183,7 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
             let mut out = Map::default();
             desk.put_duration(part, "collection_interval", &mut out, "interval");
             part.body.tick_all();
-            crate::job::section(desk, part, "host", out);
+            crate::scrape_job::section(desk, part, "host", out);
             desk.changed(
                 part,
                 "metrics of the host have node-exporter's names",
@@ -203,8 +199,8 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
                     Value::Text(pattern),
                 )]);
                 let target = Part { body: &target, ..part };
-                if matches!(lines::files(desk, part, target, &[], &slug(name)), lines::Found::Pods) {
-                    lines::pods(desk, part);
+                if matches!(log_sources::files(desk, part, target, &[], &slug(name)), log_sources::Found::Pods) {
+                    log_sources::pods(desk, part);
                 }
             }
             if let Some(operators) = part.body.take("operators") {
@@ -241,7 +237,7 @@ fn journal(desk: &mut Desk, part: Part<'_>) {
     let mut out = Map::default();
     desk.put_text(part, "directory", &mut out, "directory");
     out.put("units", Yaml::List(desk.texts(part, "units").into_iter().map(Yaml::Text).collect()));
-    let is_first = lines::put_journal(desk, part, out);
+    let is_first = log_sources::put_journal(desk, part, out);
     let below = match desk.plain(part, "priority").as_deref().unwrap_or("info") {
         "debug" | "7" => Some(""),
         "info" | "6" => Some("debug"),
@@ -313,7 +309,7 @@ fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<Stri
         "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
             access::put_address(desk, part, "endpoint", &mut out, "url");
             match kind(name) {
-                "loki" => lines::external_labels(desk, part, &mut out),
+                "loki" => log_sources::external_labels(desk, part, &mut out),
                 _ => desk.put_labels(part, "external_labels", &mut out, "external_labels"),
             }
             access::put_headers(desk, part, "headers", &mut out);

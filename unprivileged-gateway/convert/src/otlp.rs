@@ -1,9 +1,9 @@
 //! OTLP's doors and its clients, which Alloy and the collector that it is made of write alike.
 
 use crate::access;
-use crate::desk::{Desk, Part};
+use crate::conversion::{Desk, Part};
 use crate::value::{Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 const MOOT: [(&str, &str); 14] = [
     ("keepalive", "is looked after; connections close after `max_connection_age`"),

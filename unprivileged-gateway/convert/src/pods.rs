@@ -3,7 +3,7 @@
 //! A customs officer who knows the common goods by sight: a rule that does what is done here anyway passes, one that asks for more is written down. A rule is
 //! never taken for another because it looks alike: sources, target and expression must all fit.
 
-use crate::desk::{Desk, Part};
+use crate::conversion::{Desk, Part};
 use crate::relabel::Rule;
 use crate::value::{Text, Value};
 

@@ -3,15 +3,12 @@
 //! Jobs and remote writes are alike on both sides, word by word. What is not: the samples themselves, which Prometheus stores and this gateway passes on, and
 //! rules, which something with a store has to judge.
 
-use crate::access;
-use crate::desk::{Desk, Part, slug};
-use crate::document;
-use crate::job;
+use crate::conversion::{Desk, Part, slug};
 use crate::pods::{Purpose, pick};
-use crate::relabel;
 use crate::source::{At, Files, Mistake};
 use crate::value::{Body, Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, relabel, scrape_job, yaml_input};
 use std::path::Path;
 
 /// Prometheus' interval where none is given.
@@ -20,11 +17,11 @@ const INTERVAL: &str = "1m";
 pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Desk, Vec<Mistake>> {
     let mut desk = Desk::default();
     for (at, input) in files.iter().enumerate() {
-        let mut body = document::parse(&input.text, at, document::bare).map_err(|mistake| vec![mistake])?;
+        let mut body = yaml_input::parse(&input.text, at, yaml_input::bare).map_err(|mistake| vec![mistake])?;
         resolve(&mut body, folder.join(&input.name).parent().unwrap_or(folder));
         whole(&mut desk, Part { id: "prometheus.yml", at: At { file: at, byte: 0 }, body: &body });
     }
-    crate::tail::sections(&mut desk);
+    crate::derived_sections::sections(&mut desk);
     Ok(desk)
 }
 
@@ -42,7 +39,9 @@ fn resolve(body: &mut Body, folder: &Path) {
         for value in values {
             match value {
                 Value::Map(inner) if !name.ends_with("labels") && !name.ends_with("params") => resolve(inner, folder),
-                Value::Text(text) if name == "external_labels" => *value = document::of_external_label(text.opening()),
+                Value::Text(text) if name == "external_labels" => {
+                    *value = yaml_input::of_external_label(text.opening())
+                }
                 Value::Text(text) if (name == "files" || name.ends_with("_file")) && !text.is_empty() => {
                     *text = Text::from(folder.join(text.opening()).display().to_string());
                 }
@@ -107,7 +106,7 @@ pub(crate) fn jobs(desk: &mut Desk, part: Part<'_>, common: &Map) {
 }
 
 fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
-    let settings = job::settings(desk, part, common);
+    let settings = scrape_job::settings(desk, part, common);
     let relabel: Vec<Part<'_>> = part.each("relabel_configs").collect();
     let metric: Vec<Part<'_>> = part.each("metric_relabel_configs").collect();
     let finish = |desk: &mut Desk, out: &mut Map, labels: Map| {
@@ -115,15 +114,21 @@ fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
         all.put("job", Yaml::text(name));
         all.add(&labels);
         out.put("labels", all);
-        job::rules(desk, &relabel, out, "relabel");
-        job::rules(desk, &metric, out, "metric_relabel");
+        scrape_job::rules(desk, &relabel, out, "relabel");
+        scrape_job::rules(desk, &metric, out, "metric_relabel");
     };
     for group in part.each("static_configs") {
         let targets = desk.texts(group, "targets");
         let (mut given, mut labels, mut settings) = (Map::default(), Map::default(), settings.clone());
         desk.put_labels(group, "labels", &mut given, "labels");
         for (name, value) in given.at(&["labels"]).entries() {
-            job::target_label(desk, group, (name, value.clone()), !relabel.is_empty(), (&mut settings, &mut labels));
+            scrape_job::target_label(
+                desk,
+                group,
+                (name, value.clone()),
+                !relabel.is_empty(),
+                (&mut settings, &mut labels),
+            );
         }
         write(desk, part, "static", name, ("targets", targets), &settings, |desk, out| finish(desk, out, labels));
     }
@@ -153,7 +158,7 @@ fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
         let cure = "let a program write the targets to a file, and name that below `scrape.files`";
         desk.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), cure);
     }
-    desk.finish(part, &job::MOOT);
+    desk.finish(part, &scrape_job::MOOT);
 }
 
 fn write(
@@ -223,7 +228,7 @@ fn kubernetes(
         );
     }
     let picked = pick(desk, found, relabel, Purpose::Scrape);
-    job::not_for_annotated(desk, part, settings);
+    scrape_job::not_for_annotated(desk, part, settings);
     for rule in metric {
         rule.body.tick_all();
         desk.lost(
@@ -262,8 +267,8 @@ fn remote_write(desk: &mut Desk, part: Part<'_>, at: usize, external: &Map) {
     out.add(external);
     access::put_destination(desk, part, &mut out);
     let rules: Vec<Part<'_>> = part.each("write_relabel_configs").collect();
-    job::rules(desk, &rules, &mut out, "write_relabel");
-    desk.finish(part, &crate::tail::SENDING);
+    scrape_job::rules(desk, &rules, &mut out, "write_relabel");
+    desk.finish(part, &crate::derived_sections::SENDING);
     let all = desk.out.at(&["send", "remote_write"]);
     let name = all.free(&slug(&name));
     all.put(&name, out);

@@ -3,20 +3,18 @@
 //! It reads files, the journal and logs of pods, which the probe and the gateway do here, and sends them to Loki. Its stages become those of `process`, which
 //! all logs pass: where a job is not the only one, its stages get a condition that only its lines fulfil.
 
-use crate::access;
-use crate::desk::{Desk, Part, slug};
-use crate::document;
-use crate::lines;
+use crate::conversion::{Desk, Part, slug};
 use crate::process::lines::{Belt, stage};
 use crate::process::{Tests, exactly};
 use crate::source::{At, Files, Mistake};
 use crate::value::Value;
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, log_sources, yaml_input};
 
 pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
     let mut desk = Desk::default();
     for (at, input) in files.iter().enumerate() {
-        let body = document::parse(&input.text, at, document::of_promtail).map_err(|mistake| vec![mistake])?;
+        let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|mistake| vec![mistake])?;
         let part = Part { id: "promtail", at: At { file: at, byte: 0 }, body: &body };
         part.each("clients").chain(part.each("client")).for_each(|client| send(&mut desk, client));
         let jobs: Vec<Part<'_>> = part.each("scrape_configs").collect();
@@ -34,7 +32,7 @@ pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
         ];
         desk.finish(part, &moot);
     }
-    crate::tail::sections(&mut desk);
+    crate::derived_sections::sections(&mut desk);
     Ok(desk)
 }
 
@@ -45,7 +43,7 @@ fn send(desk: &mut Desk, part: Part<'_>) {
     let mut out = Map::default();
     access::put_address(desk, part, "url", &mut out, "url");
     desk.put_text(part, "tenant_id", &mut out, "tenant");
-    lines::external_labels(desk, part, &mut out);
+    log_sources::external_labels(desk, part, &mut out);
     desk.put_duration(part, "timeout", &mut out, "timeout");
     access::put_destination(desk, part, &mut out);
     let moot = [
@@ -80,21 +78,21 @@ fn job(desk: &mut Desk, part: Part<'_>) -> Found {
     for group in part.each("static_configs") {
         group.body.take("targets");
         let Some(target) = group.below("labels") else { continue };
-        match lines::files(desk, part, target, &rules, &slug(&name)) {
-            lines::Found::Pods => {
-                lines::pods(desk, part);
+        match log_sources::files(desk, part, target, &rules, &slug(&name)) {
+            log_sources::Found::Pods => {
+                log_sources::pods(desk, part);
                 found.pods = true;
             }
-            lines::Found::Files(set) => found.sets.push(set),
-            lines::Found::Nothing => {}
+            log_sources::Found::Files(set) => found.sets.push(set),
+            log_sources::Found::Nothing => {}
         }
     }
     for pods in part.each("kubernetes_sd_configs") {
-        lines::picked_pods(desk, part, pods, &rules);
+        log_sources::picked_pods(desk, part, pods, &rules);
         found.pods = true;
     }
     if let Some(journal) = part.below("journal") {
-        lines::journal(desk, journal, &rules);
+        log_sources::journal(desk, journal, &rules);
         found.journal = true;
     }
     let _pods = part.body.take("pod_path");
@@ -108,7 +106,7 @@ fn pipeline(desk: &mut Desk, part: Part<'_>, found: &Found, is_only: bool) {
     let chosen = if is_only { Ok(Tests::new()) } else { mark(desk, found) };
     let mut belt = Belt { stem: slug(&found.name), chosen: chosen.clone().unwrap_or_default(), ..Belt::default() };
     for inner in part.each("pipeline_stages") {
-        lines::not_unwrapped(desk, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
+        log_sources::not_unwrapped(desk, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
         for entry in &inner.body.0 {
             match (entry.name.as_str(), &entry.value, &chosen) {
                 ("static_labels", Value::Map(labels), _) if !found.sets.is_empty() && !found.pods && !found.journal => {
@@ -119,7 +117,7 @@ fn pipeline(desk: &mut Desk, part: Part<'_>, found: &Found, is_only: bool) {
                 (kind, _, Err(why)) if !matches!(kind, "cri" | "docker") => {
                     entry.tick();
                     entry.value.body().iter().for_each(|body| body.tick_all());
-                    desk.lost(part, entry.at, format!("the stage `{kind}`: {why}"), lines::instead_of(kind));
+                    desk.lost(part, entry.at, format!("the stage `{kind}`: {why}"), log_sources::instead_of(kind));
                 }
                 (kind, ..) => stage(desk, part, kind, entry, &mut belt),
             }

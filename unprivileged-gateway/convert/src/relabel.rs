@@ -1,8 +1,8 @@
 //! Relabelling rules: the same keys on both sides.
 
-use crate::desk::{Desk, Part};
+use crate::conversion::{Desk, Part};
 use crate::value::{Body, Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 /// One rule as a line of `relabel`, `metric_relabel` or `write_relabel`. None: something in it cannot be written down, and was said.
 pub(crate) fn rule(desk: &mut Desk, part: Part<'_>) -> Option<Yaml> {

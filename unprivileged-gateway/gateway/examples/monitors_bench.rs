@@ -5,10 +5,10 @@
 //! 500 services with 20 pods each (10,000 endpoints, 12 labels and 6 annotations a pod), 300 ServiceMonitors for one namespace each, and
 //! one for all namespaces. The first round is what every round would cost without memory: look at the ratios.
 
-use gateway::config::Secret;
-use gateway::discovery::Settings;
-use gateway::discovery::monitor::{Cluster, Monitors, Secrets, ServiceMonitor};
-use gateway::kubernetes::object::*;
+use config::Secret;
+use discovery::Settings;
+use discovery::monitor::{Cluster, Monitors, Secrets, ServiceMonitor};
+use pods::object::*;
 use serde_json::json;
 use std::time::{Duration, Instant};
 

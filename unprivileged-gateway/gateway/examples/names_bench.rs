@@ -7,23 +7,25 @@
 //! TLS, which cost the same either way and would make the ratio look better.
 
 use bytes::Bytes;
-use gateway::enrich::{Pods, otlp::resources};
-use gateway::kubernetes::object::{Container, Key, Meta, Pod};
-use gateway::seam::Signal;
 use model::attributes::{Place, splice};
 use model::envelope::{self, Kind, Sidecar};
 use model::loki::{Encoder, Options};
 use model::otlp::{Request, check};
+use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use pods::Pods;
+use pods::object::{Container, Key, Meta, Pod};
 use prost::Message;
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
+use store::enrich::otlp::resources;
 
 const RECORDS: usize = 1_000;
 const PODS: u32 = 10_000;

@@ -4,21 +4,17 @@
 //! ones there are follows from the configuration in force: every `cert_file`, wherever it stands. Weakness: only the certificate itself is read,
 //! not those that vouch for it.
 
-use crate::config::Config;
-use crate::telemetry::Telemetry;
-use crate::tls;
 use arc_swap::ArcSwap;
+use config::Config;
+use net::tls;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::{Expiries, Telemetry};
 use tokio::sync::watch;
 
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-
-/// Where a certificate is used (`http.tls`), its file, and its last second (Unix time).
-pub type Expiries = BTreeMap<(String, String), i64>;
 
 /// Until `stop` says true.
 pub async fn look(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, mut stop: watch::Receiver<bool>) {
@@ -99,7 +95,7 @@ fn field(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Http, ServerTls};
+    use config::{Http, ServerTls};
 
     fn certificate(year: i32) -> (String, Vec<u8>) {
         let key = rcgen::KeyPair::generate().expect("a key");

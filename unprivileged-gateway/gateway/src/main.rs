@@ -1,10 +1,10 @@
 //! The gateway's program: understand the command line, do what it says, end with a code that scripts can rely on.
 
+use config::{Loaded, Machine, Request};
 use gateway::cli::{self, Exit, Invocation};
-use gateway::config::{self, Loaded, Machine, Request};
-use gateway::logging;
 use std::io::{stderr, stdout};
 use std::process::ExitCode;
+use telemetry::logging;
 
 /// A gateway lives on small, short pieces of memory that one thread takes and another gives back: this allocator was the cheapest of
 /// those tried for scraping (docs/performance.md).
@@ -18,7 +18,7 @@ fn main() -> ExitCode {
     };
     match invocation {
         Invocation::Run { request, log_format, log_level } => {
-            if let Err(why) = logging::start(log_format, log_level.as_deref()) {
+            if let Err(why) = logging::start(log_format.is_json(), log_level.as_deref()) {
                 eprintln!("error: {why}");
                 return Exit::Usage.into();
             }
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
             said(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
         }
         Invocation::Test { request, files, format } => {
-            said(gateway::test_verb::run(&request, &files, format, &Machine, &mut stdout(), &mut stderr()))
+            said(gateway::commands::test::run(&request, &files, format, &Machine, &mut stdout(), &mut stderr()))
         }
         Invocation::ConfigSchema => said(cli::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
@@ -39,35 +39,39 @@ fn main() -> ExitCode {
         }
         Invocation::Demo { endpoint } => demo(endpoint.as_deref().unwrap_or("http://127.0.0.1:4318")),
         Invocation::Relabel { rules, labels, format } => {
-            said(gateway::relabel_verb::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
+            said(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(errand) => said(gateway::convert_verb::run(&errand, &mut stdout(), &mut stderr())),
+        Invocation::Convert(errand) => said(gateway::commands::convert::run(&errand, &mut stdout(), &mut stderr())),
         Invocation::Wal { request, verb } => match load(&request) {
-            Ok(loaded) => gateway::wal_verbs::run(&loaded, &verb),
+            Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
         },
         Invocation::Cluster { request, verb } => match load(&request) {
-            Ok(loaded) => said(gateway::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr())),
+            Ok(loaded) => said(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Leave { request } => match load(&request) {
-            Ok(loaded) => said(gateway::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
+            Ok(loaded) => said(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Targets { request, shown } => match load(&request) {
-            Ok(loaded) => said(gateway::scrape::verb(&loaded.config, &shown, &mut stdout(), &mut stderr())),
+            Ok(loaded) => said(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Top { request, pace } => match load(&request) {
-            Ok(loaded) => said(gateway::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
+            Ok(loaded) => said(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match load(&request) {
-            Ok(loaded) => said(logging::verb(&loaded.config, &level, &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                said(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::Support { request, output } => match load(&request) {
-            Ok(loaded) => said(gateway::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                said(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::Man { folder } => said(cli::man(&folder, &mut stderr())),
@@ -108,7 +112,7 @@ fn demo(endpoint: &str) -> ExitCode {
             return Exit::Failed.into();
         }
     };
-    match runtime.block_on(gateway::demo::run(endpoint)) {
+    match runtime.block_on(gateway::commands::demo::run(endpoint)) {
         Ok(()) => Exit::Fine.into(),
         Err(e) => {
             eprintln!("error: {e:#}");

@@ -3,37 +3,36 @@
 //! Order of starting: log first (nothing is accepted before what was accepted is known), then the doors are bound, then destinations,
 //! page and doors begin to work. Order of ending, on SIGTERM or Ctrl-C: doors, destinations, the last group, exit 0. The log stays.
 
-use crate::admin::{self, Admin, ConfigPage, NodeInfo};
-use crate::budget::Budget;
 use crate::certificates;
 use crate::cli::Exit;
-use crate::cluster::{Cluster, OpenError};
-use crate::config::{Auth, Config, Loaded, Request};
-use crate::destination;
-use crate::edge;
-use crate::kubernetes;
-use crate::leave;
-use crate::own;
-use crate::probe::{self, Board};
-use crate::receiver::{self, LocalAddrs};
-use crate::reload::{self, Asked, Crew, Reloader, Reloads};
-use crate::scrape::Targets;
-use crate::seam::Signal;
+use crate::reload::{self, Crew, Reloader};
 use crate::status::{Phase, Status};
-use crate::store::operator::Desk;
-use crate::store::{self, Store, StoreError};
 use crate::systemd::Systemd;
-use crate::telemetry::{Telemetry, unix_ms};
-use crate::tls;
-use crate::view::View;
+use admin::reloads::{Asked, Reloads};
+use admin::wal_service::Desk;
+use admin::{Admin, ConfigPage, NodeInfo};
 use arc_swap::ArcSwap;
+use config::{Auth, Config, Loaded, Request};
+use discovery::kubernetes;
+use model::signal::Signal;
+use net::tls;
+use peers::cluster::{Cluster, OpenError};
+use peers::{edge, leave};
+use receive::otlp::{self, LocalAddrs};
+use receive::probe::{self, Board};
+use scrape::Targets;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use store::budget::Budget;
+use store::{Store, StoreError};
+use telemetry::{Telemetry, unix_ms};
 use tokio::net::TcpListener;
-use tokio::signal::{self, unix::SignalKind};
+use tokio::signal;
+use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
+use view::View;
 
 /// A restart is over within this time (interface, "Times"), calls in flight included.
 const DRAIN: Duration = Duration::from_secs(4);
@@ -74,7 +73,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     let budget = Budget::new(config.memory.budget);
     let watched = kubernetes::Outlets::default();
     let unavailable = |e: &dyn std::fmt::Display| Failure(Exit::Unavailable, e.to_string());
-    let listener = receiver::bind::listen("http.listen", config.http.listen).map_err(|e| unavailable(&e))?;
+    let listener = net::bind::listen("http.listen", config.http.listen).map_err(|e| unavailable(&e))?;
     let page_at = listener.local_addr().map_err(|e| unavailable(&e))?;
     let hop = edge::receive::Parts {
         store: &store,
@@ -102,7 +101,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     let counters = Arc::new(telemetry.clone());
     let doors = match &config.receive.otlp {
         Some(otlp) => Some(
-            receiver::Otlp::bind(otlp, &config.http.hosts, budget.clone(), counters)
+            otlp::Otlp::bind(otlp, &config.http.hosts, budget.clone(), counters)
                 .map_err(|e| Failure(Exit::Unavailable, e.to_string()))?
                 .with_pods(pods.clone()),
         ),
@@ -112,7 +111,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         Some(edge) => Some(edge::receive::Listener::bind(edge, &hop).map_err(|e| unavailable(&e))?),
         None => None,
     };
-    let addresses = doors.as_ref().map(receiver::Bound::local_addrs).unwrap_or_default();
+    let addresses = doors.as_ref().map(otlp::Bound::local_addrs).unwrap_or_default();
     let view = config.local_view.as_ref().map(|v| View::new(v.max, v.window));
     let probe = config.probe.as_ref().map(|probe| probe::Board::new(&probe.socket, telemetry.clone()));
     let targets = Targets { board: watched.board.clone(), ..Targets::default() };
@@ -139,8 +138,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     let mut threads = Vec::new();
     if let Some(view) = view {
         threads.extend(
-            destination::view::start(&config, &store, &view, &stopped)
-                .map_err(|e| Failure(Exit::Failed, e.to_string()))?,
+            view::reader::start(&config, &store, &view, &stopped).map_err(|e| Failure(Exit::Failed, e.to_string()))?,
         );
     }
 
@@ -156,7 +154,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     tasks.spawn(certificates::look(in_force.clone(), telemetry.clone(), stopped.clone()));
     if let Some(view) = shown {
         let node = config.node.name.clone();
-        tasks.spawn(own::traces::run(telemetry.clone(), view, node, stopped.clone()));
+        tasks.spawn(view::own_traces::run(telemetry.clone(), view, node, stopped.clone()));
     }
     if let Some(engine) = engine {
         tasks.spawn(engine.run(stopped.clone()));
@@ -281,7 +279,7 @@ fn storage(e: StoreError) -> Failure {
 
 /// What is shown of the configuration, and the bell for another one.
 fn reloads(loaded: &Loaded, otlp: LocalAddrs) -> (Reloads, Asked) {
-    let mut shown = reload::Shown { page: ConfigPage::of(loaded), loaded_ms: unix_ms(), ..Default::default() };
+    let mut shown = admin::reloads::Shown { page: ConfigPage::of(loaded), loaded_ms: unix_ms(), ..Default::default() };
     shown.addresses.take(otlp);
     Reloads::new(shown)
 }

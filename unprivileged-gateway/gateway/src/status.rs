@@ -1,19 +1,20 @@
 //! One photograph of everything that is read rather than counted: logs, destinations, memory, readiness.
 
-use crate::budget::Budget;
-use crate::cluster::Cluster;
-use crate::config::Config;
-use crate::kubernetes;
-use crate::seam::Signal;
-use crate::store::{Health, QUARANTINE, Store, Suspects, VIEW};
-use crate::telemetry::{
-    Condition, DestinationState, DestinationStatus, LogStatus, MemoryStatus, Processed, Ready, StatusSnapshot,
-    StatusSource, StorageState, StorageStatus,
-};
+use config::Config;
+use discovery::kubernetes;
+use model::signal::Signal;
+use peers::cluster::Cluster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
+use store::budget::Budget;
+use store::{Health, Store, VIEW};
+use telemetry::{
+    Condition, DestinationState, DestinationStatus, LogStatus, MemoryStatus, Processed, Ready, StatusSnapshot,
+    StatusSource, StorageState, StorageStatus, Suspects,
+};
+use wal::QUARANTINE;
 
 /// Where the process is in its life; decides `/-/ready` together with the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ impl Status {
         for log in logs.iter().filter(|l| l.served && l.name != QUARANTINE) {
             if let Some(closed) = &log.closed {
                 why.push(format!("the {} log in {} takes nothing: {closed}", log.name, self.0.path));
-            } else if log.fill >= crate::store::PUSH_REFUSED_FROM {
+            } else if log.fill >= store::PUSH_REFUSED_FROM {
                 why.push(format!(
                     "the {} log in {} is {:.0} % full and refuses",
                     log.name,

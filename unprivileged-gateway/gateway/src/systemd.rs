@@ -5,7 +5,6 @@
 //! locks no longer come free is silent and gets restarted, while a full disk or a dead backend does not silence it, since a restart would help
 //! neither. Weakness: without systemd nobody looks at the lamp; there `/-/live` answers the same question.
 
-use crate::telemetry::StatusSource;
 use nix::time::{ClockId, clock_gettime};
 use std::ffi::OsString;
 use std::os::linux::net::SocketAddrExt;
@@ -13,6 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::StatusSource;
 use tokio::time::{MissedTickBehavior, timeout};
 
 /// A word that systemd's socket does not take within this time is lost; nothing here waits longer.
@@ -115,8 +115,8 @@ fn line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::StatusSnapshot;
     use std::sync::atomic::{AtomicBool, Ordering};
+    use telemetry::StatusSnapshot;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
     /// systemd's end of the line, and ours.

@@ -6,18 +6,18 @@
 //! `weather` a bad cable. It shares no code with the gateway, so neither can hide the other's mistakes.
 
 pub mod certificates;
-pub mod judge;
 pub mod kube;
-pub mod ledger;
+pub mod link_emulation;
 pub mod payload;
-pub mod presence;
 pub mod run;
+pub mod send_log;
+pub mod sequence_set;
 pub mod sink;
 pub mod targets;
-pub mod weather;
+pub mod verify;
 pub mod wire;
 
-mod client;
+mod connection;
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

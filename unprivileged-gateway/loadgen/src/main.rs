@@ -3,18 +3,19 @@
 
 use clap::{Args, Parser, Subcommand};
 use loadgen::certificates::Authority;
-use loadgen::ledger::Ledger;
+use loadgen::link_emulation::{self, Weather};
+use loadgen::send_log::Ledger;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::{self, Sink};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
-use loadgen::weather::{self, Weather};
-use loadgen::{Compression, Endpoint, Signal, judge, kube, run};
+use loadgen::{Compression, Endpoint, Signal, kube, run, verify};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
@@ -246,7 +247,7 @@ async fn weather_verb(args: WeatherArgs) -> ExitCode {
     let stop = Arc::new(AtomicBool::new(false));
     let ferry = {
         let stop = stop.clone();
-        tokio::task::spawn_blocking(move || weather::carry(&args.near, &args.far, weather, &stop))
+        tokio::task::spawn_blocking(move || link_emulation::carry(&args.near, &args.far, weather, &stop))
     };
     tokio::pin!(ferry);
     let ended = tokio::select! {
@@ -427,7 +428,7 @@ fn judge_verb(args: &JudgeArgs) -> ExitCode {
         Err(e) => return failed(74, &format!("{}: {e}", args.ledger.display())),
     };
     let patience = Duration::from_secs_f64(args.wait.min(1e6));
-    match judge::judge_patiently(&ledger, patience, || judge::fetch(&args.report)) {
+    match verify::judge_patiently(&ledger, patience, || verify::fetch(&args.report)) {
         Ok(verdict) => {
             let code = print_json(&verdict);
             if verdict.lost > 0 { ExitCode::from(EXIT_LOST) } else { code }

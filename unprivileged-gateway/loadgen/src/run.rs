@@ -5,9 +5,9 @@
 //! saturation a worker sends again as soon as it has its answer. Weakness: calls in flight are bounded by `connections` x
 //! `in_flight`; beyond that the timetable slips, which the summary says as `late`.
 
-use crate::client::{Line, Target};
-use crate::ledger::{self, Outcome, Writer};
+use crate::connection::{Line, Target};
 use crate::payload::{Shape, Template, VARIANTS};
+use crate::send_log::{self, Outcome, Writer};
 use crate::{Compression, Endpoint, Protocol, Signal};
 use bytes::{Bytes, BytesMut};
 use hdrhistogram::Histogram;
@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
@@ -196,7 +197,7 @@ impl Shared {
     fn new(options: Options, stop: watch::Receiver<bool>) -> io::Result<Shared> {
         let histogram = || Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).map_err(io::Error::other);
         let mut ledger = Writer::create(options.out.as_deref())?;
-        ledger.write(&ledger::Line::Begin {
+        ledger.write(&send_log::Line::Begin {
             version: 1,
             endpoint: options.endpoint.to_string(),
             signal: options.signal,
@@ -312,7 +313,7 @@ impl Shared {
         let summary = s.clone();
         let mut ledger = std::mem::replace(&mut books.ledger, Writer::create(None)?);
         ledger.flush();
-        ledger.write(&ledger::Line::End(Box::new(summary.clone())));
+        ledger.write(&send_log::Line::End(Box::new(summary.clone())));
         ledger.finish()?;
         Ok(summary)
     }
@@ -353,7 +354,7 @@ impl Worker {
     }
 
     /// From here on the sequences are taken, and every one ends up in the ledger.
-    async fn send(&mut self, mut channel: crate::client::Channel, round: usize, due: Option<Instant>) {
+    async fn send(&mut self, mut channel: crate::connection::Channel, round: usize, due: Option<Instant>) {
         let shared = self.shared.clone();
         let template = round % self.templates.len();
         let count = self.templates[template].records();

@@ -1,10 +1,10 @@
 //! The load tool against its own sinks: before it may judge anything, it must see through a liar.
 
-use loadgen::judge::{Verdict, judge, lane_of};
-use loadgen::ledger::Ledger;
 use loadgen::run::{Options, Summary, run};
+use loadgen::send_log::Ledger;
 use loadgen::sink::fault::{Fault, Nonsense};
 use loadgen::sink::{self, Sink};
+use loadgen::verify::{Verdict, judge, lane_of};
 use loadgen::{Compression, Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;

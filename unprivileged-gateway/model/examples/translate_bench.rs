@@ -13,8 +13,10 @@ use model::envelope::Sidecar;
 use model::translate::{Place, Translator};
 use official::{Label, Sample, TimeSeries, WriteRequest};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value as V};
-use opentelemetry_proto::tonic::metrics::v1::{self as m, Metric, ResourceMetrics, ScopeMetrics, metric::Data};
+use opentelemetry_proto::tonic::common::v1::any_value::Value as V;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
+use opentelemetry_proto::tonic::metrics::v1::{self as m, Metric, ResourceMetrics, ScopeMetrics};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use std::hint::black_box;
@@ -124,7 +126,7 @@ fn payload(second: u64) -> Vec<u8> {
 
 /// The best conventional shape: owned structs, names once a metric, labels of a point sorted once and cloned for its series.
 fn conventional(payload: &[u8]) -> Vec<u8> {
-    use model::prometheus_name::{Shape, label, metric};
+    use model::metric_names::{Shape, label, metric};
     let mut out = WriteRequest::default();
     let pair = |name: &str, value: String| Label { name: name.to_owned(), value };
     for resource in ExportMetricsServiceRequest::decode(payload).expect("legal").resource_metrics {

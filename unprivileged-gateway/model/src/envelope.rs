@@ -259,6 +259,11 @@ pub fn open(payload: &[u8]) -> Result<(Kind, Sidecar, &[u8]), Malformed> {
     Ok((kind, known, raw))
 }
 
+/// Names under which the sidecar keeps what the body cannot say itself.
+pub const QUERY: &str = "query";
+
+pub const CONTENT_TYPE: &str = "content_type";
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,7 @@
 
 pub mod ansi;
 pub mod attributes;
+pub mod base64;
 pub mod chunk;
 pub mod cri;
 pub mod divide;
@@ -17,14 +18,16 @@ pub mod exposition;
 pub mod ids;
 pub mod labels;
 pub mod loki;
+pub mod metric_names;
 pub mod otlp;
 pub mod pprof;
 pub mod process;
-pub mod prometheus_name;
+pub mod quantity;
 pub mod relabel;
 pub mod remote_write;
 pub mod scrape;
 pub mod series;
+pub mod signal;
 mod snappy;
 pub mod translate;
 pub mod wire;

@@ -12,16 +12,16 @@
 //! The weakness: the reader understands what the writer writes. Inlined lines beyond the first and further value types are passed over.
 
 mod build;
-mod delta;
-mod foreign;
+mod cumulative;
+mod external;
 mod read;
 
 use crate::Malformed;
 use crate::wire::{Fault, Value, varint};
 
 pub use build::{Limits, Location, Mapping, Piece, Shape, Stack, Tables, build};
-pub use delta::Before;
-pub use foreign::Foreign;
+pub use cumulative::Before;
+pub use external::Foreign;
 pub use read::{Frame, PROFILE_BYTES_MAX, Profile, Sample, read};
 
 /// What a frame is.

@@ -12,9 +12,9 @@
 //!
 //! Weakness: a part is compressed by itself, so the labels of two targets in one request are not shared between them.
 
+mod bisect;
 mod families;
-mod halves;
-mod two;
+mod v2;
 
 use crate::Malformed;
 use crate::labels::Editor;
@@ -179,7 +179,7 @@ pub struct Encoder {
     options: Options,
     snappy: Snappy,
     open: Open,
-    symbols: two::Symbols,
+    symbols: v2::Symbols,
     families: families::Families,
     /// Series of the record at hand that go apart, as they are in it.
     apart: Vec<u8>,
@@ -219,7 +219,7 @@ impl Encoder {
             options,
             snappy: Snappy::default(),
             open: Open::default(),
-            symbols: two::Symbols::default(),
+            symbols: v2::Symbols::default(),
             families: families::Families::default(),
             apart: Vec::new(),
         }

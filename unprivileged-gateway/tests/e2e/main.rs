@@ -5,36 +5,36 @@
 //! `BULKHEAD_CUTS` those of the road between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
 //! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not play prints `SKIP name: reason`.
 
+mod alloy_migration;
 mod answers;
-mod backend;
+mod backend_faults;
 mod cluster;
 mod compare;
 mod crash;
 mod delivery;
+mod delta_metrics;
 mod destination;
-mod doors;
-mod durable;
+mod disk_full;
 mod edge;
 mod kubernetes;
 mod leave;
 mod log_files;
-mod moving;
-mod names;
-mod operate;
-mod own;
+mod membership_churn;
+mod operations;
+mod pod_metadata;
 mod probe;
 mod process;
 mod profiles;
 mod prometheus;
-mod pull;
-mod real;
+mod pulled_profiles;
+mod real_backends;
 mod reload;
 mod scrape;
 mod sdk;
-mod space;
-mod start;
-mod sums;
-mod turnover;
+mod self_monitoring;
+mod startup_errors;
+mod sync_before_ack;
+mod target_access;
 
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 

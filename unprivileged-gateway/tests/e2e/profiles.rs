@@ -1,7 +1,7 @@
 //! Stacks from a scripted probe, through the gateway's log, to Pyroscope: a recording one, and the real one where
 //! `BULKHEAD_PYROSCOPE_BIN` names it.
 
-use crate::real::{UP, start};
+use crate::real_backends::{UP, start};
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;

@@ -1,14 +1,15 @@
 //! Loads, sinks and verdicts in one line each.
 
 use crate::gateway::Setup;
-use loadgen::judge::{Verdict, judge_patiently};
-use loadgen::ledger::Ledger;
 use loadgen::run::{Options, Summary, run};
+use loadgen::send_log::Ledger;
 use loadgen::sink::{self, Sink};
+use loadgen::verify::{Verdict, judge_patiently};
 use loadgen::{Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::watch;
 

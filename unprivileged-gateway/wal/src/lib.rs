@@ -18,35 +18,36 @@
 
 mod commit;
 mod delete;
-mod desk;
+mod destinations;
 mod disk;
 mod folder;
-#[cfg(any(test, feature = "testing"))]
-pub mod forgetful;
 mod group;
+mod hand_over;
 mod index;
 pub mod inspect;
 mod log;
 mod newest;
+mod open;
 mod origin;
 mod reader;
 mod record;
 mod recover;
-mod register;
 mod relay;
 mod scan;
 mod segment;
-mod shown;
+#[cfg(any(test, feature = "testing"))]
+pub mod simulated_disk;
 mod space;
-mod start;
 mod state;
 mod stats;
+mod visible;
 mod wire;
 
 pub use commit::{CommitFailed, Synced};
-pub use desk::{Crossed, Desk, Liar, Load, OWED_MAX, Opening, UNSIGNED_MAX};
+pub use destinations::Forgotten;
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use folder::{Folder, FolderError, FolderOptions};
+pub use hand_over::{Crossed, Desk, Liar, Load, OWED_MAX, Opening, UNSIGNED_MAX};
 pub use index::{Index, NOTE_BYTES_MAX, SegmentSummary};
 pub use log::{
     Appended, Log, LogOptions, NewFrame, OpenError, Outcome, PENDING_BYTES_MAX, Pending, ROLL_AGE_NS, Refused,
@@ -56,7 +57,6 @@ pub use origin::{FileKey, Mark, NodeId, Origin, Stream};
 pub use reader::{Frame, ReadBatch, ReadError, Reader, Skipped, Why};
 pub use record::{Codec, Epoch, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
-pub use register::Forgotten;
 pub use relay::Reach;
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, From, OnRemove};

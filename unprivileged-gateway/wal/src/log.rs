@@ -11,13 +11,14 @@ use crate::group::{Group, Totals};
 use crate::origin::{Mark, Marks, NodeId, Origin, Seen, Stream};
 use crate::record::{self, Codec, Epoch, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::Recovery;
-use crate::shown::Shown;
 use crate::space::Space;
 use crate::state::{Cursor, DestinationId, Registered};
 use crate::stats::{Stats, Waiting};
+use crate::visible::Shown;
 use bytes::BytesMut;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::*};
+use std::sync::atomic::Ordering::*;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Appended and not yet committed: more than this is refused, whatever the disk is doing.
@@ -261,7 +262,7 @@ impl Log {
     /// closed: what is held can be read, sent and deleted.
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> Result<(Log, Recovery), OpenError> {
         let log = options.name.clone();
-        crate::start::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
+        crate::open::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
     }
 
     /// Lays a frame on the tray. Copies once; never waits for the disk.

@@ -6,7 +6,7 @@
 use crate::group::{POINT_EVERY_BYTES, Point};
 use crate::log::{Log, lock};
 use crate::reader::ReadError;
-use crate::shown::Shown;
+use crate::visible::Shown;
 
 /// A place this much behind the exact one is near enough. Unit: payload bytes.
 const NEAR_BYTES: u64 = 2 * POINT_EVERY_BYTES;

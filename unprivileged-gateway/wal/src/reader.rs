@@ -13,8 +13,8 @@ use crate::record::{self, Codec, Epoch, HEADER_BYTES, Header, MARKER_BYTES, MARK
 use crate::recover::Segment;
 use crate::scan::{Found, Scanner, Whole};
 use crate::segment;
-use crate::shown::{Chunk, Shown};
 use crate::state::{DELIVERED, DestinationId};
+use crate::visible::{Chunk, Shown};
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ mod sim;
 use sim::{Dice, fid_of, payload};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use wal::forgetful::ForgetfulDisk;
+use wal::simulated_disk::ForgetfulDisk;
 use wal::*;
 
 const FRAMES: u64 = 120;

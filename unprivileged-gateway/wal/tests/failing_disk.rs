@@ -5,7 +5,7 @@ mod sim;
 
 use sim::{Dice, fid_of, payload};
 use std::sync::Arc;
-use wal::forgetful::{Fault, ForgetfulDisk};
+use wal::simulated_disk::{Fault, ForgetfulDisk};
 use wal::*;
 
 fn open(disk: &ForgetfulDisk, space: &Arc<Space>, start: u64) -> (Log, Recovery) {

@@ -9,7 +9,7 @@ mod sim;
 use sim::Dice;
 use std::path::PathBuf;
 use std::sync::Arc;
-use wal::forgetful::ForgetfulDisk;
+use wal::simulated_disk::ForgetfulDisk;
 use wal::*;
 
 const T0: u64 = 1_760_000_000_000_000_000;

@@ -53,7 +53,7 @@ fn every_story_keeps_the_rules() {
 #[test]
 fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     use wal::*;
-    let disk = forgetful::ForgetfulDisk::new(3);
+    let disk = simulated_disk::ForgetfulDisk::new(3);
     let open = |start: u64| {
         let mut dice = Dice(start);
         let space = Space::new(1 << 30, &["logs"]);

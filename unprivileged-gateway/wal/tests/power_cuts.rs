@@ -91,7 +91,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
 /// and right behind a failed sync, inside deletions, all beside a destination that never acknowledges.
 #[test]
 fn a_cut_at_any_disk_operation_loses_nothing() {
-    use wal::forgetful::Fault;
+    use wal::simulated_disk::Fault;
     let put = || Op::Append { source: Source::Plain, bytes: 300 };
     let take = || Op::Deliver { slot: 0, frames: 50, told: true };
     let minute = || Op::Time { seconds: 61 };

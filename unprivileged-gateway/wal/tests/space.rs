@@ -4,7 +4,7 @@ mod sim;
 
 use sim::{Dice, fid_of, payload};
 use std::sync::Arc;
-use wal::forgetful::ForgetfulDisk;
+use wal::simulated_disk::ForgetfulDisk;
 use wal::*;
 
 const MINUTE: u64 = 60_000_000_000;

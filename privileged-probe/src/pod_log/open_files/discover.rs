@@ -3,10 +3,10 @@
 //! When all descriptors are in use, the files that have been idle for longest are closed. A write to one opens it again.
 
 use super::{Inode, Name, OpenFiles};
-use crate::pod_log::beneath::{Attempt, Refusal};
 use crate::pod_log::compressed::Compressed;
 use crate::pod_log::find::{Census, Found};
 use crate::pod_log::names::{container_log, is_gzip};
+use crate::pod_log::safe_open::{Attempt, Refusal};
 use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::{Door, Now};
 use std::collections::HashSet;

@@ -14,10 +14,10 @@
 //! Weakness: two halves of a split cluster each go on alone, and both ask every target until they meet again. Twice beats
 //! never.
 
-mod chores;
 mod exchange;
 mod packet;
-mod roster;
+mod peers;
+mod periodic;
 #[cfg(test)]
 mod tests;
 
@@ -28,19 +28,19 @@ use std::time::Duration;
 
 use foca::{AccumulatingRuntime, Foca, Member as Told, NoCustomBroadcast};
 
-use crate::agenda::Agenda;
-use crate::card::{Card, State};
 use crate::counters::{Counters, Refused};
 use crate::entry::Written;
 use crate::id::{Dice, Id, START_MAX};
+use crate::member::{Card, State};
 use crate::seal::{Cookies, Head, Kind, OVERHEAD, Seal, SessionKey, To};
 use crate::settings::{MEMBERS_MAX, PACKET_BYTES_MAX, Settings};
 use crate::swim::Codec;
+use crate::timers::Agenda;
 
-use chores::{Bucket, Task};
 use exchange::Asked;
 use packet::Probe;
-use roster::Peer;
+use peers::Peer;
+use periodic::{Bucket, Task};
 
 /// What the caller should do now.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use foca::{Header, Member as Told, Message, OwnedNotification as Note, Timer};
 
-use super::chores::{APPEALS, Task};
+use super::periodic::{APPEALS, Task};
 use super::{Do, Node};
 use crate::bytes::Reader;
 use crate::counters::Refused;

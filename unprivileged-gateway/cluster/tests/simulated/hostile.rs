@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::world::{Dice, SECOND, World};
+use crate::network::{Dice, SECOND, World};
 use cluster::{Card, Do, Node, PACKET_BYTES_MAX, Refused, Secret, Settings, State};
 
 const NOW: Duration = Duration::from_secs(100);

@@ -1,10 +1,10 @@
 //! Whole clusters in one process: what networks do to them (`story`), what becomes of what they hold (`estate`), and what strangers try
 //! (`hostile`).
 
-mod estate;
+mod hand_over;
 mod hostile;
-mod story;
-mod world;
+mod network;
+mod scenarios;
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 #[test]
 fn clusters_survive_what_networks_do() {
     for seed in 0..1000 {
-        if let Err(broken) = story::run(seed, false) {
+        if let Err(broken) = scenarios::run(seed, false) {
             panic!("{broken}");
         }
     }
@@ -21,8 +21,8 @@ fn clusters_survive_what_networks_do() {
 #[test]
 fn six_nodes_know_of_a_crash_within_ten_seconds() {
     for seed in 0..100 {
-        let known = story::crash_in(seed, 6, 0).unwrap_or_else(|broken| panic!("{broken}"));
-        assert!(known <= story::CRASH_KNOWN, "{known:?} with seed {seed}");
+        let known = scenarios::crash_in(seed, 6, 0).unwrap_or_else(|broken| panic!("{broken}"));
+        assert!(known <= scenarios::CRASH_KNOWN, "{known:?} with seed {seed}");
     }
 }
 
@@ -31,19 +31,22 @@ fn six_nodes_know_of_a_crash_within_ten_seconds() {
 fn a_target_is_neglected_or_shared_only_for_a_moment() {
     let moment = std::time::Duration::from_millis(250);
     for seed in 0..20 {
-        let moved = |what| story::moved(seed, what).unwrap_or_else(|broken| panic!("{broken}"));
-        for (neglected, shared) in [moved(story::Move::Joins), moved(story::Move::Leaves)] {
+        let moved = |what| scenarios::moved(seed, what).unwrap_or_else(|broken| panic!("{broken}"));
+        for (neglected, shared) in [moved(scenarios::Move::Joins), moved(scenarios::Move::Leaves)] {
             assert!(neglected < moment && shared < moment, "{neglected:?}, {shared:?} with seed {seed}");
         }
-        let (neglected, shared) = moved(story::Move::Crashes);
-        assert!(neglected > moment && neglected < story::CRASH_KNOWN && shared < moment, "{neglected:?}, {shared:?}");
+        let (neglected, shared) = moved(scenarios::Move::Crashes);
+        assert!(
+            neglected > moment && neglected < scenarios::CRASH_KNOWN && shared < moment,
+            "{neglected:?}, {shared:?}"
+        );
     }
 }
 
 #[test]
 fn an_idle_node_is_quiet() {
     for size in [2, 6, 30] {
-        let bytes = story::idle(1, size).unwrap_or_else(|broken| panic!("{broken}"));
+        let bytes = scenarios::idle(1, size).unwrap_or_else(|broken| panic!("{broken}"));
         assert!(bytes < 250.0, "{bytes} bytes a second and node, with {size} nodes");
     }
 }
@@ -51,19 +54,19 @@ fn an_idle_node_is_quiet() {
 /// More seeds: `cargo run --profile ci -p cluster --example simulate -- --estates 10000`.
 #[test]
 fn what_members_hold_survives_their_leaving() {
-    let mut sum = estate::Report::default();
+    let mut sum = hand_over::Report::default();
     for seed in 0..100 {
-        sum += estate::run(seed, estate::Rule::None, false).unwrap_or_else(|broken| panic!("{broken}"));
+        sum += hand_over::run(seed, hand_over::Rule::None, false).unwrap_or_else(|broken| panic!("{broken}"));
     }
-    let estate::Report { time, letters, handed_over, twice, left } = sum;
+    let hand_over::Report { time, letters, handed_over, twice, left } = sum;
     assert!(time > Duration::from_secs(3600) && letters > 10_000 && handed_over > 1_000, "a dull story: {sum:?}");
     assert!(twice > 0 && left.0 > 100 && left.1 > 0, "nothing ever went wrong: {sum:?}");
 }
 
 #[test]
 fn whoever_breaks_a_rule_of_leaving_is_noticed() {
-    for rule in estate::Rule::ALL {
-        let noticed = (0..1000).find_map(|seed| estate::run(seed, rule, false).err());
+    for rule in hand_over::Rule::ALL {
+        let noticed = (0..1000).find_map(|seed| hand_over::run(seed, rule, false).err());
         let said = noticed.unwrap_or_else(|| panic!("nobody notices that rule {rule:?} is broken"));
         println!("{rule:?}: {said}");
     }

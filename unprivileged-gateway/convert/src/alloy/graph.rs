@@ -5,7 +5,7 @@
 //!
 //! Weakness: a pipe that is computed (`forward_to = some_function(...)`) is not on the map; it is reported as lost.
 
-use crate::desk::Part;
+use crate::conversion::Part;
 use crate::source::At;
 use crate::value::{Body, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,7 +129,7 @@ impl Graph {
     pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
         let ends: BTreeSet<usize> = self.next.iter().flatten().map(|(_, to)| *to).collect();
         // A step that nothing feeds makes nothing either.
-        let makes = |at: &usize| !self.next[*at].is_empty() && !super::steps::is_step(&self.parts[*at].kind);
+        let makes = |at: &usize| !self.next[*at].is_empty() && !super::processors::is_step(&self.parts[*at].kind);
         (0..self.parts.len()).filter(move |at| makes(at) && !ends.contains(at))
     }
 

@@ -4,27 +4,27 @@
 //! which data flows: sources, what stands between, destinations. Here every signal goes to every destination that takes it, so a pipe that ran
 //! elsewhere is said to be lost rather than bent in silence.
 
-mod collect;
+mod destinations;
+mod evaluate;
 mod graph;
 mod lex;
-mod operate;
+mod log_inputs;
 mod parse;
+mod processors;
 mod profiles;
 mod scrape;
-mod send;
 mod settings;
 mod stages;
-mod steps;
 mod targets;
 
-use crate::desk::{Desk, Part, slug};
+use crate::conversion::{Desk, Part, slug};
 use crate::report::Fate;
 use crate::source::{Files, Mistake};
 use crate::value::Value;
-use crate::yaml::Yaml;
+use crate::yaml_output::Yaml;
 use graph::{Component, Graph, Signal};
+pub(crate) use processors::advice;
 use std::collections::{BTreeMap, BTreeSet};
-pub(crate) use steps::advice;
 use targets::Tracker;
 
 /// Most parts of one configuration; the largest that generators write have a few hundred.
@@ -38,7 +38,7 @@ struct Move<'a> {
     /// Where a source's jobs were written, by its place in the graph.
     jobs: BTreeMap<usize, Vec<Vec<String>>>,
     /// What each part becomes, if it is a destination.
-    places: Vec<Vec<send::Place>>,
+    places: Vec<Vec<destinations::Place>>,
     /// Parts that also get data from modules and loops, which the graph does not show.
     fed_by_modules: BTreeSet<usize>,
     /// Labels of logs that get their value at the destination.
@@ -92,7 +92,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Des
         graph: &graph,
         tracker: Tracker::new(&graph),
         jobs: BTreeMap::new(),
-        places: send::places(&graph),
+        places: destinations::places(&graph),
         fed_by_modules: graph.reached(
             &rooms
                 .iter()
@@ -122,16 +122,16 @@ impl<'a> Move<'a> {
         for at in 0..self.graph.parts.len() {
             self.source(at);
         }
-        steps::convert(self);
+        processors::convert(self);
         for at in 0..self.graph.parts.len() {
-            send::convert(self, at);
+            destinations::convert(self, at);
         }
         self.routes();
         self.rest();
         if let Some(part) = self.clustered.filter(|_| !self.desk.is_in_chart()) {
             settings::cluster(&mut self.desk, part);
         }
-        crate::tail::sections(&mut self.desk);
+        crate::derived_sections::sections(&mut self.desk);
     }
 
     fn part(&self, at: usize) -> Part<'a> {
@@ -141,10 +141,10 @@ impl<'a> Move<'a> {
     /// A source whose data reaches a destination that is known.
     fn source(&mut self, at: usize) {
         let convert = match self.graph.parts[at].kind.as_str() {
-            "otelcol.receiver.otlp" => collect::otlp,
-            "loki.source.file" => collect::files,
-            "loki.source.kubernetes" => collect::api_logs,
-            "loki.source.journal" => collect::journal,
+            "otelcol.receiver.otlp" => log_inputs::otlp,
+            "loki.source.file" => log_inputs::files,
+            "loki.source.kubernetes" => log_inputs::api_logs,
+            "loki.source.journal" => log_inputs::journal,
             "prometheus.scrape" => scrape::scrape,
             "prometheus.operator.servicemonitors" | "prometheus.operator.podmonitors" => scrape::monitors,
             "pyroscope.scrape" => profiles::pull,
@@ -164,7 +164,7 @@ impl<'a> Move<'a> {
     /// Destinations that a part's data reaches.
     fn ends(&self, at: usize, signal: Option<Signal>) -> BTreeSet<usize> {
         let reached = self.graph.reached(&[at], signal);
-        reached.into_iter().filter(|end| send::is_destination(&self.graph.parts[*end].kind)).collect()
+        reached.into_iter().filter(|end| destinations::is_destination(&self.graph.parts[*end].kind)).collect()
     }
 
     fn note_clustering(&mut self, part: Part<'a>) -> bool {
@@ -234,7 +234,7 @@ impl<'a> Move<'a> {
                 "pyroscope.ebpf",
             ];
             let dry = match kind {
-                _ if send::is_destination(kind) || steps::is_step(kind) => !self.graph.is_fed(at),
+                _ if destinations::is_destination(kind) || processors::is_step(kind) => !self.graph.is_fed(at),
                 _ if kind.starts_with("discovery.")
                     || kind == "local.file_match"
                     || kind.starts_with("prometheus.exporter.") =>
@@ -247,7 +247,7 @@ impl<'a> Move<'a> {
             if dry {
                 self.desk.report.add(Fate::Idle, part.at, part.id, "left out", "");
             } else {
-                self.desk.lost(part, part.at, format!("`{kind}` has no counterpart"), steps::advice(kind));
+                self.desk.lost(part, part.at, format!("`{kind}` has no counterpart"), processors::advice(kind));
             }
         }
     }

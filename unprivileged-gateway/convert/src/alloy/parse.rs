@@ -6,8 +6,8 @@
 //!
 //! Weakness: after a syntax error nothing more of that file is read.
 
+use super::evaluate;
 use super::lex::{Lexer, Word};
-use super::operate;
 use crate::source::{At, Mistake};
 use crate::value::{Body, Entry, Node, Text, Value};
 
@@ -160,13 +160,13 @@ impl Parser<'_> {
     fn binary(&mut self, level: u8) -> Parsed<Node> {
         let mut left = self.unary()?;
         while let Word::Sign(sign) = self.word {
-            let Some(strength) = operate::strength(sign).filter(|strength| *strength >= level) else { break };
+            let Some(strength) = evaluate::strength(sign).filter(|strength| *strength >= level) else { break };
             self.advance()?;
             self.lines()?;
             // `^` groups to the right, all others to the left.
             let next = if sign == "^" { strength } else { strength + 1 };
             let right = self.nested(|parser| parser.binary(next))?;
-            left = Node { at: left.at, value: operate::binary(sign, left.value, right.value) };
+            left = Node { at: left.at, value: evaluate::binary(sign, left.value, right.value) };
         }
         Ok(left)
     }
@@ -176,7 +176,7 @@ impl Parser<'_> {
         for sign in ["!", "-"] {
             if self.eat(sign)? {
                 let inner = self.nested(Self::unary)?;
-                return Ok(Node { at, value: operate::unary(sign, inner.value) });
+                return Ok(Node { at, value: evaluate::unary(sign, inner.value) });
             }
         }
         self.primary()
@@ -230,7 +230,7 @@ impl Parser<'_> {
         loop {
             if self.eat(".")? {
                 let field = self.name("the name of a field")?;
-                value = operate::field(value, field);
+                value = evaluate::field(value, field);
             } else if self.eat("[")? {
                 self.lines()?;
                 let key = self.expression()?;
@@ -238,16 +238,16 @@ impl Parser<'_> {
                 self.expect("]", "close the bracket")?;
                 value = match key.value {
                     Value::Text(text) if text.plain().is_some() => {
-                        operate::field(value, text.plain().unwrap_or_default().to_owned())
+                        evaluate::field(value, text.plain().unwrap_or_default().to_owned())
                     }
-                    Value::Number(number) => operate::field(value, number.to_string()),
+                    Value::Number(number) => evaluate::field(value, number.to_string()),
                     _ => Value::Opaque("a computed index".to_owned()),
                 };
             } else if self.is("(") {
                 self.advance()?;
                 let arguments = self.nested(|parser| parser.list(")"))?;
                 value = match value {
-                    Value::Reference(path) => operate::call(&path.join("."), arguments),
+                    Value::Reference(path) => evaluate::call(&path.join("."), arguments),
                     _ => Value::Opaque("the call of a computed function".to_owned()),
                 };
             } else {

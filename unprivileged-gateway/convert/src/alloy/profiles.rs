@@ -2,10 +2,10 @@
 
 use super::Move;
 use super::targets::{Feed, Origin};
-use crate::desk::{Desk, Part};
+use crate::conversion::{Desk, Part};
 use crate::pods::{Purpose, pick};
 use crate::value::Value;
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 /// Alloy's blocks, our words, and whether Alloy fetches it unless told otherwise.
 const TYPES: [(&str, &str, bool); 6] = [
@@ -141,8 +141,8 @@ fn program(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>) {
         }
     }
     let stem = match labels.get("service_name") {
-        Some(Yaml::Text(name)) => crate::desk::slug(name.plain().unwrap_or("programs")),
-        _ => crate::desk::slug(&moving.graph.parts[at].label),
+        Some(Yaml::Text(name)) => crate::conversion::slug(name.plain().unwrap_or("programs")),
+        _ => crate::conversion::slug(&moving.graph.parts[at].label),
     };
     let programs = desk.out.at(&["profiles", "pull", "static"]);
     let name = programs.free(&stem);

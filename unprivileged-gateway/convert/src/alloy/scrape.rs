@@ -2,13 +2,13 @@
 
 use super::Move;
 use super::targets::{Feed, Origin};
-use crate::desk::{Desk, Part};
-use crate::job::{self, section};
+use crate::conversion::{Desk, Part};
 use crate::pods::{Purpose, pick};
 use crate::process::{Action, put};
 use crate::relabel::{self, Rule};
+use crate::scrape_job::{self, section};
 use crate::value::{Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeMap;
 
 /// Alloy's interval where none is given; ours is shorter.
@@ -27,7 +27,7 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
     }
     let mut common = Map::default();
     common.put("interval", Yaml::word(INTERVAL));
-    common = job::settings(&mut moving.desk, part, &common);
+    common = scrape_job::settings(&mut moving.desk, part, &common);
     let job = moving.desk.text(part, "job_name").unwrap_or_else(|| Text::from(part.id));
     if !moving.note_clustering(part) {
         common.put("clustered", Yaml::word(false));
@@ -59,7 +59,7 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
             _ => {
                 feed.part.body.tick_all();
                 let cure = if kind.starts_with("prometheus.exporter.") {
-                    super::steps::advice(kind)
+                    super::processors::advice(kind)
                 } else {
                     "list its targets below `scrape.static`, write them to a file for `scrape.files`, or write a ServiceMonitor"
                 };
@@ -67,7 +67,7 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
             }
         }
     }
-    moving.desk.finish(part, &job::MOOT);
+    moving.desk.finish(part, &scrape_job::MOOT);
     let stem = moving.name(at);
     for group in groups.into_values() {
         let mut out = Map::default();
@@ -78,7 +78,7 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
         labels.put("job", Yaml::Text(job.clone()));
         labels.add(&group.labels);
         out.put("labels", labels);
-        job::rules(&mut moving.desk, &group.rules, &mut out, "relabel");
+        scrape_job::rules(&mut moving.desk, &group.rules, &mut out, "relabel");
         listed(moving, at, "static", &stem, out);
     }
 }
@@ -112,7 +112,7 @@ fn fixed<'a>(desk: &mut Desk, feed: &Feed<'a>, groups: &mut BTreeMap<String, Gro
     let mut group = Group { rules: feed.rules.clone(), ..Group::default() };
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
         let Some(text) = desk.read(target, entry) else { continue };
-        job::target_label(
+        scrape_job::target_label(
             desk,
             Part { at: entry.at, ..target },
             (&entry.name, Yaml::Text(text)),
@@ -142,7 +142,7 @@ fn in_files(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>, common: &Map, job
     out.put("paths", super::list(paths.into_iter().map(Yaml::Text)));
     out.add(common);
     out.at(&["labels"]).put("job", Yaml::Text(job.clone()));
-    job::rules(&mut moving.desk, &feed.rules, &mut out, "relabel");
+    scrape_job::rules(&mut moving.desk, &feed.rules, &mut out, "relabel");
     let stem = moving.name(at);
     listed(moving, at, "files", &stem, out);
 }
@@ -195,7 +195,7 @@ fn annotated(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Ma
         out.put_some(key, common.get(key).cloned());
     }
     out.put("exclude_apps", super::list(picked.excluded.into_iter().map(Yaml::text)));
-    job::not_for_annotated(&mut moving.desk, part, common);
+    scrape_job::not_for_annotated(&mut moving.desk, part, common);
     if part.id != "prometheus.scrape.annotated_pods" {
         moving.desk.changed(
             part,
@@ -224,7 +224,7 @@ pub(super) fn monitors(moving: &mut Move<'_>, at: usize) {
                 moving.desk.put_flag(scrape, name, &mut out, "native_histograms");
             }
         }
-        moving.desk.finish(scrape, &job::MOOT);
+        moving.desk.finish(scrape, &scrape_job::MOOT);
     }
     let clustered = moving.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));

@@ -2,10 +2,10 @@
 
 use super::graph::Graph;
 use crate::access;
-use crate::desk::{Desk, Kept, Part};
+use crate::conversion::{Desk, Kept, Part};
 use crate::report::Fate;
 use crate::value::{Body, Entry, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 /// A block that is no component.
 pub(super) fn top(desk: &mut Desk, entry: &Entry) {

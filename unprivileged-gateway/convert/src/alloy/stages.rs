@@ -5,13 +5,13 @@
 
 use super::Move;
 use super::graph::Signal;
-use super::steps::{PARTIAL, fixed_labels};
-use crate::desk::Part;
+use super::processors::{PARTIAL, fixed_labels};
+use crate::conversion::Part;
 use crate::process::lines::{Belt, KNOWN, stage, stages};
 use crate::process::{Action, Tests, exactly, otel, put};
 use crate::relabel::{self, Rule};
 use crate::value::{Body, Value};
-use crate::yaml::Yaml;
+use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
 /// Whom a step means, as conditions of a stage; none: all records of a signal. Errors: they cannot be told from the others, or it would be too early.
@@ -20,7 +20,7 @@ pub(super) fn scope(moving: &Move<'_>, step: usize, signal: Signal) -> Result<Te
     if moving.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
         return Err("what comes before it is done at the destination".to_owned());
     }
-    let is_end = |part: &super::Component| super::send::is_destination(&part.kind);
+    let is_end = |part: &super::Component| super::destinations::is_destination(&part.kind);
     let carries = |at: &usize| moving.done.contains(at) && !moving.ends(*at, Some(signal)).is_empty();
     let sources: Vec<usize> = graph.sources().filter(carries).collect();
     if graph.pass_all(step, signal, &sources, is_end) {
@@ -130,7 +130,7 @@ pub(super) fn processed(moving: &mut Move<'_>, step: usize) {
                 entry.tick();
                 body.tick_all();
                 let what = format!("the stage `{kind}`: {why}");
-                moving.desk.lost(part, entry.at, what, crate::lines::instead_of(kind));
+                moving.desk.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
             }
             _ => stage(&mut moving.desk, part, kind, entry, &mut belt),
         }

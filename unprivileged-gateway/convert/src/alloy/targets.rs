@@ -1,7 +1,7 @@
 //! What `targets` stands for, followed back to where the targets come from.
 
 use super::graph::Graph;
-use crate::desk::Part;
+use crate::conversion::Part;
 use crate::source::At;
 use crate::value::{Node, Value};
 use std::collections::BTreeSet;

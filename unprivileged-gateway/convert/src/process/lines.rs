@@ -4,10 +4,10 @@
 //! a stage of ours; what it reads out of a line for later stations is not, because nothing here carries such notes along, and whoever asked for them is told.
 
 use super::{Action, Tests, exactly, percent, put, selector, within};
-use crate::desk::{Desk, Part};
-use crate::lines::instead_of;
+use crate::conversion::{Desk, Part};
+use crate::log_sources::instead_of;
 use crate::value::{Entry, Text, Value};
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
 
 /// What is known at one place of the belt.
@@ -303,7 +303,7 @@ fn set(desk: &mut Desk, part: Part<'_>, belt: &Belt) -> Result<(), String> {
 /// `values` of Alloy, or the list itself of Promtail.
 fn names(desk: &mut Desk, part: Part<'_>, entry: &Entry, belt: &Belt) -> Result<Vec<String>, String> {
     let texts = match &entry.value {
-        Value::List(items) => items.iter().filter_map(|item| crate::desk::as_text(&item.value)).collect(),
+        Value::List(items) => items.iter().filter_map(|item| crate::conversion::as_text(&item.value)).collect(),
         _ => desk.texts(part, "values"),
     };
     let names: Vec<String> = texts.iter().filter_map(Text::plain).map(str::to_owned).collect();

@@ -11,9 +11,9 @@ pub(crate) mod otel;
 mod ottl;
 mod selector;
 
-use crate::desk::{Desk, Part, slug};
+use crate::conversion::{Desk, Part, slug};
 use crate::value::Text;
-use crate::yaml::{Map, Yaml};
+use crate::yaml_output::{Map, Yaml};
 
 /// Field and expression, all of which must match; one field may come twice.
 pub(crate) type Tests = Vec<(String, String)>;

@@ -4,7 +4,7 @@
 //! cover of the file (the resource) and win over what stands in it; that is said once for each order, because for most it is all the same.
 
 use super::{Action, Tests, UNHIDDEN, but, exactly, ottl, percent, put, within};
-use crate::desk::{Desk, Part};
+use crate::conversion::{Desk, Part};
 use crate::source::At;
 use crate::value::{Body, Node, Text, Value};
 

@@ -5,7 +5,7 @@
 //!
 //! Weakness: the file that Alloy's line names is in Alloy's language, which is not run but converted once (`gateway convert`).
 
-use crate::config::{Finding, Given, Layer, Override};
+use config::{Finding, Given, Layer, Override};
 use std::ffi::OsString;
 
 /// What becomes of a flag's value.

@@ -1,6 +1,6 @@
 //! The words of `gateway convert`.
 
-use crate::convert_verb::Errand;
+use crate::commands::convert::Errand;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 

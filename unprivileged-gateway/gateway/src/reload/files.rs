@@ -4,8 +4,8 @@
 //! writes a new file, a ConfigMap whose folder is swapped and a network disk count alike. What has just changed is looked at once more
 //! before it is read: nobody saves a file in one stroke. Weakness: a change waits up to two looks.
 
-use crate::config::Request;
-use crate::tls::Stamp;
+use config::Request;
+use net::tls::Stamp;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

@@ -1,28 +1,27 @@
 //! The configuration, changed while everything runs.
 //!
-//! A theatre that changes the play between two acts. The new script is read in the office first ([`crate::config::load`]); one with mistakes
-//! goes back to its author, with all of them marked, and the old play goes on. Then the [`crew`] changes only the scenes that differ. What is
-//! part of the house itself ([`fixed`]) waits for the next morning, and a note at the door says what.
+//! A theatre that changes the play between two acts. The new script is read in the office first (`config::load`); one with mistakes
+//! goes back to its author, with all of them marked, and the old play goes on. Then the [`supervisor`] changes only the scenes that differ. What is
+//! part of the house itself ([`restart_only`]) waits for the next morning, and a note at the door says what.
 //!
 //! Three ways to ask: SIGHUP, POST `/-/reload`, and a change of a file ([`files`]). One reload at a time, whoever asked.
 //! Weakness: what a part does between its end and its new beginning lies in the log for that moment, and leaves a little later.
 
-mod crew;
+mod component;
 mod files;
-mod fixed;
-mod part;
-mod shown;
+mod restart_only;
+mod supervisor;
 
-pub use crew::{Crew, Means};
-pub use shown::{Answer, Asked, Refused, Reloads, Shown};
+use admin::reloads::{Answer, Asked, Refused, Reloads};
+pub use supervisor::{Crew, Means};
 
-use crate::admin::{Admin, ConfigPage};
-use crate::config::{self, Config, Loaded, Machine, Request};
 use crate::systemd::Systemd;
-use crate::telemetry::{Telemetry, unix_ms};
+use admin::{Admin, ConfigPage};
 use arc_swap::ArcSwap;
+use config::{Config, Loaded, Machine, Request};
 use files::Watch;
 use std::sync::Arc;
+use telemetry::{Telemetry, unix_ms};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -88,7 +87,7 @@ impl Reloader {
             Ok(Err(findings)) => return Err(self.refuse(who, findings.to_string())),
             Err(e) => return Err(self.refuse(who, format!("the configuration could not be read, by a bug: {e}"))),
         };
-        let (config, needs_restart) = fixed::keep(&self.config.load(), loaded.config.clone());
+        let (config, needs_restart) = restart_only::keep(&self.config.load(), loaded.config.clone());
         let change = match self.crew.apply(&config).await {
             Ok(change) => change,
             Err(why) => return Err(self.refuse(who, format!("error: {why}\nconfiguration not loaded"))),
@@ -121,7 +120,7 @@ impl Reloader {
 }
 
 /// What a reload came to, a line each.
-fn told(loaded: &Loaded, change: &crew::Change, needs_restart: &[&str]) -> String {
+fn told(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
     let mut lines = vec![match change.parts.as_slice() {
         [] => "loaded; nothing that runs has changed".to_owned(),
         parts => format!("loaded; changed: {}", parts.join(", ")),

@@ -3,8 +3,8 @@
 //! `NN-name.yaml` is a file with a mistake somebody makes, `NN-name.txt` the whole answer. After a deliberate change of wording run
 //! with `BULKHEAD_REGENERATE=1` and read the difference before committing it.
 
+use config::{Imagined, Request, load};
 use gateway::cli::{Format, check};
-use gateway::config::{Imagined, Request, load};
 use std::error::Error;
 use std::path::PathBuf;
 

@@ -5,8 +5,8 @@
 
 mod reference;
 
+use config::{Config, Given, Imagined, Layer, Loaded, Override, Request, load};
 use gateway::cli;
-use gateway::config::{self, Config, Given, Imagined, Layer, Loaded, Override, Request, load};
 use serde_json::Value as Json;
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,6 @@
 
 use super::{Test, load_texts};
 use gateway::cli;
-use gateway::config;
 use serde_json::Value as Json;
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -3,12 +3,13 @@
 //! They play against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenes play against the server it names, each in
 //! a namespace of its own that is deleted afterwards; scenes in which the server misbehaves say `SKIP` there.
 
-mod stage;
+mod test_cluster;
 
-use gateway::discovery::Credential;
+use discovery::Credential;
 use loadgen::sink::fault::Fault;
 use serde_json::json;
-use stage::{Definitions::*, Stage, addresses_of};
+use test_cluster::Definitions::*;
+use test_cluster::{Stage, addresses_of};
 
 #[tokio::test]
 async fn selectors_choose_services_by_label_and_namespace() {

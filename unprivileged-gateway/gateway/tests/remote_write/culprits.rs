@@ -2,16 +2,17 @@
 
 use super::feeder::{BEGIN_MS, Feeder, Plan};
 use super::{faulted, missing, receiver, settle, url};
-use gateway::store::AT_MOST;
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::{Family, Order, identity};
 use model::series::{Type, Writer};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{
-    Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, metric::Data, number_data_point,
+    Gauge, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, number_data_point,
 };
 use std::time::{Duration, Instant};
+use store::AT_MOST;
 
 /// A hundred series of each target, and one of them that is a culprit.
 const PLAN: Plan = Plan { targets: 3, series: 100 };

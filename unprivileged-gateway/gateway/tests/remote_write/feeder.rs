@@ -1,21 +1,24 @@
 //! A gateway without doors: records are put into its store, its destination sends them.
 
-use gateway::config::{Imagined, Request, load};
-use gateway::destination::start;
-use gateway::seam::{Offered, Signal, Source};
-use gateway::store::{Ledger, Store, quarantine};
-use gateway::telemetry::{LedgerSnapshot, Telemetry};
+use config::{Imagined, Request, load};
+use deliver::start;
 use model::envelope::{Kind, Sidecar};
 use model::series::Writer;
+use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use prost::Message;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use store::intake::Offered;
+use store::{Ledger, Store, quarantine};
+use telemetry::source::Source;
+use telemetry::{LedgerSnapshot, Telemetry};
 use tokio::sync::watch;
 use wal::DestinationId;
 

@@ -4,11 +4,11 @@
 //! `GET /healthy`. There is no authentication, hence loopback only.
 
 use super::Shared;
-use super::door::{Answer, plain, typed};
 use super::fault::Fault;
+use super::listeners::{Answer, plain, typed};
 use super::record::Lane;
 use super::settings::Settings;
-use crate::presence;
+use crate::sequence_set;
 use http::{Method, StatusCode, Uri};
 use serde::Serialize;
 use serde_json::json;
@@ -69,7 +69,7 @@ fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> Answer {
     let record = shared.record();
     let presence = u32::try_from(sender).ok().and_then(|s| record.presence(lane, s));
     let runs = presence.map_or(vec![(0, upto)], |p| p.missing(upto));
-    json_answer(&json!({ "missing": presence::count(&runs), "runs": &runs[..runs.len().min(RUNS_LISTED)] }))
+    json_answer(&json!({ "missing": sequence_set::count(&runs), "runs": &runs[..runs.len().min(RUNS_LISTED)] }))
 }
 
 fn json_answer<T: Serialize + ?Sized>(value: &T) -> Answer {

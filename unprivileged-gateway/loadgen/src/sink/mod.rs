@@ -12,14 +12,14 @@ pub mod settings;
 
 mod bucket;
 mod control;
-mod door;
 mod go_format;
+mod listeners;
 mod loki;
 mod otlp;
 mod pyroscope;
 mod server;
 
-use crate::presence;
+use crate::sequence_set;
 use fault::{Fault, Faults};
 use record::{Lane, Record, Report};
 use settings::Settings;
@@ -114,16 +114,16 @@ impl Sink {
             remote_write: None,
             control: None,
         };
-        sink.loki = sink.open(options.loki, door::Kind::Loki).await?;
-        sink.otlp_grpc = sink.open(options.otlp_grpc, door::Kind::OtlpGrpc).await?;
-        sink.otlp_http = sink.open(options.otlp_http, door::Kind::OtlpHttp).await?;
-        sink.pyroscope = sink.open(options.pyroscope, door::Kind::Pyroscope).await?;
-        sink.remote_write = sink.open(options.remote_write, door::Kind::RemoteWrite).await?;
-        sink.control = sink.open(options.control, door::Kind::Control).await?;
+        sink.loki = sink.open(options.loki, listeners::Kind::Loki).await?;
+        sink.otlp_grpc = sink.open(options.otlp_grpc, listeners::Kind::OtlpGrpc).await?;
+        sink.otlp_http = sink.open(options.otlp_http, listeners::Kind::OtlpHttp).await?;
+        sink.pyroscope = sink.open(options.pyroscope, listeners::Kind::Pyroscope).await?;
+        sink.remote_write = sink.open(options.remote_write, listeners::Kind::RemoteWrite).await?;
+        sink.control = sink.open(options.control, listeners::Kind::Control).await?;
         Ok(sink)
     }
 
-    async fn open(&mut self, at: Option<SocketAddr>, kind: door::Kind) -> io::Result<Option<SocketAddr>> {
+    async fn open(&mut self, at: Option<SocketAddr>, kind: listeners::Kind) -> io::Result<Option<SocketAddr>> {
         let Some(at) = at else { return Ok(None) };
         if !at.ip().is_loopback() {
             return Err(io::Error::other(format!(
@@ -133,7 +133,7 @@ impl Sink {
         let listener =
             TcpListener::bind(at).await.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {at}: {e}")))?;
         let bound = listener.local_addr()?;
-        self.tasks.spawn(door::serve(listener, kind, self.shared.clone()));
+        self.tasks.spawn(listeners::serve(listener, kind, self.shared.clone()));
         Ok(Some(bound))
     }
 
@@ -170,6 +170,6 @@ impl Sink {
 
     /// How many of `0..upto` of a sender are absent.
     pub fn missing(&self, lane: Lane, sender: u32, upto: u64) -> u64 {
-        self.shared.record().presence(lane, sender).map_or(upto, |p| presence::count(&p.missing(upto)))
+        self.shared.record().presence(lane, sender).map_or(upto, |p| sequence_set::count(&p.missing(upto)))
     }
 }

@@ -5,7 +5,7 @@
 //! [`SENDERS_MAX`], later ones are only counted.
 
 use super::profile::Profiles;
-use crate::presence::{Budget, Presence};
+use crate::sequence_set::{Budget, Presence};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -3,14 +3,14 @@
 //! The judgements are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]; here they become records, counters and the servers' own form of
 //! answers: text from Loki, `google.rpc.Status` over OTLP, JSON from Pyroscope. Everything discarded is counted by its reason.
 
+use super::Shared;
 use super::decode::{self, Decoded};
-use super::door::{Answer, Kind, grpc, keep, plain, typed};
-use super::loki::Verdict;
+use super::listeners::{Answer, Kind, grpc, keep, plain, typed};
+use super::loki::{self, Verdict};
 use super::otlp::{self, Refusal};
 use super::profile::Ingested;
-use super::pyroscope::Pushed;
+use super::pyroscope::{self, Pushed};
 use super::record::Lane;
-use super::{Shared, loki, pyroscope};
 use crate::wire;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
@@ -181,7 +181,7 @@ fn refuse_otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, code: u16, text
 pub(super) fn accepted(kind: Kind, headers: &HeaderMap) -> Answer {
     const PARTIAL_SUCCESS: [u8; 2] = [0x0a, 0x00];
     match kind {
-        Kind::OtlpGrpc => super::door::grpc_message(header(headers, "grpc-encoding"), &PARTIAL_SUCCESS),
+        Kind::OtlpGrpc => super::listeners::grpc_message(header(headers, "grpc-encoding"), &PARTIAL_SUCCESS),
         _ if header(headers, "content-type").starts_with("application/json") => {
             typed(StatusCode::OK, "application/json", br#"{"partialSuccess":{}}"#.to_vec())
         }

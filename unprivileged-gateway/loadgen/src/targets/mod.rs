@@ -9,9 +9,9 @@
 pub mod generated;
 pub mod script;
 
-mod visits;
+mod requests;
 
-pub use visits::{Report, Scraper};
+pub use requests::{Report, Scraper};
 
 use bytes::Bytes;
 use generated::Form;
@@ -21,6 +21,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use requests::Visits;
 use script::Script;
 use std::convert::Infallible;
 use std::io;
@@ -29,7 +30,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
-use visits::Visits;
 
 /// Generated targets, at most: 127.16.0.0 to 127.31.255.255 hold many more than a machine has descriptors.
 pub const COUNT_MAX: usize = 100_000;

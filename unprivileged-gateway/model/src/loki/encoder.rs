@@ -8,16 +8,15 @@ use super::metadata::Level;
 use super::resource::{self, AtReceipt, ByHash, Cache, Known};
 use super::stream::Stream;
 use super::value::Odd;
-use super::{Added, Limits, Line, Offence, Offender, Options, Place, Push, alloy, fit, merge};
-use crate::Malformed;
+use super::{Added, Limits, Line, Offence, Offender, Options, Place, Push, alloy, duplicate_fields, fit};
 use crate::envelope::Sidecar;
-use crate::otlp;
 use crate::snappy::Snappy;
 use crate::wire::{Fault, Fields, Value, put_varint};
+use crate::{Malformed, otlp};
 use std::sync::Arc;
 
-#[path = "lines.rs"]
-pub(super) mod lines;
+#[path = "file_lines.rs"]
+pub(super) mod file_lines;
 
 /// Collects entries of one destination until [`Encoder::finish`] makes pushes of them.
 pub struct Encoder {
@@ -33,7 +32,7 @@ pub struct Encoder {
     spare: Vec<Stream>,
     scope: Level,
     bytes: usize,
-    stamps: Vec<lines::Stamp>,
+    stamps: Vec<file_lines::Stamp>,
     push_bytes: usize,
 }
 
@@ -274,7 +273,7 @@ impl Encoder {
         let mut weight = entry::entry(out, record, shared, tools, limits);
         if weight == Err(Odd::Twice) {
             out.truncate(before);
-            weight = merge::entry(out, record, shared, tools, limits);
+            weight = duplicate_fields::entry(out, record, shared, tools, limits);
         }
         match weight {
             Ok(mut weight) if known.offence.is_none() => {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The weakness: a record in which something appears twice cannot be put right while it streams by; it is given up
-//! ([`Odd::Twice`]) and [`super::merge`] does it again, slowly.
+//! ([`Odd::Twice`]) and [`super::duplicate_fields`] does it again, slowly.
 
 use super::Limits;
 use super::metadata::{Bits, Level, PAIR, Pair, attribute, lone_string, plain_pair};

@@ -10,15 +10,15 @@
 //! Weakness: a record can become much larger than it was, since its resource goes out with each of them. So a push is
 //! bounded by what it has become, not by what went in: use [`Encoder::add_from`].
 
-pub mod answer;
+pub mod push_response;
 
 mod alloy;
+mod duplicate_fields;
 mod encoder;
 mod entry;
 mod fit;
 mod label;
 mod logfmt;
-mod merge;
 mod metadata;
 pub mod pushed;
 pub(crate) mod resource;
@@ -32,7 +32,7 @@ use crate::wire::put_bytes;
 use resource::Known;
 use std::sync::Arc;
 
-pub use encoder::lines::{LineAdded, RefusedLine};
+pub use encoder::file_lines::{LineAdded, RefusedLine};
 pub use encoder::{Encoder, Filled, Packing};
 pub use entry::CUT_MARKER;
 pub use label::metadata_name;

@@ -172,7 +172,8 @@ fn without_metadata(content: &[u8]) -> Vec<u8> {
 
 /// Label text with one label more, names sorted. A label of that name stays as it is.
 fn with_label(labels: &str, name: &str, value: &str) -> String {
-    let mut set: Vec<&str> = super::answer::label_set(labels.get(1..).unwrap_or_default()).map_or(Vec::new(), |s| s.0);
+    let mut set: Vec<&str> =
+        super::push_response::label_set(labels.get(1..).unwrap_or_default()).map_or(Vec::new(), |s| s.0);
     let label = format!("{name}={value:?}");
     let name_of = |pair: &str| pair.split('=').next().unwrap_or_default().to_owned();
     if set.iter().all(|pair| name_of(pair) != name) {

@@ -53,7 +53,7 @@ impl Field {
                     _ => None,
                 });
                 let label =
-                    if name == crate::labels::NAME { name.to_owned() } else { crate::prometheus_name::label(name) };
+                    if name == crate::labels::NAME { name.to_owned() } else { crate::metric_names::label(name) };
                 Field::Known { attribute: name.to_owned(), label, also }
             }
         }

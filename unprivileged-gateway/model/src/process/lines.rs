@@ -16,7 +16,7 @@ use super::{Chain, Compiled, Dropped, Over, Pairs, Work, add};
 use crate::chunk::level;
 use crate::cri::{self, Stream};
 use crate::labels::Labels;
-use crate::prometheus_name::label;
+use crate::metric_names::label;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -130,7 +130,7 @@ impl Name {
     fn new(name: &str, value: &str) -> Name {
         let label = |name: &str| match name {
             crate::labels::NAME => name.to_owned(),
-            _ => crate::prometheus_name::label(name),
+            _ => crate::metric_names::label(name),
         };
         Name { attribute: name.to_owned(), label: label(name), value: value.to_owned(), value_label: label(value) }
     }

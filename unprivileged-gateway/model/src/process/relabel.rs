@@ -8,7 +8,7 @@ use super::attributes::{self, Fate, each};
 use super::edit::{Change, Failed, last};
 use super::items::Item;
 use crate::labels::{Editor, NAME};
-use crate::prometheus_name::label;
+use crate::metric_names::label;
 use crate::relabel::Rules;
 use std::collections::BTreeMap;
 

@@ -11,18 +11,18 @@
 
 mod frames;
 mod labels;
-mod round;
-mod shelf;
+mod scrape_pass;
+mod series_cache;
 
 use crate::labels::Labels;
 use crate::relabel::Rules;
-use round::{Extra, Round};
-use shelf::Shelf;
+use scrape_pass::{Extra, Round};
+use series_cache::Shelf;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use frames::{Frame, frames};
-pub use round::{AHEAD_MAX_MS, REPORT};
+pub use scrape_pass::{AHEAD_MAX_MS, REPORT};
 
 /// Added to a key, it finds nothing any more, however often.
 const RENEWED: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -222,7 +222,7 @@ impl Memory {
 
     /// The log refused the last record: what was written has neither begun nor ended.
     pub fn undo(&mut self) {
-        self.shelf.marks.iter_mut().for_each(|mark| *mark = round::before(*mark));
+        self.shelf.marks.iter_mut().for_each(|mark| *mark = scrape_pass::before(*mark));
         self.gone = 0;
         self.reported.0 = self.reported.1;
         // When the series were last written is not known any more; a time repeated is better than one lost.
@@ -247,7 +247,7 @@ impl Memory {
             self.extra.truncate(self.shelf.len());
             self.gone = 0;
         }
-        self.shelf.marks.iter_mut().for_each(|mark| *mark = round::settled(*mark));
+        self.shelf.marks.iter_mut().for_each(|mark| *mark = scrape_pass::settled(*mark));
         self.reported.1 = self.reported.0;
     }
 

@@ -3,8 +3,8 @@
 //! A staircase seen from the side: OpenTelemetry says how many stand on each step, Prometheus how many stand on this step or below.
 //! Weakness: all steps of a staircase go out again with every point, however few have changed.
 
-use super::pen::Pen;
 use super::point::Common;
+use super::series_writer::Pen;
 use crate::loki::value::Odd;
 use crate::wire::{self, Fault, Value};
 use serde::{Deserialize, Serialize};

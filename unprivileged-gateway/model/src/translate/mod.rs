@@ -19,21 +19,20 @@
 //! of some MiB ([`Place`]), and walking to the place of the next round costs time again.
 
 mod classic;
-mod memory;
+mod label_builder;
 mod native;
-mod pen;
 mod point;
-mod row;
+mod series_state;
+mod series_writer;
 mod walk;
 
 use crate::Malformed;
 use crate::envelope::Sidecar;
 use classic::Buckets;
-use memory::Memory;
+use label_builder::Row;
 use native::Native;
-use row::Row;
-use serde::Deserialize as _;
-use serde::Serialize as _;
+use serde::{Deserialize as _, Serialize as _};
+use series_state::Memory;
 use xxhash_rust::xxh3::xxh3_64;
 
 const STALE: f64 = f64::from_bits(crate::series::STALE);

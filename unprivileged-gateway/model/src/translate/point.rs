@@ -1,9 +1,9 @@
 //! Data points, one function a kind: read where they lie, held against what is remembered of their series, written.
 
 use super::classic::{Buckets, numbers};
-use super::memory::{Key, Order, Sum};
 use super::native::{Native, Reset, unzigzag};
-use super::pen::{Exemplar, milliseconds};
+use super::series_state::{Key, Order, Sum};
+use super::series_writer::{Exemplar, milliseconds};
 use super::walk::Walk;
 use super::{POINT_BYTES_MAX, STALE};
 use crate::loki::value::Odd;

@@ -4,20 +4,19 @@
 //! message is looked over once for its short fields and walked a second time for its points; lengths make the first look cheap.
 
 use super::classic::Buckets;
-use super::memory::{Memory, Order};
+use super::label_builder::{Mark, Row};
 use super::native::Native;
-use super::pen::Pen;
 use super::point::Family;
-use super::row::{Mark, Row};
+use super::series_state::{Memory, Order};
+use super::series_writer::Pen;
 use super::{Place, ROUND_BYTES, Sums, Translator};
-use crate::Malformed;
 use crate::envelope::Sidecar;
 use crate::loki::resource::job;
 use crate::loki::value::{Any, Odd, key_value, text};
-use crate::otlp;
-use crate::prometheus_name::{self as names, Shape};
+use crate::metric_names::{self as names, Shape};
 use crate::series::{LABEL_BYTES_MAX, Type};
 use crate::wire::{Fault, Fields, Value};
+use crate::{Malformed, otlp};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 

@@ -2,10 +2,11 @@
 
 use crate::common::reference::text;
 use crate::official::{Exemplar, Histogram, TimeSeries, buckets};
-use model::prometheus_name::{self as names, Shape};
+use model::metric_names::{self as names, Shape};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
-use opentelemetry_proto::tonic::metrics::v1::{self as m, metric::Data};
+use opentelemetry_proto::tonic::metrics::v1 as m;
+use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type Labels = BTreeMap<String, String>;

@@ -8,14 +8,14 @@
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its part of this module")]
 
 mod oracle;
+mod scenario;
 pub mod shrink;
-mod story;
 
-pub use story::*;
+pub use scenario::*;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use wal::forgetful::{Fault, ForgetfulDisk};
+use wal::simulated_disk::{Fault, ForgetfulDisk};
 use wal::*;
 
 /// splitmix64: one number in, the whole run out.

@@ -1,0 +1,68 @@
+//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the questions below `/api/v1/cluster`, and the doors of `transport: http`.
+//!
+//! What peers bring is sealed with the cluster's key, which is all that these two doors ask for; where the cluster has its own port, they are
+//! walled up.
+
+use crate::api_error::{ApiError, json};
+use crate::authorization::Connection;
+use crate::query_string::Query;
+use crate::{App, blocking};
+use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};
+use axum::Extension;
+use axum::body::{Body, to_bytes};
+use axum::extract::State;
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use model::labels::Labels;
+use std::sync::Arc;
+
+pub(super) async fn peers(State(app): State<Arc<App>>) -> Response {
+    json(StatusCode::OK, &app.parts.cluster.peers())
+}
+
+pub(super) async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    let cluster = app.parts.cluster.clone();
+    blocking(move || json(StatusCode::OK, &cluster.shown())).await
+}
+
+/// `labels`: as Prometheus prints them, `{job="node", instance="a:9100"}`.
+pub(super) async fn owner(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let labels: Labels = query
+        .text("labels")
+        .parse()
+        .map_err(|e| ApiError::bad(format!("labels is a label set such as {{job=\"node\"}}: {e}")))?;
+    let cluster = app.parts.cluster.clone();
+    blocking(move || json(StatusCode::OK, &cluster.owners(&labels))).await
+}
+
+pub(super) async fn compare(State(app): State<Arc<App>>) -> Response {
+    json(StatusCode::OK, &app.parts.cluster.compare().await)
+}
+
+pub(super) async fn packet(
+    State(app): State<Arc<App>>,
+    Extension(from): Extension<Connection>,
+    body: Body,
+) -> Result<StatusCode, ApiError> {
+    let bytes = to_bytes(body, PACKET_BYTES_MAX).await.map_err(|_| too_long())?;
+    app.parts.cluster.posted_packet(from.peer, &bytes).map(|()| StatusCode::NO_CONTENT).ok_or_else(walled_up)
+}
+
+pub(super) async fn exchange(
+    State(app): State<Arc<App>>,
+    Extension(from): Extension<Connection>,
+    body: Body,
+) -> Result<Vec<u8>, ApiError> {
+    let bytes = to_bytes(body, EXCHANGE_BYTES_MAX).await.map_err(|_| too_long())?;
+    app.parts.cluster.posted_exchange(from.peer, &bytes).ok_or_else(walled_up)
+}
+
+fn too_long() -> ApiError {
+    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "no member of a cluster sends so much")
+}
+
+/// The same for a stranger and for a gateway without a cluster: neither is told more.
+fn walled_up() -> ApiError {
+    ApiError::missing("there is no cluster for you here")
+}

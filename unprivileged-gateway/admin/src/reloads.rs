@@ -1,0 +1,70 @@
+//! What everybody may know of the configuration in force, and the bell that asks for another.
+//!
+//! The notice at the door of the office, with a bell beside it. Weakness: whoever rings waits until the reload is over.
+
+use crate::{Addresses, ConfigPage};
+use arc_swap::ArcSwap;
+use serde::Serialize;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// Reloads that may be asked for while one is under way.
+const WAITING: usize = 16;
+
+/// The text for whoever asked. `Err`: nothing was changed.
+pub type Answer = Result<String, String>;
+/// The office's end of the bell.
+pub type Asked = mpsc::Receiver<oneshot::Sender<Answer>>;
+
+/// A configuration that was not taken.
+#[derive(Clone, Debug, Serialize)]
+pub struct Refused {
+    pub at_ms: u64,
+    /// What `gateway check` prints.
+    pub text: String,
+}
+
+/// The notice.
+#[derive(Clone, Debug, Default)]
+pub struct Shown {
+    pub page: ConfigPage,
+    pub addresses: Addresses,
+    /// Since when it is in force.
+    pub loaded_ms: u64,
+    /// The newest attempt, if it failed.
+    pub refused: Option<Refused>,
+    /// Keys whose new value waits for a restart.
+    pub needs_restart: Vec<&'static str>,
+}
+
+/// Notice and bell. Cheap to clone.
+#[derive(Clone)]
+pub struct Reloads {
+    shown: Arc<ArcSwap<Shown>>,
+    bell: mpsc::Sender<oneshot::Sender<Answer>>,
+}
+
+impl Reloads {
+    pub fn new(shown: Shown) -> (Reloads, Asked) {
+        let (bell, asked) = mpsc::channel(WAITING);
+        (Reloads { shown: Arc::new(ArcSwap::from_pointee(shown)), bell }, asked)
+    }
+
+    pub fn shown(&self) -> Arc<Shown> {
+        self.shown.load_full()
+    }
+
+    /// Reads the files again, and waits for what comes of it.
+    pub async fn ask(&self) -> Answer {
+        let (reply, answer) = oneshot::channel();
+        let gone = || "this gateway is about to end and reads no configuration".to_owned();
+        self.bell.send(reply).await.map_err(|_| gone())?;
+        answer.await.map_err(|_| gone())?
+    }
+
+    pub fn change(&self, change: impl FnOnce(&mut Shown)) {
+        let mut shown = Shown::clone(&self.shown.load());
+        change(&mut shown);
+        self.shown.store(Arc::new(shown));
+    }
+}

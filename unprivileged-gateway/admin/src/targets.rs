@@ -1,0 +1,238 @@
+//! `/api/v1/targets`: who is asked for metrics, how it went, and who is not asked and why.
+//!
+//! The shape is Prometheus', so that its readers work here; `jobs`, `total` and `owner` are ours. With `limit` a page of ten thousand
+//! targets is answered in milliseconds: the list is filtered as it lies, and only what is shown is written out.
+
+use crate::api_error::{ApiError, json};
+use crate::query_string::Query;
+use crate::{App, blocking};
+use axum::extract::State;
+use axum::response::Response;
+use discovery::{Dropped, Job};
+use http::{StatusCode, Uri};
+use model::labels::Labels;
+use scrape::{Last, Targets, Watched};
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Most rows without `limit`: as many as anybody has.
+const ROWS_MAX: usize = 100_000;
+
+#[derive(serde::Serialize)]
+struct Answer {
+    status: &'static str,
+    data: Data,
+}
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Data {
+    active_targets: Vec<Active>,
+    dropped_targets: Vec<Lost>,
+    /// By job; more may have been dropped than are kept to be shown.
+    dropped_target_counts: BTreeMap<Arc<str>, usize>,
+    /// Active targets that match, shown or not.
+    total: usize,
+    jobs: Vec<Summary>,
+}
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Active {
+    discovered_labels: Shown,
+    labels: Shown,
+    scrape_pool: Arc<str>,
+    scrape_url: String,
+    global_url: String,
+    last_error: Arc<str>,
+    /// Why this gateway did not get round to it since then; empty: it did.
+    last_skipped: Arc<str>,
+    last_scrape: String,
+    /// Unit: seconds.
+    last_scrape_duration: f64,
+    health: &'static str,
+    scrape_interval: String,
+    scrape_timeout: String,
+    /// The node that asks it.
+    owner: Arc<str>,
+}
+
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Lost {
+    discovered_labels: Shown,
+    scrape_pool: Arc<str>,
+}
+
+/// One job, whatever the filter.
+#[derive(Default, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary {
+    id: Arc<str>,
+    /// Why it, or a part of it, is not served.
+    problem: Option<String>,
+    scrape_interval: String,
+    up: usize,
+    down: usize,
+    unknown: usize,
+    /// Of those found, targets that another node asks.
+    elsewhere: usize,
+    dropped: usize,
+}
+
+/// A label set as a JSON object.
+struct Shown(Labels);
+
+impl Serialize for Shown {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(self.0.len()))?;
+        for (name, value) in self.0.iter() {
+            map.serialize_entry(name, value)?;
+        }
+        map.end()
+    }
+}
+
+/// What is asked for; everything is optional.
+struct Question {
+    /// `active`, `dropped` or `any`.
+    state: String,
+    pool: String,
+    /// `up`, `down` or `unknown`.
+    health: String,
+    /// Every word must occur in the labels, the URL or the error.
+    words: Vec<String>,
+    limit: usize,
+    offset: usize,
+}
+
+pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let query = Query::parse(uri.query());
+    let one_of = |key: &str, words: &[&str]| match query.text(key) {
+        text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
+        _ => Err(ApiError::bad(format!("{key} is one of {}, or left out", words.join(", ")))),
+    };
+    let question = Question {
+        state: one_of("state", &["active", "dropped", "any"])?,
+        pool: query.text("scrapePool").to_owned(),
+        health: one_of("health", &["up", "down", "unknown"])?,
+        words: query.text("search").to_lowercase().split_whitespace().map(str::to_owned).collect(),
+        limit: query.number("limit")?.unwrap_or(ROWS_MAX).min(ROWS_MAX),
+        offset: query.number("offset")?.unwrap_or(0),
+    };
+    let (targets, node) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
+    blocking(move || json(StatusCode::OK, &Answer { status: "success", data: answer(&targets, &question, &node) }))
+        .await
+}
+
+fn health(last: &Last) -> &'static str {
+    match last {
+        Last { begun_ms: None, .. } => "unknown",
+        Last { error: None, .. } => "up",
+        Last { error: Some(_), .. } => "down",
+    }
+}
+
+fn answer(targets: &Targets, question: &Question, node: &Arc<str>) -> Data {
+    let jobs = targets.board.jobs();
+    let mut summaries: BTreeMap<Arc<str>, Summary> = jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
+    let (mut active, mut total) = (Vec::new(), 0);
+    for watched in targets.roll.watched().iter() {
+        let last = watched.last();
+        let health = health(&last);
+        if let Some(summary) = summaries.get_mut(&watched.job) {
+            *match health {
+                "up" => &mut summary.up,
+                "down" => &mut summary.down,
+                _ => &mut summary.unknown,
+            } += 1;
+        }
+        let wanted = question.state != "dropped"
+            && (question.pool.is_empty() || *question.pool == *watched.job)
+            && (question.health.is_empty() || question.health == health)
+            && matches(watched, &last, &question.words);
+        if wanted {
+            total += 1;
+            if total > question.offset && active.len() < question.limit {
+                active.push(row(watched, last, health, node));
+            }
+        }
+    }
+    for (id, summary) in &mut summaries {
+        let listed = jobs.get(id).map_or(0, |job| job.targets.len());
+        summary.elsewhere = listed.saturating_sub(summary.up + summary.down + summary.unknown);
+    }
+    let asked = |job: &&Arc<Job>| question.pool.is_empty() || *question.pool == *job.id;
+    let lost = |job: &Arc<Job>| {
+        let job = job.clone();
+        (0..job.dropped.len()).map(move |at| lost(&job.id, &job.dropped[at]))
+    };
+    let dropped_targets = match question.state.as_str() {
+        "active" => Vec::new(),
+        _ => jobs.values().filter(asked).flat_map(lost).take(question.limit).collect(),
+    };
+    let counts = jobs.values().filter(|job| job.dropped_total > 0).map(|job| (job.id.clone(), job.dropped_total));
+    Data {
+        active_targets: active,
+        dropped_targets,
+        dropped_target_counts: counts.collect(),
+        total,
+        jobs: summaries.into_values().collect(),
+    }
+}
+
+fn summary(job: &Arc<Job>) -> Summary {
+    Summary {
+        id: job.id.clone(),
+        problem: job.problem.clone(),
+        scrape_interval: print(job.settings.interval),
+        dropped: job.dropped_total,
+        ..Summary::default()
+    }
+}
+
+fn lost(job: &Arc<str>, dropped: &Dropped) -> Lost {
+    Lost { discovered_labels: Shown(dropped.discovered.labels()), scrape_pool: job.clone() }
+}
+
+fn matches(watched: &Watched, last: &Last, words: &[String]) -> bool {
+    let target = &watched.target;
+    let contains = |text: &str, word: &str| match text.is_ascii() {
+        // Most texts are ASCII: no lower-case copy of ten thousand label sets for each letter that is typed.
+        true => text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes())),
+        false => text.to_lowercase().contains(word),
+    };
+    words.iter().all(|word| {
+        contains(&target.address, word)
+            || contains(&target.path, word)
+            || contains(&watched.job, word)
+            || last.error.as_deref().is_some_and(|error| contains(error, word))
+            || target.labels.iter().any(|(_, value)| contains(value, word))
+    })
+}
+
+fn row(watched: &Watched, last: Last, health: &'static str, owner: &Arc<str>) -> Active {
+    let target = &watched.target;
+    let at = last.begun_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    Active {
+        discovered_labels: Shown(target.discovered.labels()),
+        labels: Shown(target.labels.clone()),
+        scrape_pool: watched.job.clone(),
+        scrape_url: target.url(),
+        global_url: target.url(),
+        last_error: last.error.unwrap_or_default(),
+        last_skipped: last.skipped.unwrap_or_default(),
+        last_scrape: at.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |at| at.to_string()),
+        last_scrape_duration: last.took.as_secs_f64(),
+        health,
+        scrape_interval: print(target.interval),
+        scrape_timeout: print(target.timeout),
+        owner: owner.clone(),
+    }
+}
+
+fn print(duration: Duration) -> String {
+    model::quantity::print_duration(duration)
+}

@@ -1,0 +1,65 @@
+//! Members of a cluster that meet at this port, behind HTTPS.
+
+use super::*;
+use config::{Imagined, Request, load};
+use discovery::Owner;
+use loadgen::certificates::{Authority, Pair};
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Waits until a member sees so many, itself included.
+async fn sees(cluster: &Cluster, members: usize) {
+    let mut changes = cluster.changes();
+    let seen = async {
+        while cluster.peers().len() != members {
+            changes.changed().await.unwrap();
+        }
+    };
+    timeout(PATIENCE, seen).await.unwrap_or_else(|_| panic!("{:?}, {:?}", cluster.peers(), cluster.notice()));
+}
+
+#[tokio::test]
+async fn members_meet_over_https_and_show_a_certificate_where_the_port_asks_for_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new(&folder.path().join("tls")).unwrap();
+    let key = folder.path().join("key");
+    std::fs::write(&key, "a key that all of them know").unwrap();
+    let mut first = None;
+    let mut members = Vec::new();
+    for name in ["n1", "n2"] {
+        // Nobody dials this name: members know each other by addresses.
+        let pair: Pair = authority.issue(name, &[&format!("{name}.example")]).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let join = *first.get_or_insert(address);
+        let text = format!(
+            "node: {{ name: {name} }}\nstorage: {{ path: /nowhere }}\nreceive: {{ otlp: {{}} }}\nlocal_view: {{}}\n\
+             http: {{ listen: '{address}', tls: {{ cert_file: '{}', key_file: '{}', client_ca_file: '{}' }} }}\n\
+             cluster: {{ transport: http, join: [ '{join}' ], key_file: '{}' }}\n",
+            pair.cert.display(),
+            pair.key.display(),
+            authority.ca().display(),
+            key.display(),
+        );
+        let file = folder.path().join(format!("{name}.yaml"));
+        std::fs::write(&file, text).unwrap();
+        let request = Request { files: vec![file], ..Request::default() };
+        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let (cluster, engine) = Cluster::open(&config, address, None).unwrap();
+        let tls = tls::Server::load(config.http.tls.as_ref().unwrap(), &[tls::ALPN_HTTP1]).unwrap();
+        let office = office_of(cluster.clone(), listener, config.http, Arc::new(NoDesk), Some(tls));
+        let (stop, stopped) = watch::channel(false);
+        let engine = tokio::spawn(engine.unwrap().run(stopped));
+        cluster.take_part();
+        members.push((cluster, office, stop, engine));
+    }
+    for (cluster, ..) in &members {
+        sees(cluster, 2).await;
+    }
+    // Goodbyes are packets, which go the same way.
+    let (_, _office, stop, engine) = members.pop().unwrap();
+    stop.send_replace(true);
+    engine.await.unwrap();
+    sees(&members[0].0, 1).await;
+}

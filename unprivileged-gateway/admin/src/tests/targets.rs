@@ -1,0 +1,78 @@
+//! `/api/v1/targets` as Prometheus' readers and our page ask for it.
+
+use super::*;
+use discovery::relabel::{self, Preset};
+use discovery::{Job, Settings};
+use model::labels::Labels;
+use model::relabel::{Action, Rule, Rules};
+use scrape::scrape_loop::Roll;
+use scrape::{Last, Watched};
+
+/// Two jobs: one with an answer, a silence and a dropped target; one that cannot be served.
+pub(super) fn played() -> Targets {
+    let drop = Rule {
+        source_labels: vec!["__address__".to_owned()],
+        regex: "c:.*".to_owned(),
+        action: Action::Drop,
+        ..Rule::default()
+    };
+    let settings = Settings::default();
+    let preset = Preset::new("node", &settings);
+    let found = ["a:1", "b:1", "c:1"].map(|address| Labels::new([("__address__", address)]));
+    let job = relabel::job("static/node", settings, preset, &Rules::new(&[drop]).unwrap(), found);
+    let broken = Job {
+        problem: Some("no such Secret".to_owned()),
+        ..Job::new("serviceMonitor/x/y/0", Settings::default(), vec![])
+    };
+    let at = |error: Option<&str>| Last {
+        begun_ms: Some(1_700_000_000_500),
+        took: Duration::from_millis(20),
+        error: error.map(Into::into),
+        skipped: None,
+    };
+    let watched = vec![Watched::played(&job, 0, at(None)), Watched::played(&job, 1, at(Some("Connection refused")))];
+    let targets = Targets { roll: Roll::played(watched), ..Targets::default() };
+    let jobs = [job, broken].map(|job| (job.id.clone(), Arc::new(job)));
+    targets.board.publish("test", jobs.into_iter().collect());
+    targets
+}
+
+#[tokio::test]
+async fn the_shape_is_prometheus_and_ours_stands_beside_it() {
+    let office = office().await;
+    let answer = office.get("/api/v1/targets").await.json();
+    assert_eq!(answer["status"], "success");
+    let first = &answer["data"]["activeTargets"][0];
+    assert_eq!(
+        (&first["scrapeUrl"], &first["health"], &first["lastScrape"], &first["lastScrapeDuration"], &first["owner"]),
+        (&"http://a:1/metrics".into(), &"up".into(), &"2023-11-14T22:13:20.5Z".into(), &0.02.into(), &"n1".into())
+    );
+    assert_eq!(first["labels"], serde_json::json!({ "instance": "a:1", "job": "node" }));
+    assert_eq!(first["discoveredLabels"]["__address__"], "a:1");
+    assert_eq!((&first["scrapeInterval"], &first["scrapeTimeout"]), (&"30s".into(), &"10s".into()));
+    assert_eq!(answer["data"]["activeTargets"][1]["lastError"], "Connection refused");
+    assert_eq!(answer["data"]["droppedTargets"][0]["discoveredLabels"]["__address__"], "c:1");
+    assert_eq!(answer["data"]["droppedTargetCounts"], serde_json::json!({ "static/node": 1 }));
+    let jobs = &answer["data"]["jobs"];
+    assert_eq!((&jobs[0]["id"], &jobs[0]["problem"]), (&"serviceMonitor/x/y/0".into(), &"no such Secret".into()));
+    assert_eq!((&jobs[1]["up"], &jobs[1]["down"], &jobs[1]["dropped"]), (&1.into(), &1.into(), &1.into()));
+}
+
+#[tokio::test]
+async fn a_filter_narrows_the_rows_and_never_the_summary() {
+    let office = office().await;
+    for (query, total, first) in [
+        ("health=down", 1, "http://b:1/metrics"),
+        ("search=REFUSED%20b:1", 1, "http://b:1/metrics"),
+        ("search=refused%20a:1", 0, ""),
+        ("limit=1&offset=1", 2, "http://b:1/metrics"),
+        ("scrapePool=static/other", 0, ""),
+        ("state=dropped", 0, ""),
+    ] {
+        let data = office.get(&format!("/api/v1/targets?{query}")).await.json()["data"].clone();
+        assert_eq!(data["total"], total, "{query}");
+        assert_eq!(data["activeTargets"][0]["scrapeUrl"].as_str().unwrap_or_default(), first, "{query}");
+        assert_eq!(data["jobs"][1]["down"], 1, "{query}");
+    }
+    assert_eq!(office.get("/api/v1/targets?health=ill").await.status, 400);
+}

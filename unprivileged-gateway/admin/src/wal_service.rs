@@ -1,0 +1,142 @@
+//! Serves `/api/v1/wal/*` from the running store. One replay runs at a time.
+
+use crate::{ApiError, WalDesk};
+use arc_swap::ArcSwap;
+use config::Config;
+use deliver::replay::quarantine::{Row, Wish, replay};
+use deliver::replay::retained::{self, Span};
+use http::StatusCode;
+use model::signal::Signal;
+use serde_json::{Value, json};
+use std::sync::{Arc, Mutex, MutexGuard};
+use store::Store;
+use store::operations::{FORGET_RULE, ForgetError, LookError, given, listed};
+use telemetry::{Suspects, Telemetry};
+use wal::DestinationId;
+
+/// One round of `replay` at a time: two would send every piece twice.
+type OneRound = Mutex<()>;
+
+fn failed(e: LookError) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())
+}
+
+/// The clerk.
+pub struct Desk {
+    store: Store,
+    /// In force.
+    config: Arc<ArcSwap<Config>>,
+    telemetry: Telemetry,
+    replaying: OneRound,
+}
+
+impl Desk {
+    pub fn new(store: Store, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> Desk {
+        Desk { store, config, telemetry, replaying: OneRound::default() }
+    }
+
+    fn alone(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+        let busy = "something is being sent again already: wait for its end";
+        self.replaying.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, busy))
+    }
+}
+
+impl WalDesk for Desk {
+    fn stats(&self) -> Result<Value, ApiError> {
+        self.store.wal_stats().map_err(failed)
+    }
+
+    fn quarantine(&self, limit: usize, before: Option<u64>) -> Result<Value, ApiError> {
+        self.store.quarantine_list(limit, before).map_err(failed)
+    }
+
+    fn quarantined(&self, id: u64) -> Result<Value, ApiError> {
+        let held = self.store.quarantine_show(id).map_err(failed)?;
+        held.ok_or_else(|| ApiError::missing(format!("no quarantined record has the number {id}")))
+    }
+
+    fn forget(&self, kind: &str, name: &str) -> Result<Value, ApiError> {
+        let id = DestinationId::new(kind, name);
+        let gone = self.store.forget(&id, &self.config.load()).map_err(|e| {
+            let status = match e {
+                ForgetError::Unknown { .. } => StatusCode::NOT_FOUND,
+                ForgetError::Configured { .. } | ForgetError::NotOpen { .. } => StatusCode::CONFLICT,
+                ForgetError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            };
+            ApiError::new(status, e.to_string())
+        })?;
+        for given in &gone {
+            tracing::warn!(destination = %id, log = given.log, records = given.records, "forgotten at an operator's word");
+            if let Some(signal) = Signal::ALL.into_iter().find(|s| s.name() == given.log) {
+                self.telemetry.dropped(signal, FORGET_RULE, given.records);
+            }
+        }
+        Ok(given(id.as_str(), &gone))
+    }
+
+    fn set_aside(&self, destination: &DestinationId) -> Result<Value, ApiError> {
+        let ledgers: Vec<_> = self.store.logs().filter_map(|log| log.ledger(destination)).collect();
+        if ledgers.is_empty() {
+            let known = self
+                .store
+                .logs()
+                .flat_map(|log| log.ledgers().keys().map(DestinationId::to_string).collect::<Vec<_>>());
+            let known = listed(&known.collect());
+            return Err(ApiError::missing(format!("there is no destination {destination}; registered are {known}")));
+        }
+        let mut rows = Vec::new();
+        for ledger in ledgers {
+            let Some(suspects) = ledger.health().suspects else { continue };
+            ledger.set_aside();
+            let (signal, Suspects { records, from, text, .. }) = (ledger.signal, &suspects);
+            tracing::warn!(%destination, %signal, records, from, error = text, "an operator sets records aside; they go to quarantine");
+            rows.push(json!({ "signal": signal.name(), "records": records, "from": from, "text": text }));
+        }
+        if rows.is_empty() {
+            let text =
+                format!("{destination} does not stand still because of single records: there is nothing to set aside");
+            return Err(ApiError::new(StatusCode::CONFLICT, text));
+        }
+        Ok(json!({ "destination": destination.as_str(), "set_aside": rows }))
+    }
+
+    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: Span) -> Result<Value, ApiError> {
+        let _alone = self.alone()?;
+        let config = self.config.load_full();
+        let mut rows = Vec::new();
+        for signal in retained::signals(&config, destination).map_err(ApiError::missing)? {
+            let served = self.store.log(signal).filter(|_| wanted.is_none_or(|wanted| wanted == signal));
+            let Some(served) = served else { continue };
+            let round = retained::replay((&self.store, &config), destination, (signal, &served.log), span);
+            let row = tokio::runtime::Handle::current().block_on(round);
+            let row = row.map_err(|text| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
+            tracing::info!(%destination, %signal, sent = row.sent, refused = row.refused, "held records sent again");
+            rows.push(row);
+        }
+        Ok(json!({ "destination": destination.as_str(), "signals": rows }))
+    }
+
+    fn replay_quarantine(&self, wish: &Wish) -> Result<Value, ApiError> {
+        let _alone = self.alone()?;
+        let view = self.store.quarantine_view().map_err(failed)?;
+        let config = self.config.load_full();
+        let round = replay(&self.store, &config, &view, wish);
+        let rows = tokio::runtime::Handle::current().block_on(round).map_err(|e| {
+            let text = format!("{e}; what was sent since the last note will be sent again");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)
+        })?;
+        for Row { destination, sent, records, refused, left, .. } in &rows {
+            tracing::info!(destination, sent, records, refused, left, "pieces of quarantine sent again");
+        }
+        Ok(json!({ "destinations": rows }))
+    }
+
+    fn verify(&self) -> Result<Value, ApiError> {
+        self.store.wal_verify().map_err(failed)
+    }
+
+    fn export(&self, log: &str, from: u64) -> Result<Value, ApiError> {
+        let page = self.store.wal_export(log, from).map_err(failed)?;
+        page.ok_or_else(|| ApiError::missing(format!("there is no {log} log in this folder")))
+    }
+}

@@ -1,0 +1,224 @@
+//! Who is there, as this node sees it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use foca::Member as Told;
+use xxhash_rust::xxh64::xxh64;
+
+use super::{Do, Node, TOLD_TIMES};
+use crate::bytes::Put;
+use crate::entry::{Entry, Written};
+use crate::id::Id;
+use crate::member::{Card, Member, State, View};
+use crate::ring::Name;
+use crate::seal::{Kind, SessionKey, Window};
+
+/// One session that this node reads.
+pub(super) struct Peer {
+    pub(super) id: Id,
+    pub(super) key: SessionKey,
+    /// `None`: other members have named it, and nothing came from itself yet.
+    pub(super) window: Option<Window>,
+    pub(super) card: Option<Written>,
+    pub(super) rtt: Option<Duration>,
+    pub(super) since: Duration,
+    /// When anything came from it that was sealed for this node.
+    pub(super) heard: Duration,
+    pub(super) down_since: Option<Duration>,
+    /// It has said goodbye: nobody looks for it.
+    pub(super) left: bool,
+    view: Option<View>,
+}
+
+/// News goes to everybody at once in a cluster up to this size; in a larger one it is passed on.
+const STRAIGHT_MAX: usize = 32;
+
+impl Node {
+    /// Members as this node sees them, itself included, sorted by name. Who has not introduced itself yet is left out.
+    pub fn members(&self) -> Vec<Member> {
+        let card = self.card.card(self.me);
+        let mut all = vec![Member { card, is_self: true, rtt: None, since: self.since }];
+        all.extend(self.living().filter_map(|id| {
+            let peer = self.peers.get(&id.session)?;
+            let card = peer.card.as_ref()?.card(id);
+            Some(Member { card, is_self: false, rtt: peer.rtt, since: peer.since })
+        }));
+        all.sort_by(|a, b| (&a.card.name, a.card.addr).cmp(&(&b.card.name, b.card.addr)));
+        all
+    }
+
+    /// Asks every member at once what it sees; [`Node::views`] has the answers as they come.
+    pub fn ask(&mut self, now: Duration) {
+        let all: Vec<Id> = self.living().collect();
+        all.into_iter().for_each(|id| self.talk(now, id.addr, Kind::Compare));
+        self.settle(now);
+    }
+
+    /// What each peer said that it sees, the last time it was in an exchange with this node.
+    pub fn views(&self) -> Vec<View> {
+        self.living().filter_map(|id| self.peers.get(&id.session)?.view.clone()).collect()
+    }
+
+    /// The address of an older member that bears this node's name. While there is one, this node owns nothing.
+    pub fn conflict(&self) -> Option<SocketAddr> {
+        let namesakes = self.living().filter(|id| self.card_of(id).is_some_and(|card| card.name == self.card.name));
+        namesakes
+            .map(|id| (id.start, id.addr))
+            .min()
+            .filter(|oldest| *oldest < (self.me.start, self.me.addr))
+            .map(|o| o.1)
+    }
+
+    /// Everybody else who is not known to be dead.
+    pub(super) fn living(&self) -> impl Iterator<Item = Id> {
+        self.foca.iter_members().map(|member| *member.id()).filter(|_| !self.left)
+    }
+
+    pub(super) fn is_living(&self, id: &Id) -> bool {
+        self.living().any(|living| living == *id)
+    }
+
+    /// A random living member.
+    pub(super) fn anybody(&mut self) -> Option<SocketAddr> {
+        let all: Vec<Id> = self.living().collect();
+        self.dice.pick(all, 1).first().map(|id| id.addr)
+    }
+
+    pub(super) fn knows(&self, addr: SocketAddr) -> bool {
+        self.foca.iter_membership_state().any(|member| member.id().addr == addr)
+    }
+
+    fn card_of(&self, id: &Id) -> Option<&Written> {
+        self.peers.get(&id.session)?.card.as_ref()
+    }
+
+    /// From now on this node reads what `id` sends.
+    pub(super) fn meet(&mut self, now: Duration, id: Id) -> &mut Peer {
+        let key = || self.seal.session(id.session);
+        let peer = self.peers.entry(id.session).or_insert_with(|| Peer {
+            id,
+            key: key(),
+            window: None,
+            card: None,
+            rtt: None,
+            since: now,
+            heard: Duration::ZERO,
+            down_since: None,
+            left: false,
+            view: None,
+        });
+        peer.id = id;
+        peer.left = false;
+        if peer.down_since.take().is_some() {
+            peer.since = now;
+        }
+        peer
+    }
+
+    /// A card has come, from its owner or by others.
+    pub(super) fn learn(&mut self, session: u64, card: Written) {
+        self.counters.lamport = self.counters.lamport.max(card.time);
+        let Some(peer) = self.peers.get_mut(&session) else { return };
+        if peer.card.as_ref().is_some_and(|known| known.time >= card.time) {
+            return;
+        }
+        let (id, newcomer) = (peer.id, peer.card.is_none());
+        let namesake =
+            |other: &Id| other.session != session && self.card_of(other).is_some_and(|c| c.name == card.name);
+        if newcomer
+            && (self.card.name == card.name || self.living().any(|other| namesake(&other)))
+            && self.is_living(&id)
+        {
+            self.counters.conflicts += 1;
+        }
+        self.peers.entry(session).and_modify(|peer| peer.card = Some(card));
+        self.news.insert(session, TOLD_TIMES.get());
+        self.changed = true;
+    }
+
+    /// Own card: later than anything heard, and to be told.
+    pub(super) fn rewrite_card(&mut self) {
+        self.counters.lamport = self.counters.lamport.max(self.card.time).saturating_add(1);
+        self.card.time = self.counters.lamport;
+        self.news.insert(self.me.session, TOLD_TIMES.get());
+        self.changed = true;
+    }
+
+    pub(super) fn tell_everybody(&mut self) {
+        if self.foca.num_members() <= STRAIGHT_MAX {
+            let mut body = Vec::new();
+            self.my_entry().write(&mut body);
+            let all: Vec<Id> = self.living().collect();
+            all.into_iter().for_each(|to| self.send(to, Kind::News, &body));
+            self.counters.broadcasts += 1;
+        }
+    }
+
+    pub(super) fn my_entry(&self) -> Entry {
+        let member = Told::new(self.me, self.incarnation, foca::State::Alive);
+        Entry { member, card: Some(self.card.clone()) }
+    }
+
+    pub(super) fn entry(&self, member: &Told<Id>) -> Entry {
+        let card = self.card_of(member.id()).filter(|_| member.state() != foca::State::Down);
+        Entry { member: member.clone(), card: card.cloned() }
+    }
+
+    /// Equal on two members exactly when they see the same members with the same cards. Who is dead does not count: some
+    /// forget sooner.
+    pub(super) fn digest(&self) -> u64 {
+        let mut all: Vec<(Id, u64)> = self.living().map(|id| (id, self.card_of(&id).map_or(0, |c| c.time))).collect();
+        all.push((self.me, self.card.time));
+        all.sort_unstable();
+        let mut bytes = Vec::with_capacity(all.len() * 32);
+        for (id, time) in all {
+            id.write(&mut bytes);
+            bytes.bytes(&time.to_le_bytes());
+        }
+        xxh64(&bytes, 0)
+    }
+
+    /// Says so if what [`Node::members`] gives has changed.
+    pub(super) fn show(&mut self) {
+        if std::mem::take(&mut self.changed) {
+            let shown: Vec<Card> = self.members().into_iter().map(|member| member.card).collect();
+            if shown != self.shown {
+                self.shown = shown;
+                self.todo.push_back(Do::Changed);
+            }
+        }
+    }
+
+    /// Keeps what another member has said that it sees.
+    pub(super) fn see(&mut self, now: Duration, session: u64, entries: &[Entry]) {
+        let seen = entries.iter().filter(|entry| entry.member.state() != foca::State::Down);
+        let members = seen.filter_map(|entry| entry.card.as_ref()).map(|card| (card.name.clone(), card.state));
+        self.keep_view(now, session, members.collect());
+    }
+
+    /// The other member sees what this one sees.
+    pub(super) fn see_the_same(&mut self, now: Duration, session: u64) {
+        let members = self.members().into_iter().map(|member| (member.card.name, member.card.state));
+        self.keep_view(now, session, members.collect());
+    }
+
+    fn keep_view(&mut self, at: Duration, session: u64, mut members: Vec<(Name, State)>) {
+        members.sort_unstable();
+        if let Some(peer) = self.peers.get_mut(&session)
+            && let Some(card) = &peer.card
+        {
+            peer.view = Some(View { of: card.name.clone(), at, members });
+        }
+    }
+
+    /// Drops who is in nobody's list any more. Those who knocked and were not taken stay long enough for their cookie to go
+    /// stale, so that a copy of their request finds its tick.
+    pub(super) fn forget_strangers(&mut self, now: Duration) {
+        let listed: BTreeMap<u64, ()> = self.foca.iter_membership_state().map(|m| (m.id().session, ())).collect();
+        let fresh = |peer: &Peer| now < peer.since + Duration::from_secs(30);
+        self.peers.retain(|session, peer| listed.contains_key(session) || fresh(peer));
+        self.news.retain(|session, _| *session == self.me.session || self.peers.contains_key(session));
+    }
+}

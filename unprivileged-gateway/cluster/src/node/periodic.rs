@@ -1,0 +1,264 @@
+//! What a node does by the clock, and only while there is something to do.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use foca::{Member as Told, Message, Timer};
+
+use super::{Do, FAN_OUT, Node};
+use crate::id::Id;
+use crate::member::State;
+use crate::seal::{Kind, OVERHEAD};
+use crate::settings::PACKET_BYTES_MAX;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Task {
+    /// Something that the failure detector wanted to be reminded of.
+    Detect(Timer<Id>),
+    /// A suspect is asked over a stream, before it is declared dead.
+    Appeal(SocketAddr),
+    /// News goes to a few members.
+    Gossip,
+    /// All that is known is compared with one member.
+    Sync,
+    /// Who is missing is looked for; who is long gone is forgotten.
+    Tidy,
+    /// A goodbye is repeated.
+    Goodbye(Vec<Id>),
+}
+
+/// Streams that a suspect is asked over, spread evenly over the time it has.
+pub(super) const APPEALS: u32 = 2;
+
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+/// The dead are looked for this long.
+const LOOK_FOR: Duration = Duration::from_secs(3600);
+/// Addresses that `join` tries at once; the others follow one a second.
+const SEEDS_AT_ONCE: usize = 5;
+/// The runtime should have reported long before.
+const ASKING_MAX: Duration = Duration::from_secs(10);
+
+/// How many newcomers may be taken in: 32 at once, 4 a second.
+pub(super) struct Bucket {
+    left: u32,
+    filled: Duration,
+}
+
+const BUCKET: u32 = 32;
+const DROP_EVERY: Duration = Duration::from_millis(250);
+
+impl Bucket {
+    pub(super) fn full(now: Duration) -> Bucket {
+        Bucket { left: BUCKET, filled: now }
+    }
+
+    pub(super) fn take(&mut self, now: Duration) -> bool {
+        while self.left < BUCKET && now >= self.filled + DROP_EVERY {
+            self.left += 1;
+            self.filled += DROP_EVERY;
+        }
+        if self.left == BUCKET {
+            self.filled = now;
+        }
+        let some = self.left > 0;
+        self.left -= u32::from(some);
+        some
+    }
+}
+
+impl Node {
+    pub(super) fn plan_chores(&mut self, now: Duration) {
+        self.agenda.add(now + TIDY_EVERY, Task::Tidy);
+        self.agenda.add(now + self.settings.sync_every, Task::Sync);
+    }
+
+    pub(super) fn chore(&mut self, now: Duration, task: Task) {
+        match task {
+            Task::Goodbye(all) => self.goodbye(&all),
+            _ if self.left => {}
+            Task::Detect(timer) => self.detect(now, timer),
+            Task::Appeal(addr) => {
+                let suspected = |m: &&Told<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
+                let suspect = self.foca.iter_members().find(suspected).cloned();
+                if let Some(suspect) = suspect {
+                    self.send_message(*suspect.id(), Message::Gossip, vec![suspect]);
+                    self.talk(now, addr, Kind::Push);
+                }
+            }
+            Task::Gossip => {
+                self.gossip_planned = false;
+                self.gossiped = now;
+                self.gossip();
+            }
+            Task::Sync => {
+                self.agenda.add(now + self.settings.sync_every, Task::Sync);
+                if let Some(one) = self.anybody() {
+                    self.talk(now, one, Kind::Compare);
+                }
+            }
+            Task::Tidy => {
+                self.agenda.add(now + TIDY_EVERY, Task::Tidy);
+                self.forget(now);
+                self.look_for_the_missing(now);
+            }
+        }
+    }
+
+    fn detect(&mut self, now: Duration, timer: Timer<Id>) {
+        if let Timer::SendIndirectProbe { probed_id, .. } = &timer
+            && self.misses(probed_id)
+        {
+            self.counters.health = (self.counters.health + 1).min(8);
+            self.talk(now, probed_id.addr, Kind::Push);
+        }
+        if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
+            // It has restarted, or was heard after all: a letter of its own counts for more than a missed one.
+            let heard = self.peers.get(&member_id.session).map_or(Duration::ZERO, |peer| peer.heard);
+            if !self.is_living(member_id) || heard + self.settings.suspect_for > now {
+                return;
+            }
+        }
+        if self.foca.handle_timer(timer, &mut self.out).is_err() {
+            self.counters.faults += 1;
+        }
+    }
+
+    pub(super) fn plan_gossip(&mut self, now: Duration) {
+        let some = self.foca.updates_backlog() > 0 || !self.news.is_empty();
+        if some && !self.gossip_planned && !self.left && self.foca.num_members() > 0 {
+            self.gossip_planned = true;
+            // The first word goes out soon, but not alone: what comes in together is told together.
+            let soon = now + Duration::from_millis(10);
+            self.agenda.add(soon.max(self.gossiped + self.settings.gossip_every), Task::Gossip);
+        }
+    }
+
+    fn gossip(&mut self) {
+        if self.foca.updates_backlog() > 0 && self.foca.gossip(&mut self.out).is_err() {
+            self.counters.faults += 1;
+        }
+        let all = self.living().collect();
+        for to in self.dice.pick(all, FAN_OUT.get()) {
+            let body = self.some_news();
+            if !body.is_empty() {
+                self.counters.broadcasts += 1;
+                self.send(to, Kind::News, &body);
+            }
+        }
+    }
+
+    /// What fits one packet, what was told least first.
+    fn some_news(&mut self) -> Vec<u8> {
+        let mut sessions: Vec<(u8, u64)> = self.news.iter().map(|(session, left)| (*left, *session)).collect();
+        sessions.sort_unstable_by(|a, b| b.cmp(a));
+        let mut body = Vec::new();
+        for (left, session) in sessions {
+            let before = body.len();
+            if session == self.me.session {
+                self.my_entry().write(&mut body);
+            } else if let Some(member) = self.foca.iter_members().find(|m| m.id().session == session) {
+                self.entry(member).write(&mut body);
+            }
+            if body.len() > PACKET_BYTES_MAX - OVERHEAD {
+                body.truncate(before);
+                break;
+            }
+            if left > 1 && body.len() > before {
+                self.news.insert(session, left - 1);
+            } else {
+                self.news.remove(&session);
+            }
+        }
+        body
+    }
+
+    pub(super) fn look_for_seeds(&mut self, now: Duration) {
+        let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
+        for seed in self.dice.pick(missing, SEEDS_AT_ONCE) {
+            self.talk(now, seed, Kind::Push);
+        }
+    }
+
+    /// Few at a time, and less often the longer they are away: a split heals within seconds, and a machine that is off costs
+    /// a packet now and then.
+    fn look_for_the_missing(&mut self, now: Duration) {
+        let gone = |id: &Id| {
+            let peer = self.peers.get(&id.session);
+            peer.is_none_or(|p| {
+                p.left
+                    || p.down_since.is_some_and(|down| down + LOOK_FOR < now)
+                    || p.card.as_ref().is_some_and(|card| card.state == State::Terminating)
+            })
+        };
+        let dead = self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down && !gone(m.id()));
+        let mut missing: Vec<SocketAddr> = self.seeds.iter().copied().chain(dead.map(|m| m.id().addr)).collect();
+        missing.retain(|addr| !self.living().any(|id| id.addr == *addr));
+        self.away.retain(|addr, _| missing.contains(addr));
+        for addr in &missing {
+            self.away.entry(*addr).or_insert((now, now));
+        }
+        let mut due: Vec<SocketAddr> =
+            self.away.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
+        // Who lives but has not introduced itself yet.
+        due.extend(
+            self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.card.is_none())).map(|id| id.addr),
+        );
+        for (place, addr) in self.dice.pick(due, FAN_OUT.get()).into_iter().enumerate() {
+            if let Some((since, next)) = self.away.get_mut(&addr) {
+                let pause = (now - *since) / 60;
+                *next = now + pause.clamp(TIDY_EVERY / 2, Duration::from_secs(15));
+            }
+            let dead =
+                self.foca.iter_membership_state().find(|m| m.id().addr == addr && m.state() == foca::State::Down);
+            if let Some(id) = dead.map(|member| *member.id()) {
+                // If it lives, it is told so by the answer: that is quicker than a stream that waits for its timeout.
+                self.send_message(id, Message::Gossip, Vec::new());
+            }
+            if place == 0 {
+                self.talk(now, addr, Kind::Push);
+            }
+        }
+    }
+
+    /// The dead are kept, so that no rumour brings them back, until there are more of them than there may be members.
+    fn forget(&mut self, now: Duration) {
+        let mut dead: Vec<(Duration, Id)> = Vec::new();
+        for member in self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down) {
+            let peer = self.peers.get(&member.id().session);
+            dead.push((peer.and_then(|p| p.down_since).unwrap_or_default(), *member.id()));
+        }
+        dead.sort_unstable();
+        dead.truncate(dead.len().saturating_sub(self.settings.members_max));
+        for (_, id) in dead {
+            self.detect(now, Timer::RemoveDown(id));
+        }
+        self.forget_strangers(now);
+        self.asking.retain(|_, asked| now < asked.at + ASKING_MAX);
+    }
+
+    pub(super) fn say_goodbye(&mut self, now: Duration) {
+        let all: Vec<Id> = self.living().collect();
+        self.card.state = State::Terminating;
+        self.rewrite_card();
+        self.left = true;
+        self.asking.clear();
+        self.seeds.clear();
+        self.away.clear();
+        self.news.clear();
+        // What was still to be asked or told is no longer ours to do.
+        self.todo.retain(|todo| !matches!(todo, Do::Exchange { .. }));
+        self.goodbye(&all);
+        // The last of two has nobody who passes it on: at 5 % loss, one goodbye in three million gets lost five times.
+        for part in 1..=4 {
+            self.agenda.add(now + Node::FAREWELL * part / 4, Task::Goodbye(all.clone()));
+        }
+    }
+
+    fn goodbye(&mut self, all: &[Id]) {
+        for to in all {
+            let last_words = Told::new(self.me, self.incarnation, foca::State::Down);
+            self.send_message(*to, Message::Gossip, vec![last_words]);
+        }
+        self.counters.broadcasts += 1;
+    }
+}

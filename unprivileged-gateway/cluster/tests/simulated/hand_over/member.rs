@@ -1,0 +1,216 @@
+//! One member with what it holds: a real log on a disk that forgets, two places to send to, and a shelf for small papers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{Note, Orphans};
+use wal::simulated_disk::ForgetfulDisk;
+use wal::{Appended, Destination, DestinationId, Disk, Epoch, Log, LogOptions, NewFrame, NodeId, Outcome, Space};
+
+use super::delivery_log::Book;
+use crate::network::Dice;
+
+/// Everybody sends to the same places.
+pub(super) const SINKS: [&str; 2] = ["a", "b"];
+/// Small, so that segments end and are deleted in a short story.
+const SEGMENT_BYTES: u64 = 16 << 10;
+const SPACE_BYTES: u64 = 64 << 20;
+/// What a sink takes at once. Unit: bytes.
+const TAKES: usize = 64 << 10;
+/// Cursors alone are written this often.
+const IDLE_COMMIT: Duration = Duration::from_secs(1);
+const NOTE: &str = "handed-over";
+
+pub(super) fn sink(at: usize) -> DestinationId {
+    DestinationId::new("sink", SINKS[at])
+}
+
+/// What a member does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Away,
+    /// Asks who had taken over from it; nothing is taken in or sent.
+    Returning,
+    Serving,
+    Leaving,
+}
+
+pub(super) struct House {
+    pub(super) at: usize,
+    pub(super) phase: Phase,
+    pub(super) starts: u64,
+    /// Of this start, as the others know it.
+    pub(super) life: u64,
+    pub(super) node: NodeId,
+    pub(super) disk: ForgetfulDisk,
+    pub(super) shelf: ForgetfulDisk,
+    pub(super) orphans: Orphans,
+    log: Option<Log>,
+    /// Laid, and their senders wait: number and letter.
+    unsure: Vec<(u64, u64)>,
+    /// Letters by their number in this log.
+    pub(super) letters: BTreeMap<u64, u64>,
+    /// Sent, while the cursor that says so is not on the disk: sink, number.
+    unkept: Vec<(usize, u64)>,
+    committed: Duration,
+    seed: u64,
+}
+
+/// What a letter looks like in the log.
+fn payload(letter: u64) -> Vec<u8> {
+    let mut bytes = letter.to_le_bytes().to_vec();
+    bytes.resize(16 + (letter % 13) as usize * 12, 7);
+    bytes
+}
+
+pub(super) fn letter(payload: &[u8]) -> u64 {
+    payload.first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+impl House {
+    pub(super) fn new(at: usize, seed: u64) -> House {
+        House {
+            at,
+            phase: Phase::Away,
+            starts: 0,
+            life: 0,
+            node: NodeId([at as u8 + 1; 16]),
+            disk: ForgetfulDisk::new(seed),
+            shelf: ForgetfulDisk::new(seed ^ 5),
+            orphans: Orphans::default(),
+            log: None,
+            unsure: Vec::new(),
+            letters: BTreeMap::new(),
+            unkept: Vec::new(),
+            committed: Duration::ZERO,
+            seed,
+        }
+    }
+
+    pub(super) fn log(&self) -> &Log {
+        self.log.as_ref().expect("only who is away has no log")
+    }
+
+    /// Opens the log as it lies there. A start that its disk spoils ends the process, and another one follows.
+    pub(super) fn open(&mut self, now: Duration) -> Result<(), String> {
+        if self.start(now).is_err() {
+            self.log = None;
+            self.disk.revive();
+            self.start(now)?;
+        }
+        self.phase = Phase::Returning;
+        Ok(())
+    }
+
+    fn start(&mut self, now: Duration) -> Result<(), String> {
+        self.starts += 1;
+        let mut dice = Dice(self.seed ^ (self.starts << 32));
+        let epoch = Epoch { counter: self.starts, random: dice.roll() };
+        let space = Space::new(SPACE_BYTES, &["logs"]);
+        let options = LogOptions {
+            segment_bytes: SEGMENT_BYTES,
+            tail_bytes: 16 << 10,
+            ..LogOptions::new("logs", self.node, epoch, space, Box::new(move || dice.roll()))
+        };
+        let (log, _) = Log::open(Arc::new(self.disk.clone()), options, stamp(now)).map_err(|e| e.to_string())?;
+        let wanted = SINKS.map(|name| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() });
+        log.register(&wanted, stamp(now)).map_err(|e| format!("a healthy disk takes no registration: {e}"))?;
+        self.log = Some(log);
+        Ok(())
+    }
+
+    /// The process is gone, however it ended. `power`: and what the disk had not synced.
+    pub(super) fn end(&mut self, power: bool, book: &mut Book) {
+        self.log = None;
+        self.phase = Phase::Away;
+        self.unsure.clear();
+        // What was sent beyond the cursor on the disk may be sent again: every log does that after a crash.
+        for (sink, number) in self.unkept.drain(..) {
+            book.excuse(sink, self.letters.get(&number).copied());
+        }
+        for disk in [&self.disk, &self.shelf] {
+            if power {
+                disk.power_cut();
+            } else {
+                disk.revive();
+            }
+        }
+    }
+
+    /// A sender offers a letter.
+    pub(super) fn take(&mut self, letter: u64, now: Duration) {
+        let bytes = payload(letter);
+        let frame = NewFrame { parts: &[&bytes], items: 1, appended_at: stamp(now), ..NewFrame::default() };
+        if let Ok(Appended::New { seq }) = self.log().append(frame) {
+            self.letters.insert(seq, letter);
+            self.unsure.push((seq, letter));
+        }
+    }
+
+    /// What the log's own thread does.
+    pub(super) fn commit(&mut self, now: Duration, book: &mut Book) {
+        let Some(log) = self.log.clone() else { return };
+        if log.pending().frames > 0 || now >= self.committed + IDLE_COMMIT {
+            self.committed = now;
+            if log.is_closed() {
+                let _ = log.reopen(stamp(now));
+            }
+            let _ = log.commit(stamp(now));
+        }
+        self.unsure.retain(|(seq, letter)| match log.outcome(*seq) {
+            Outcome::Pending => true,
+            Outcome::Synced => {
+                book.acknowledged(*letter);
+                false
+            }
+            Outcome::Refused => false,
+        });
+        let kept = |at: usize| log.cursor_synced(&sink(at)).map_or(0, |cursor| cursor.seq);
+        let kept = [kept(0), kept(1)];
+        self.unkept.retain(|(sink, number)| *number >= kept[*sink]);
+    }
+
+    /// Sends what waits for a sink that is up.
+    pub(super) fn send(&mut self, at: usize, book: &mut Book) -> Result<(), String> {
+        let (log, id) = (self.log().clone(), sink(at));
+        let Some(cursor) = log.cursor(&id).filter(|cursor| cursor.seq < log.stats().synced_seq) else { return Ok(()) };
+        let batch = log.reader(cursor.seq).read(TAKES).map_err(|e| e.to_string())?;
+        let Some(last) = batch.frames.last().map(|f| f.seq).or(batch.skipped.last().map(|s| s.to - 1)) else {
+            return Ok(());
+        };
+        for frame in batch.frames.iter().filter(|frame| !frame.is_done(&id)) {
+            self.unkept.push((at, frame.seq));
+            book.delivered(at, letter(&frame.payload), self.at)?;
+        }
+        log.advance(&id, last + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last + 1);
+        Ok(())
+    }
+
+    /// Letters that wait for the sink that has got least.
+    pub(super) fn waits(&self) -> u64 {
+        self.log().stats().destinations.iter().map(|d| d.waiting.items).max().unwrap_or_default()
+    }
+
+    pub(super) fn note(&self) -> Note {
+        Note::read(&String::from_utf8_lossy(&self.shelf.content(NOTE).unwrap_or_default()))
+    }
+
+    /// As the daemon does it: a new file, synced, in the place of the old one.
+    pub(super) fn write_note(&self, note: &Note) -> std::io::Result<()> {
+        let file = self.shelf.create("new")?;
+        file.write_all_at(note.text().as_bytes(), 0)?;
+        file.sync_data()?;
+        self.shelf.rename("new", NOTE)?;
+        self.shelf.sync_dir()
+    }
+
+    pub(super) fn forget_note(&self) {
+        let _ = self.shelf.remove(NOTE);
+    }
+}
+
+/// The log's clock. Unit: Unix nanoseconds.
+pub(super) fn stamp(now: Duration) -> u64 {
+    1_700_000_000_000_000_000 + now.as_nanos() as u64
+}

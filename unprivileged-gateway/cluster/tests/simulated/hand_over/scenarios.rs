@@ -1,0 +1,254 @@
+//! What is made to happen to members that hold something.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use wal::simulated_disk::Fault;
+
+use super::member::Phase;
+use super::{GRACE, Rule, Town};
+use crate::network::{MS, SECOND};
+
+/// What one seed has shown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Report {
+    /// Virtual time.
+    pub(crate) time: Duration,
+    pub(crate) letters: u64,
+    pub(crate) handed_over: u64,
+    /// Arrived twice, each with an excuse.
+    pub(crate) twice: u64,
+    /// Members that left with nothing, and with a rest.
+    pub(crate) left: (u64, u64),
+}
+
+impl std::ops::AddAssign for Report {
+    fn add_assign(&mut self, other: Report) {
+        self.time += other.time;
+        self.letters += other.letters;
+        self.handed_over += other.handed_over;
+        self.twice += other.twice;
+        self.left = (self.left.0 + other.left.0, self.left.1 + other.left.1);
+    }
+}
+
+/// Once all is well, everything is sent within this time.
+const SENT: Duration = Duration::from_secs(60);
+/// And everybody knows who is back.
+const KNOWN: Duration = Duration::from_secs(20);
+
+/// Something that happens while somebody leaves.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Kill {
+        at: usize,
+        power: bool,
+    },
+    Return {
+        at: usize,
+    },
+    /// The next writing operations of a disk but so many.
+    Hurt {
+        at: usize,
+        after: u64,
+        fault: Fault,
+    },
+    /// No note can be written.
+    Shelf {
+        at: usize,
+    },
+    /// Nothing passes between them.
+    Cut {
+        a: usize,
+        b: usize,
+    },
+    Heal,
+}
+
+/// One story. Errors: the broken promise, with the command that tells it again.
+pub(crate) fn run(seed: u64, rule: Rule, trace: bool) -> Result<Report, String> {
+    let size = 2 + (seed % 5) as usize;
+    let mut town = Town::new(seed, size, rule);
+    town.world.trace = trace;
+    town.tell().map_err(|what| {
+        let now = town.world.now;
+        format!(
+            "seed {seed}, after {now:.3?}: {what}\nsee it again: cargo run --profile ci -p cluster --example simulate -- --estate {seed}"
+        )
+    })?;
+    Ok(Report {
+        time: town.world.now,
+        letters: town.book.letters(),
+        handed_over: town.book.handed_over(),
+        twice: town.book.twice,
+        left: town.left,
+    })
+}
+
+impl Town {
+    fn pass(&mut self, length: Duration) -> Result<(), String> {
+        let end = self.world.now + length;
+        while self.world.now < end {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    fn roll(&mut self, n: usize) -> usize {
+        self.world.dice.below(n as u64) as usize
+    }
+
+    fn serving(&self) -> Vec<usize> {
+        (0..self.houses.len()).filter(|at| self.houses[*at].phase == Phase::Serving).collect()
+    }
+
+    fn tell(&mut self) -> Result<(), String> {
+        for at in 0..self.houses.len() {
+            self.begin(at)?;
+        }
+        self.pass(3 * SECOND)?;
+        for _ in 0..2 + self.roll(3) {
+            self.open = [[true, false], [false, true], [false; 2], [false; 2]][self.roll(4)];
+            let load = self.world.dice.between(SECOND, 5 * SECOND);
+            self.pass(load)?;
+            self.scale_down()?;
+            self.open = [[true; 2], [false; 2]][self.roll(2)];
+            let rest = self.world.dice.between(Duration::ZERO, 5 * SECOND);
+            self.pass(rest)?;
+            for at in 0..self.houses.len() {
+                if self.houses[at].phase == Phase::Away && self.world.dice.chance(800) {
+                    self.houses[at].shelf.set_read_only(false);
+                    if self.world.dice.chance(100) {
+                        // A pod that comes back is the same member at another address.
+                        let addr = &mut self.world.hosts[at].addr;
+                        *addr = SocketAddr::new(addr.ip(), addr.port() + 1);
+                    }
+                    self.begin(at)?;
+                }
+            }
+            self.pass(2 * SECOND)?;
+        }
+        self.settle()
+    }
+
+    /// Some leave, and something gets in their way.
+    fn scale_down(&mut self) -> Result<(), String> {
+        let there = self.serving();
+        if there.len() < 2 {
+            return Ok(());
+        }
+        let several = if self.world.dice.chance(250) { 1 + self.roll(there.len() - 1) } else { 1 };
+        let first = self.roll(there.len());
+        let leavers: Vec<usize> = (0..several).map(|n| there[(first + n) % there.len()]).collect();
+        let mut events = self.trouble(leavers[0]);
+        for at in &leavers {
+            self.leave(*at, &leavers);
+        }
+        let begun = self.world.now;
+        while self.busy() || !events.is_empty() {
+            self.tick()?;
+            let now = self.world.now - begun;
+            if now > 3 * GRACE {
+                return Err("somebody neither leaves nor comes back".to_owned());
+            }
+            let (due, later): (Vec<_>, Vec<_>) = events.into_iter().partition(|(at, _)| *at <= now);
+            events = later;
+            for (_, event) in due {
+                self.happen(event)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn trouble(&mut self, leaver: usize) -> Vec<(Duration, Event)> {
+        let others: Vec<usize> = self.serving().into_iter().filter(|at| *at != leaver).collect();
+        let other = others[self.roll(others.len())];
+        // Most of it is over within a second.
+        let most = [100 * MS, SECOND, 10 * SECOND][self.roll(3)];
+        let soon = self.world.dice.between(MS, most);
+        let later = soon + self.world.dice.between(100 * MS, 12 * SECOND);
+        let power = self.world.dice.chance(500);
+        let after = self.world.dice.below(60);
+        let mut events = match self.world.dice.below(10) {
+            0 => Vec::new(),
+            1 => vec![(soon, Event::Kill { at: leaver, power }), (later, Event::Return { at: leaver })],
+            2 => {
+                // Twice: once more while it begins again.
+                let again = later + self.world.dice.between(60 * MS, 300 * MS);
+                let (kill, back) = (Event::Kill { at: leaver, power }, Event::Return { at: leaver });
+                vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
+            }
+            3 => vec![(soon, Event::Kill { at: other, power }), (later, Event::Return { at: other })],
+            4 => vec![(soon, Event::Cut { a: leaver, b: other }), (later, Event::Heal)],
+            5 => {
+                let later = if power { later } else { 2 * GRACE };
+                let cut = others.iter().map(|other| (soon, Event::Cut { a: leaver, b: *other }));
+                cut.chain([(later, Event::Heal)]).collect()
+            }
+            6 => vec![(soon, Event::Hurt { at: other, after, fault: Fault::Fail })],
+            9 => vec![(Duration::ZERO, Event::Shelf { at: leaver })],
+            7 => vec![(soon, Event::Hurt { at: leaver, after, fault: Fault::Fail })],
+            _ => {
+                let at = if power { leaver } else { other };
+                vec![(soon, Event::Hurt { at, after, fault: Fault::Crash }), (later, Event::Return { at })]
+            }
+        };
+        if self.world.dice.chance(200) {
+            // And when it comes back, somebody cannot be asked.
+            events.extend([(soon, Event::Cut { a: leaver, b: other }), (later + 8 * SECOND, Event::Heal)]);
+        }
+        events
+    }
+
+    fn happen(&mut self, event: Event) -> Result<(), String> {
+        if self.world.trace {
+            println!("{:>10.3?} {event:?}", self.world.now);
+        }
+        match event {
+            Event::Kill { at, power } if self.houses[at].phase != Phase::Away => self.kill(at, power),
+            Event::Return { at } if self.houses[at].phase == Phase::Away => self.begin(at)?,
+            Event::Hurt { at, after, fault } => self.houses[at].disk.arm(after, fault),
+            Event::Shelf { at } => self.houses[at].shelf.set_read_only(true),
+            Event::Cut { a, b } => self.world.net.cut.extend([(a, b), (b, a)]),
+            Event::Heal => self.world.net.cut.clear(),
+            Event::Kill { .. } | Event::Return { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Peace: everybody is there, and both sinks take everything.
+    fn settle(&mut self) -> Result<(), String> {
+        self.world.net.cut.clear();
+        self.open = [true; 2];
+        for at in 0..self.houses.len() {
+            self.houses[at].disk.disarm();
+            self.houses[at].shelf.set_read_only(false);
+        }
+        self.quiet = true;
+        let (begun, mut known) = (self.world.now, None);
+        loop {
+            for at in 0..self.houses.len() {
+                // A fault from before may end one more.
+                if self.houses[at].phase == Phase::Away {
+                    self.begin(at)?;
+                }
+            }
+            self.tick()?;
+            let past = self.world.now - begun;
+            let sent = self.serving().len() == self.houses.len() && self.houses.iter().all(|house| house.waits() == 0);
+            if !sent && past > SENT {
+                let there = self.houses.iter().filter(|house| house.phase != Phase::Away);
+                let waits: Vec<u64> = there.map(|house| house.waits()).collect();
+                return Err(format!("{SENT:?} after all is well, letters still wait: {waits:?}"));
+            }
+            let listed: Vec<&str> =
+                self.houses.iter().flat_map(|house| house.orphans.all().map(|(name, _)| name)).collect();
+            if sent && listed.is_empty() {
+                return self.book.complete();
+            }
+            if sent && past > *known.get_or_insert(past) + KNOWN {
+                return Err(format!("all are back, and {listed:?} are still listed as gone"));
+            }
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! What is made to happen, and what must hold.
+
+use std::time::Duration;
+
+use cluster::State;
+
+use crate::network::{MS, Net, SECOND, World};
+
+/// What one seed has shown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Report {
+    /// Virtual time.
+    pub(crate) time: Duration,
+    /// Until every survivor knew.
+    pub(crate) crash: Option<Duration>,
+    pub(crate) leave: Option<Duration>,
+    /// Until all rings were equal again after a split.
+    pub(crate) heal: Option<Duration>,
+}
+
+/// A broken promise.
+#[derive(Clone, Debug)]
+pub(crate) struct Broken {
+    pub(crate) seed: u64,
+    pub(crate) at: Duration,
+    pub(crate) what: String,
+}
+
+impl std::fmt::Display for Broken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Broken { seed, at, what } = self;
+        writeln!(f, "seed {seed}, after {at:.3?}: {what}")?;
+        write!(f, "see it again: cargo run --profile ci -p cluster --example simulate -- --seed {seed}")
+    }
+}
+
+/// The promises. All are for clusters of up to eight nodes.
+pub(crate) const CRASH_KNOWN: Duration = Duration::from_secs(10);
+pub(crate) const LEAVE_KNOWN: Duration = Duration::from_millis(500);
+pub(crate) const JOINED: Duration = Duration::from_secs(5);
+pub(crate) const SETTLED: Duration = Duration::from_secs(20);
+
+/// One story: a cluster forms, suffers, and must be whole again each time it is left in peace.
+pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, Broken> {
+    let mut world = World::new(seed, 0);
+    let size = 2 + world.dice.below(7) as usize;
+    world = World::new(seed, size);
+    world.trace = trace;
+    let mut report = Report::default();
+    tell(&mut world, &mut report).map_err(|what| Broken { seed, at: world.now, what })?;
+    report.time = world.now;
+    Ok(report)
+}
+
+fn tell(world: &mut World, report: &mut Report) -> Result<(), String> {
+    world.net.loss = [0, 0, 10, 50][world.dice.below(4) as usize];
+    for at in 0..world.hosts.len() {
+        let pause = world.dice.between(Duration::ZERO, 300 * MS);
+        world.run_for(pause);
+        world.start(at);
+    }
+    must_agree(world, JOINED, "joining")?;
+    for _ in 0..3 {
+        let quiet = world.dice.between(SECOND, 20 * SECOND);
+        if world.run_until(quiet, |world| !world.agrees()).is_some() {
+            return Err("members disagree although nothing has happened".to_owned());
+        }
+        match world.dice.below(8) {
+            0 => report.crash = Some(crash(world)?),
+            1 => report.leave = Some(leave(world)?),
+            2 => report.heal = split(world)?,
+            3 => restart(world),
+            4 => freeze(world),
+            5 => storm(world),
+            6 => one_way(world),
+            _ => streams_only(world)?,
+        }
+        must_agree(world, SETTLED, "the last fault")?;
+        for at in 0..world.hosts.len() {
+            if world.hosts[at].node.is_none() {
+                world.start(at);
+            }
+        }
+        must_agree(world, SETTLED, "everybody's return")?;
+        // A suspicion that the fault has raised may still end in a death by mistake; who was buried alive must come back.
+        world.run_for(5 * SECOND);
+        must_agree(world, JOINED, "late suspicions")?;
+        sound(world)?;
+    }
+    Ok(())
+}
+
+fn must_agree(world: &mut World, limit: Duration, after: &str) -> Result<Duration, String> {
+    world.run_until(limit, World::agrees).ok_or_else(|| format!("members do not agree {limit:?} after {after}"))
+}
+
+/// What must hold at all times.
+fn sound(world: &World) -> Result<(), String> {
+    for (at, host) in world.hosts.iter().enumerate() {
+        let Some(node) = &host.node else { continue };
+        let (held, most) = (node.held(), 20 * world.hosts.len() + 20);
+        if held > most {
+            return Err(format!("node-{at} holds {held} records; {most} are enough for {} members", world.hosts.len()));
+        }
+        if node.counters().faults > 0 {
+            return Err(format!("node-{at}: the failure detector was used wrongly {} times", node.counters().faults));
+        }
+    }
+    Ok(())
+}
+
+fn anybody(world: &mut World) -> usize {
+    world.dice.below(world.hosts.len() as u64) as usize
+}
+
+fn crash(world: &mut World) -> Result<Duration, String> {
+    let at = anybody(world);
+    world.crash(at);
+    world
+        .run_until(CRASH_KNOWN, |world| world.all_miss(at))
+        .ok_or_else(|| format!("somebody still sees node-{at} {CRASH_KNOWN:?} after its crash"))
+}
+
+fn leave(world: &mut World) -> Result<Duration, String> {
+    let at = anybody(world);
+    world.leave(at);
+    let known = world
+        .run_until(LEAVE_KNOWN, |world| world.all_miss(at))
+        .ok_or_else(|| format!("somebody still sees node-{at} {LEAVE_KNOWN:?} after its goodbye"))?;
+    world.run_for(SECOND);
+    Ok(known)
+}
+
+/// Only a split that both halves have noticed tells how soon a cluster grows together.
+fn split(world: &mut World) -> Result<Option<Duration>, String> {
+    let half: Vec<usize> = (0..world.hosts.len()).filter(|_| world.dice.chance(500)).collect();
+    world.split(&half);
+    let length = world.dice.between(SECOND, 60 * SECOND);
+    world.run_for(length);
+    let noticed = half
+        .iter()
+        .all(|a| (0..world.hosts.len()).all(|b| half.contains(&b) || world.misses(*a, b) && world.misses(b, *a)));
+    world.net.cut.clear();
+    let healed = must_agree(world, SETTLED, "a split was healed")?;
+    Ok((noticed && !half.is_empty() && half.len() < world.hosts.len()).then_some(healed))
+}
+
+fn restart(world: &mut World) {
+    let at = anybody(world);
+    world.crash(at);
+    let pause = world.dice.between(Duration::ZERO, 12 * SECOND);
+    world.run_for(pause);
+    world.start(at);
+}
+
+fn freeze(world: &mut World) {
+    let at = anybody(world);
+    let length = world.dice.between(100 * MS, 20 * SECOND);
+    world.freeze(at, length);
+    world.run_for(length + MS);
+}
+
+fn storm(world: &mut World) {
+    let calm = world.net.clone();
+    world.net = Net { loss: 300, doubles: 200, delay: (MS, 400 * MS), ..Net::default() };
+    let length = world.dice.between(SECOND, 30 * SECOND);
+    world.run_for(length);
+    world.net = calm;
+}
+
+/// One node's words do not arrive at another, but the other way they do.
+fn one_way(world: &mut World) {
+    let pair = (anybody(world), anybody(world));
+    world.net.cut.insert(pair);
+    world.run_for(15 * SECOND);
+    world.net.cut.clear();
+}
+
+/// A policy that forgets UDP: nobody may be lost.
+fn streams_only(world: &mut World) -> Result<(), String> {
+    world.net.streams_only = true;
+    world.run_for(30 * SECOND);
+    let whole = world.agrees();
+    world.net.streams_only = false;
+    if whole { Ok(()) } else { Err("members were lost although their streams worked".to_owned()) }
+}
+
+/// How long until every survivor knows of a crash. `loss`: one in a thousand.
+pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, Broken> {
+    let mut world = World::new(seed, size);
+    world.net.loss = loss;
+    (0..size).for_each(|at| world.start(at));
+    let known = must_agree(&mut world, SETTLED, "joining").and_then(|_| {
+        let quiet = world.dice.between(5 * SECOND, 15 * SECOND);
+        world.run_for(quiet);
+        let at = anybody(&mut world);
+        world.crash(at);
+        let known = world.run_until(60 * SECOND, |world| world.all_miss(at));
+        known.ok_or_else(|| format!("somebody still sees node-{at} a minute after its crash"))
+    });
+    known.map_err(|what| Broken { seed, at: world.now, what })
+}
+
+/// What one node does to a cluster of six.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Move {
+    Joins,
+    Leaves,
+    Crashes,
+}
+
+/// How long some target was asked by nobody, and some by several, after such a move.
+pub(crate) fn moved(seed: u64, what: Move) -> Result<(Duration, Duration), Broken> {
+    let mut world = World::new(seed, 7);
+    (0..6).for_each(|at| world.start(at));
+    must_agree(&mut world, SETTLED, "joining").map_err(|what| Broken { seed, at: world.now, what })?;
+    world.run_for(5 * SECOND);
+    match what {
+        Move::Joins => world.start(6),
+        Move::Leaves => {
+            // As the gateway does it: first it takes no more work, then it goes.
+            world.with(0, |node, now| node.set_state(now, State::Terminating));
+            world.leave(0);
+        }
+        Move::Crashes => world.crash(0),
+    }
+    let (end, mut neglected, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
+    while world.now < end {
+        let (before, now) = (world.now, world.neglected_and_shared());
+        world.run_until_news(end - before);
+        neglected += if now.0 { world.now - before } else { Duration::ZERO };
+        shared += if now.1 { world.now - before } else { Duration::ZERO };
+    }
+    Ok((neglected, shared))
+}
+
+/// Bytes that an idle node sends in a second, headers included, once the cluster has settled.
+pub(crate) fn idle(seed: u64, size: usize) -> Result<f64, Broken> {
+    let mut world = World::new(seed, size);
+    (0..size).for_each(|at| world.start(at));
+    must_agree(&mut world, SETTLED, "joining").map_err(|what| Broken { seed, at: world.now, what })?;
+    world.run_for(30 * SECOND);
+    let before: u64 = world.hosts.iter().map(|host| host.sent).sum();
+    world.run_for(120 * SECOND);
+    let after: u64 = world.hosts.iter().map(|host| host.sent).sum();
+    Ok((after - before) as f64 / 120.0 / size as f64)
+}

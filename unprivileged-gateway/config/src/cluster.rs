@@ -1,0 +1,214 @@
+//! Several gateways that share their targets out: where they meet, who is asked first, what proves that one belongs.
+//!
+//! An invitation to a round table: the place, the names of people who will know the way, and the password at the door. Nobody is told who
+//! else comes. Weakness: a list of names that all belong to somebody else's table is found out only by the password.
+
+use crate::Config;
+use crate::check::Judge;
+use crate::unit::{self, AddressText, FreeText, PathText};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+/// Where members talk to each other, UDP and TCP.
+pub const CLUSTER_PORT: u16 = 7946;
+/// Where a member takes what another one leaves behind, UDP.
+pub const HAND_OVER_PORT: u16 = 7947;
+/// Longest `cluster.name`: it goes into every packet. Unit: bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// Most members that `wait_for_size` may ask for.
+const SIZE_MAX: u32 = 1000;
+
+/// Gateways that share their targets out among each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Cluster {
+    /// False: this gateway works by itself, and owns every target.
+    pub enabled: bool,
+    /// Gateways with another name are refused, so that two clusters in one network stay two.
+    #[schemars(with = "FreeText")]
+    pub name: String,
+    /// Where members talk to each other, UDP and TCP. Not used with `transport: http`.
+    #[serde(with = "unit::address")]
+    #[schemars(with = "AddressText")]
+    pub listen: SocketAddr,
+    /// `udp-tcp`: on `cluster.listen`; `http`: everything on `http.listen`, where a network policy opens only that port. With `http.tls` that
+    /// is HTTPS on every member.
+    pub transport: Transport,
+    /// Port on the same address, UDP (QUIC): a member that leaves for good hands what it still holds to another one there. 0, or a port that
+    /// is taken: any free one; the others are told.
+    pub hand_over_port: u16,
+    /// Address under which the others reach this member: `auto` (that of `listen`, `POD_IP`, or of the way out of this machine), an address,
+    /// or address and port.
+    pub advertise: String,
+    /// Who is asked for the others: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services. Names are
+    /// asked again and again, so that what was cut in two finds together.
+    pub join: Vec<String>,
+    /// File with the secret that all members share, at least 16 characters. Needed wherever others can reach the port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<PathText>")]
+    pub key_file: Option<PathBuf>,
+    /// Clustered targets are asked by nobody until this many members are there; 0: at once.
+    pub wait_for_size: u32,
+}
+
+/// How members talk to each other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
+pub enum Transport {
+    #[default]
+    UdpTcp,
+    Http,
+}
+
+impl Default for Cluster {
+    fn default() -> Cluster {
+        Cluster {
+            enabled: true,
+            name: String::new(),
+            listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, CLUSTER_PORT)),
+            transport: Transport::UdpTcp,
+            hand_over_port: HAND_OVER_PORT,
+            advertise: "auto".to_owned(),
+            join: Vec::new(),
+            key_file: None,
+            wait_for_size: 0,
+        }
+    }
+}
+
+/// `cluster.advertise`, understood.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Advertise {
+    Auto,
+    /// Without a port: the one that is listened on.
+    At(IpAddr, Option<u16>),
+}
+
+/// One line of `cluster.join`, understood.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seed {
+    pub kind: SeedKind,
+    /// A name or an address, never empty.
+    pub host: String,
+    /// None: that of the answer, else the one this member listens on.
+    pub port: Option<u16>,
+}
+
+/// What DNS is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeedKind {
+    /// Addresses; services if there are none.
+    Either,
+    Addresses,
+    Services,
+}
+
+impl Cluster {
+    /// Errors: what it should be.
+    pub fn advertised(&self) -> Result<Advertise, &'static str> {
+        let help = "write `auto`, an address such as 10.0.0.5, or one with its port";
+        if self.advertise == "auto" {
+            return Ok(Advertise::Auto);
+        }
+        let bare = self.advertise.trim_matches(['[', ']']).parse().map(|ip| (ip, None));
+        let whole = self.advertise.parse::<SocketAddr>().map(|at| (at.ip(), Some(at.port())));
+        match bare.or(whole) {
+            Ok((ip, _)) if ip.is_unspecified() => Err("write the address itself: nobody can be reached at 0.0.0.0"),
+            Ok((_, Some(0))) | Err(_) => Err(help),
+            Ok((ip, port)) => Ok(Advertise::At(ip, port)),
+        }
+    }
+}
+
+impl Seed {
+    /// Errors: what it should be.
+    pub fn parse(text: &str) -> Result<Seed, &'static str> {
+        let help = "write host:port, an address, dns+NAME or dnssrv+NAME";
+        let (kind, rest) = match text.split_once('+') {
+            None => (SeedKind::Either, text),
+            Some(("dns", rest)) => (SeedKind::Addresses, rest),
+            Some(("dnssrv" | "dnssrvnoa", rest)) => (SeedKind::Services, rest),
+            Some(_) => return Err(help),
+        };
+        if let Ok(ip) = rest.trim_matches(['[', ']']).parse::<IpAddr>() {
+            return Ok(Seed { kind, host: ip.to_string(), port: None });
+        }
+        let (host, port) = match rest.rsplit_once(':') {
+            Some((host, port)) => (host, Some(port.parse().ok().filter(|port| *port != 0).ok_or(help)?)),
+            None => (rest, None),
+        };
+        let host = host.trim_matches(['[', ']']);
+        let fine = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if host.is_empty() || !(host.chars().all(fine) || host.parse::<IpAddr>().is_ok()) {
+            return Err(help);
+        }
+        Ok(Seed { kind, host: host.to_owned(), port })
+    }
+}
+
+pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
+    let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return };
+    if cluster.name.len() > NAME_BYTES_MAX {
+        let message = format!("`cluster.name` has {} bytes; it may have {NAME_BYTES_MAX}", cluster.name.len());
+        judge.error("cluster.name", message, "write a shorter name; it goes into every packet");
+    }
+    if let Err(help) = cluster.advertised() {
+        judge.error("cluster.advertise", "`cluster.advertise` is no address that others could use".to_owned(), help);
+    }
+    for (at, seed) in cluster.join.iter().enumerate() {
+        if let Err(help) = Seed::parse(seed) {
+            let path = format!("cluster.join.{at}");
+            judge.error(&path, format!("`{path}` names nobody who could be asked"), help);
+        }
+    }
+    if cluster.wait_for_size > SIZE_MAX {
+        let message = format!("`cluster.wait_for_size` is {}; the most is {SIZE_MAX}", cluster.wait_for_size);
+        judge.error("cluster.wait_for_size", message, "write the number of gateways that must be there at least");
+    }
+    let (path, address) = match cluster.transport {
+        Transport::UdpTcp => ("cluster.listen", cluster.listen),
+        Transport::Http => ("http.listen", config.http.listen),
+    };
+    if cluster.key_file.is_none() && !address.ip().to_canonical().is_loopback() && !judge.is_tainted(path) {
+        let message = format!("`{path}` is {address}, which others can reach, and `cluster` has no `key_file`");
+        let help = "put one secret into a file on every member (`openssl rand -hex 32`) and write `key_file: PATH`; \
+                    or listen on 127.0.0.1";
+        judge.error("cluster", message, help);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_way_to_name_somebody_is_understood() {
+        let seed = |text| Seed::parse(text).map(|seed| (seed.kind, seed.host, seed.port));
+        let named = |kind, host: &str, port| Ok((kind, host.to_owned(), port));
+        use SeedKind::{Addresses, Either, Services};
+        assert_eq!(seed("10.0.0.1"), named(Either, "10.0.0.1", None));
+        assert_eq!(seed("10.0.0.1:7000"), named(Either, "10.0.0.1", Some(7000)));
+        assert_eq!(seed("[fd00::1]:7000"), named(Either, "fd00::1", Some(7000)));
+        assert_eq!(seed("fd00::1"), named(Either, "fd00::1", None));
+        assert_eq!(seed("gateway-0:7946"), named(Either, "gateway-0", Some(7946)));
+        assert_eq!(seed("dns+a.ns.svc.cluster.local."), named(Addresses, "a.ns.svc.cluster.local.", None));
+        assert_eq!(seed("dnssrv+_gossip._tcp.a"), named(Services, "_gossip._tcp.a", None));
+        for wrong in ["", "a:", ":1", "a:0", "a:70000", "http://a:1", "srv+a", "dns+", "a b"] {
+            assert!(Seed::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_advertised_address_is_one_that_can_be_reached() {
+        let of = |text: &str| Cluster { advertise: text.to_owned(), ..Cluster::default() }.advertised();
+        let ip = IpAddr::from([10, 0, 0, 5]);
+        assert_eq!(
+            [of("auto"), of("10.0.0.5"), of("10.0.0.5:7")],
+            [Ok(Advertise::Auto), Ok(Advertise::At(ip, None)), Ok(Advertise::At(ip, Some(7)))]
+        );
+        assert!(["0.0.0.0", "eth0", "", "10.0.0.5:0"].into_iter().all(|text| of(text).is_err()));
+    }
+}

@@ -1,0 +1,179 @@
+//! The road between gateways: who may come in over QUIC, and which gateway records are sent to.
+//!
+//! Like the two ends of a pneumatic post: a hatch here, an address there, and both show a certificate before anything moves. Weakness:
+//! QUIC is UDP; a network that lets only TCP through needs `send.otlp` instead.
+
+use crate::Config;
+use crate::check::Judge;
+use crate::destination::{ClientTls, Common, From, OnRemove, OutTls};
+use crate::server::ServerTls;
+use crate::unit::{self, AddressText, DurationText};
+use crate::validate::join;
+use model::signal::Signal;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+/// Where other gateways are expected.
+pub const EDGE_PORT: u16 = 4319;
+/// A connection must outlive its handshake by far, and end while a revoked certificate still matters.
+const AGE_MIN: Duration = Duration::from_secs(10);
+const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Other gateways, over QUIC. Each shows a certificate; its name owns what it sends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EdgeIn {
+    /// Address and UDP port.
+    #[serde(default = "everywhere", with = "unit::address")]
+    #[schemars(with = "AddressText", extend("default" = "0.0.0.0:4319"))]
+    pub listen: SocketAddr,
+    /// Our certificate, and in `client_ca_file` the authority that signs those of the other gateways.
+    pub tls: ServerTls,
+    /// After this time a connection is renewed, and with it the question whether its certificate is still good.
+    #[serde(default = "an_hour", with = "unit::duration")]
+    #[schemars(with = "DurationText", extend("default" = "1h"))]
+    pub max_connection_age: Duration,
+    /// Most gateways connected at once.
+    #[serde(default = "a_thousand")]
+    pub max_connections: u32,
+}
+
+fn everywhere() -> SocketAddr {
+    SocketAddr::from((Ipv4Addr::UNSPECIFIED, EDGE_PORT))
+}
+
+fn an_hour() -> Duration {
+    Duration::from_secs(3600)
+}
+
+fn a_thousand() -> u32 {
+    1_000
+}
+
+/// Another gateway that takes what this one holds, as it lies in the log.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "EdgeForm", into = "EdgeForm")]
+pub struct EdgeOut {
+    pub endpoint: String,
+    pub signals: Vec<Signal>,
+    pub congestion: Congestion,
+    pub tls: ClientTls,
+    /// Its place in the log; nothing in it that belongs to HTTP is ever set.
+    pub common: Common,
+}
+
+/// How fast is fast enough on a road that others use as well.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Congestion {
+    #[default]
+    Cubic,
+    Bbr,
+}
+
+/// How an entry of `send.edge` is written.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct EdgeForm {
+    /// `host:port`, UDP. A name with several addresses: one of them is used, another when it drains or is gone for a minute.
+    #[schemars(extend("format" = "endpoint"))]
+    endpoint: String,
+    /// Which signals it takes.
+    #[serde(default = "all_signals")]
+    signals: Vec<Signal>,
+    /// What a lost packet means: `cubic` halves its pace for it, `bbr` measures how much the road takes.
+    #[serde(default)]
+    congestion: Congestion,
+    /// Whom to trust, and the certificate that says who we are; read again for each connection.
+    tls: ClientTls,
+    /// Where a destination that was never registered begins: at what arrives from now on, or at the oldest record held.
+    #[serde(default)]
+    from: From,
+    /// The name this destination had before; its place in the log goes with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    was: Option<String>,
+    /// False: takes nothing new and sends what waits, before it is removed.
+    #[serde(default = "yes")]
+    intake: bool,
+    /// What happens to its waiting records when it disappears from the configuration.
+    #[serde(default)]
+    on_remove: OnRemove,
+}
+
+fn all_signals() -> Vec<Signal> {
+    Signal::ALL.to_vec()
+}
+
+fn yes() -> bool {
+    true
+}
+
+impl std::convert::From<EdgeForm> for EdgeOut {
+    fn from(form: EdgeForm) -> EdgeOut {
+        let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove } = form;
+        let common = Common { tls: Some(OutTls::On(tls.clone())), from, was, intake, on_remove, ..Common::default() };
+        EdgeOut { endpoint, signals, congestion, tls, common }
+    }
+}
+
+impl std::convert::From<EdgeOut> for EdgeForm {
+    fn from(edge: EdgeOut) -> EdgeForm {
+        let EdgeOut { endpoint, signals, congestion, tls, common } = edge;
+        let Common { from, was, intake, on_remove, .. } = common;
+        EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove }
+    }
+}
+
+impl JsonSchema for EdgeOut {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "EdgeOut".into()
+    }
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        EdgeForm::json_schema(generator)
+    }
+}
+
+/// `receive.edge`: nobody comes in without a certificate, so there is no `auth` to ask for.
+pub(super) fn receive(config: &Config, judge: &mut Judge<'_>) {
+    let Some(edge) = &config.receive.edge else { return };
+    if edge.tls.client_ca_file.is_none() {
+        let message = "`receive.edge.tls` names no `client_ca_file`".to_owned();
+        let help = "add `client_ca_file: PATH`, the authority that signs the certificates of the other gateways";
+        judge.error("receive.edge.tls", message, help);
+    }
+    judge.within("receive.edge.max_connection_age", edge.max_connection_age, AGE_MIN, AGE_MAX);
+    if edge.max_connections == 0 {
+        let message = "`receive.edge.max_connections` is 0, so nobody could come in".to_owned();
+        judge.error("receive.edge.max_connections", message, "write 1 or more, or remove `receive.edge`");
+    }
+}
+
+/// One entry of `send.edge`, beyond what all destinations share.
+pub(super) fn send(judge: &mut Judge<'_>, path: &str, edge: &EdgeOut) {
+    let at = join(path, "endpoint");
+    let port = edge.endpoint.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
+    match port {
+        Some((host, 1..)) if !host.is_empty() && host.chars().all(fine) => {}
+        _ => judge.error(
+            &at,
+            format!("`{at}` is not HOST:PORT"),
+            "write the name and the UDP port alone, such as core:4319",
+        ),
+    }
+    if edge.tls.cert_file.is_none() && edge.tls.key_file.is_none() {
+        let message = format!("`{path}.tls` names no certificate of ours, and the other gateway asks for one");
+        judge.error(&join(path, "tls"), message, "add `cert_file: PATH, key_file: PATH`");
+    }
+    let at = join(path, "signals");
+    if edge.signals.is_empty() {
+        judge.error(&at, format!("`{at}` is empty"), "name at least one signal, or remove the line for all");
+    }
+    for (index, signal) in edge.signals.iter().enumerate() {
+        if edge.signals[..index].contains(signal) {
+            judge.error(&format!("{at}.{index}"), format!("`{at}` names {signal} twice"), "keep one of them");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `oauth2`: a token that is fetched, shown and fetched again before it ends (RFC 6749, section 4.4).
+
+use crate::secret::{Secret, SecretSource};
+use crate::server::{one_of, split};
+use crate::unit::PathText;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Client credentials, and where they are changed for a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OAuth2 {
+    pub client_id: String,
+    pub client_secret: SecretSource,
+    pub token_url: String,
+    pub scopes: Vec<String>,
+    pub endpoint_params: BTreeMap<String, String>,
+}
+
+/// How `oauth2` is written.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Form {
+    /// Who we are to the token's server.
+    client_id: String,
+    /// Our secret there; better kept in `client_secret_file`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    client_secret: Option<Secret>,
+    /// File with our secret; read for each token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<PathText>")]
+    client_secret_file: Option<PathBuf>,
+    /// Where tokens are given.
+    #[schemars(extend("format" = "url"))]
+    token_url: String,
+    /// What the token is to be good for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    scopes: Vec<String>,
+    /// Further fields of the request for a token, such as `audience`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    endpoint_params: BTreeMap<String, String>,
+}
+
+impl Serialize for OAuth2 {
+    fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
+        let (client_secret, client_secret_file) = split(&self.client_secret);
+        let OAuth2 { client_id, token_url, scopes, endpoint_params, .. } = self.clone();
+        Form { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params }.serialize(s)
+    }
+}
+
+impl<'de> Deserialize<'de> for OAuth2 {
+    fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<OAuth2, D::Error> {
+        let Form { client_id, client_secret, client_secret_file, token_url, scopes, endpoint_params } =
+            Form::deserialize(d)?;
+        let client_secret = one_of(client_secret, client_secret_file)
+            .ok_or_else(|| serde::de::Error::custom("oauth2 needs client_secret_file or client_secret"))?;
+        Ok(OAuth2 { client_id, client_secret, token_url, scopes, endpoint_params })
+    }
+}
+
+impl JsonSchema for OAuth2 {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "OAuth2".into()
+    }
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        Form::json_schema(generator)
+    }
+}

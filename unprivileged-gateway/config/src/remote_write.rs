@@ -1,0 +1,65 @@
+//! `send.remote_write`: receivers of Prometheus remote write, and how they are spoken to.
+
+use crate::unit::{self, DurationText};
+use crate::{Common, Relabel};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// One receiver of Prometheus remote write: Prometheus, Mimir, and all who speak it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RemoteWrite {
+    /// The whole URL: `/api/v1/write` at Prometheus, `/api/v1/push` at Mimir.
+    #[schemars(extend("format" = "url"))]
+    pub url: String,
+    /// Version of the protocol: 1, or 2 where the receiver speaks it.
+    #[serde(default = "one")]
+    pub protocol: u32,
+    /// Sent as `X-Scope-OrgID`; absent: no such header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// Labels put on every series that has no label of that name. An empty one is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "unit::filled_labels")]
+    #[schemars(with = "BTreeMap<String, unit::FreeText>")]
+    pub external_labels: BTreeMap<String, String>,
+    /// Prometheus' `write_relabel_configs`, applied after `external_labels`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub write_relabel: Vec<Relabel>,
+    /// False: native histograms are left out, and counted.
+    #[serde(default = "yes")]
+    pub native_histograms: bool,
+    /// How much goes into a request, and how many at once.
+    #[serde(default)]
+    pub limits: RemoteWriteLimits,
+    #[serde(flatten)]
+    pub common: Common,
+}
+
+/// How much this receiver takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RemoteWriteLimits {
+    /// Most samples and native histograms of one request.
+    pub samples: u32,
+    /// Most requests at once; how many there are follows from how fast they are answered.
+    pub requests: u32,
+    /// How long a single series is tried that gets no answer, or one as if the receiver were not available, while others are accepted.
+    #[serde(with = "unit::duration")]
+    #[schemars(with = "DurationText")]
+    pub patience: Duration,
+}
+
+impl Default for RemoteWriteLimits {
+    fn default() -> RemoteWriteLimits {
+        RemoteWriteLimits { samples: 2_000, requests: 16, patience: Duration::from_secs(600) }
+    }
+}
+
+fn one() -> u32 {
+    1
+}
+
+fn yes() -> bool {
+    true
+}

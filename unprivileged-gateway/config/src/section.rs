@@ -1,0 +1,44 @@
+//! One section of a configuration, read by itself: for whoever asks what it would do elsewhere.
+//!
+//! Like reading one chapter of a manual in the shop: what the other chapters need (secrets, folders, backends) is not there and not asked for.
+//! Shape and variables are those of a whole configuration. Weakness: checks that look at several sections do not run.
+
+use crate::expand::expand;
+use crate::finding::{Finding, Findings};
+use crate::schema;
+use crate::source::{Layer, Source, Sources};
+use crate::validate::walk_part;
+use crate::yaml_tree::parse;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+
+/// The section that lies at the first of these paths that is there; its default if none is. `name`: the file's, for findings.
+pub fn read_section<T: DeserializeOwned + Default + JsonSchema>(
+    name: &str,
+    text: &str,
+    paths: &[&str],
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<T, Findings> {
+    let mut sources = Sources::default();
+    let source = sources.add(Source::new(Layer::File, name, text));
+    let mut findings = Vec::new();
+    let tree = parse(text, source, &mut findings);
+    sources.understand(source);
+    let at = |path: &&&str| {
+        let below = |node, key| crate::yaml_tree::Node::entry(node, key).map(|entry| &entry.node);
+        path.split('.').try_fold(tree.as_ref()?, below)
+    };
+    let Some((path, node)) = paths.iter().find_map(|path| Some((path, at(&path)?))) else {
+        return if findings.is_empty() { Ok(T::default()) } else { Err(Findings::new(findings, sources)) };
+    };
+    let mut node = node.clone();
+    expand(&mut node, variable, &mut findings);
+    let walked = walk_part(&node, &schema::of::<T>(), path);
+    findings.extend(walked.findings);
+    let section = serde_json::from_value(walked.json);
+    if let Err(error) = &section {
+        findings.push(Finding::error(*path, Some(node.place), format!("this cannot be read: {error}")));
+    }
+    let findings = Findings::new(findings, sources);
+    section.ok().filter(|_| findings.errors() == 0).ok_or(findings)
+}

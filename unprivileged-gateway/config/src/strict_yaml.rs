@@ -1,0 +1,75 @@
+//! A YAML text with a form of its own, read as strictly as a configuration.
+//!
+//! A form of another office that goes over the same counter: every key and value is held against the types, every mistake comes back with
+//! its line. What only the owner of the form can judge, he says afterwards by path ([`Paper::refuse`]), and it is marked in the same pen.
+//!
+//! Weakness: variables are not expanded; what stands in such a file is what is meant.
+
+use crate::finding::{Finding, Findings};
+use crate::schema;
+use crate::source::{Layer, Source, Sources};
+use crate::validate::walk_part;
+use crate::yaml_tree::{Node, Value, parse};
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+
+/// What was read, and where it stands.
+pub struct Paper<T> {
+    pub value: T,
+    tree: Node,
+    sources: Sources,
+}
+
+/// What the owner of the form has to say against a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mistake {
+    /// Such as `tests.0.expect`.
+    pub path: String,
+    pub message: String,
+    pub help: String,
+}
+
+impl<T: DeserializeOwned + JsonSchema> Paper<T> {
+    /// `name`: the file's, for findings. `first`: the key with which such a file begins.
+    pub fn read(name: &str, text: &str, first: &str) -> Result<Paper<T>, Findings> {
+        let mut sources = Sources::default();
+        let source = sources.add(Source::new(Layer::File, name, text));
+        let mut findings = Vec::new();
+        let tree = parse(text, source, &mut findings);
+        sources.understand(source);
+        let Some(tree) = tree else { return Err(Findings::new(findings, sources)) };
+        if !matches!(tree.value, Value::Map(_)) {
+            let finding = Finding::error("", Some(tree.place), format!("this does not begin with `{first}:`"));
+            findings.push(finding.help(format!("write `{first}:` above it, and indent what is below")));
+            return Err(Findings::new(findings, sources));
+        }
+        let walked = walk_part(&tree, &schema::of::<T>(), "");
+        // A path with a dot is a key of the configuration, which is never meant here.
+        let no_path = |finding: Finding| Finding { hint: finding.hint.filter(|hint| !hint.contains('.')), ..finding };
+        findings.extend(walked.findings.into_iter().map(no_path));
+        let value = serde_json::from_value(walked.json);
+        if let Err(error) = &value {
+            findings.push(Finding::error("", Some(tree.place), format!("this cannot be read: {error}")));
+        }
+        match value {
+            Ok(value) if findings.is_empty() => Ok(Paper { value, tree, sources }),
+            _ => Err(Findings::new(findings, sources)),
+        }
+    }
+}
+
+impl<T> Paper<T> {
+    /// Counts from 1.
+    pub fn line(&self, path: &str) -> usize {
+        self.tree.nearest(path).map_or(1, |(place, _)| place.line)
+    }
+
+    /// Each mistake with its line, as the reader itself would say it.
+    pub fn refuse(&self, mistakes: Vec<Mistake>) -> Findings {
+        let finding = |Mistake { path, message, help }: Mistake| {
+            let place = self.tree.nearest(&path).map_or(self.tree.place, |(place, _)| place);
+            Finding::error(path, Some(place), message).help(help)
+        };
+        Findings::new(mistakes.into_iter().map(finding).collect(), self.sources.clone())
+    }
+}

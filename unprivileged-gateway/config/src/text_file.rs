@@ -1,0 +1,57 @@
+//! Reads the files that people write by hand, as their editors save them: UTF-8, or UTF-16 with a byte order mark.
+
+use encoding_rs::{Encoding, UTF_8};
+use model::quantity::print_size;
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+/// The text of a file without its mark. Errors: `FileTooLarge` beyond `max` bytes, `InvalidData` with the cause for what is no text.
+pub fn read(path: &Path, max: u64) -> io::Result<String> {
+    let bytes = read_bytes(path, max)?;
+    let (encoding, mark) = Encoding::for_bom(&bytes).unwrap_or((UTF_8, 0));
+    let (text, has_errors) = encoding.decode_without_bom_handling(&bytes[mark..]);
+    let Some(at) = text.find(|c| c == '\0' || has_errors && c == '\u{fffd}') else { return Ok(text.into_owned()) };
+    let line = text[..at].matches('\n').count() + 1;
+    Err(io::Error::new(
+        ErrorKind::InvalidData,
+        format!("line {line} is not {} text; save the file as UTF-8", encoding.name()),
+    ))
+}
+
+/// The same for PEM, whose comments may be in any encoding.
+pub fn read_pem(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+    Ok(UTF_8.decode(&read_bytes(path, max)?).0.into_owned().into_bytes())
+}
+
+/// Bounded by what is read: a pipe or a device has no length.
+pub(crate) fn read_bytes(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match std::fs::File::open(path)?.take(max + 1).read_to_end(&mut bytes)? as u64 > max {
+        true => Err(io::Error::new(
+            ErrorKind::FileTooLarge,
+            format!("it is larger than {}; is it the right file?", print_size(max)),
+        )),
+        false => Ok(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_mark_names_the_encoding_and_other_bytes_are_refused_with_their_line() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let read = |bytes: &[u8]| {
+            std::fs::write(&file, bytes).and_then(|()| super::read(file.path(), 8)).map_err(|e| e.to_string())
+        };
+        for bytes in [&b"\xc3\xa4"[..], b"\xef\xbb\xbf\xc3\xa4", b"\xff\xfe\xe4\0", b"\xfe\xff\0\xe4"] {
+            assert_eq!(read(bytes).as_deref(), Ok("ä"));
+        }
+        for (bytes, cause) in [
+            (&b"a\n\xe4"[..], "line 2 is not UTF-8"),
+            (b"a\0", "line 1 is not UTF-8"),
+            (b"123456789", "larger than 8B"),
+        ] {
+            assert!(read(bytes).is_err_and(|error| error.contains(cause)), "{cause}");
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Sizes, durations and addresses as people write them, and back.
+//!
+//! Like the labels on a measuring jug: a number without a unit is refused, because 16 of what is the question that breaks an
+//! installation. A value is a whole number and a unit, or several of them in a row for durations (`1h30m`), summed with overflow
+//! checked. Weakness: no fractions (`1.5GiB` is `1536MiB`), so that what is printed back is exactly what was meant.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// What a value must look like beyond being text; kept in the schema as `format`, judged by `shape`.
+macro_rules! text_format {
+    ($(#[$doc:meta])* $name:ident, $format:literal) => {
+        $(#[$doc])*
+        pub struct $name;
+        impl JsonSchema for $name {
+            fn inline_schema() -> bool {
+                true
+            }
+            fn schema_name() -> Cow<'static, str> {
+                stringify!($name).into()
+            }
+            fn json_schema(_: &mut SchemaGenerator) -> Schema {
+                json_schema!({ "type": "string", "format": $format })
+            }
+        }
+    };
+}
+text_format!(
+    /// Schema of a byte count.
+    SizeText, "size"
+);
+text_format!(
+    /// Schema of a time span.
+    DurationText, "duration"
+);
+text_format!(
+    /// Schema of an address to listen on.
+    AddressText, "address"
+);
+text_format!(
+    /// Schema of an address to listen on, or `off`.
+    AddressOrOffText, "address-or-off"
+);
+text_format!(
+    /// Schema of a file or folder name.
+    PathText, "path"
+);
+text_format!(
+    /// Schema of a file or folder name, or the empty text for none.
+    PathOrEmptyText, "path-or-empty"
+);
+text_format!(
+    /// Schema of a text that may be empty.
+    FreeText, "free"
+);
+text_format!(
+    /// Schema of a secret: never shown, neither here nor anywhere else.
+    SecretText, "secret"
+);
+
+/// `#[serde(with = "unit::size")]` on a `u64` of bytes.
+pub mod size {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    pub fn serialize<S: Serializer>(bytes: &u64, s: S) -> Result<S::Ok, S::Error> {
+        s.serialize_str(&model::quantity::print_size(*bytes))
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<u64, D::Error> {
+        model::quantity::parse_size(&String::deserialize(d)?).map_err(|_| D::Error::custom("not a size with a unit"))
+    }
+}
+
+/// `#[serde(with = "unit::size_if_set")]` on an `Option<u64>` of bytes.
+pub mod size_if_set {
+    use serde::{Deserializer, Serialize, Serializer};
+    pub fn serialize<S: Serializer>(bytes: &Option<u64>, s: S) -> Result<S::Ok, S::Error> {
+        bytes.map(model::quantity::print_size).serialize(s)
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u64>, D::Error> {
+        super::size::deserialize(d).map(Some)
+    }
+}
+
+/// `#[serde(with = "unit::duration")]` on a `Duration`.
+pub mod duration {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::time::Duration;
+    pub fn serialize<S: Serializer>(duration: &Duration, s: S) -> Result<S::Ok, S::Error> {
+        s.serialize_str(&model::quantity::print_duration(*duration))
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Duration, D::Error> {
+        model::quantity::parse_duration(&String::deserialize(d)?)
+            .map_err(|_| D::Error::custom("not a duration with a unit"))
+    }
+}
+
+/// `#[serde(with = "unit::durations")]` on a map from signal to `Duration`.
+pub mod durations {
+    use model::signal::Signal;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+    pub fn serialize<S: Serializer>(map: &BTreeMap<Signal, Duration>, s: S) -> Result<S::Ok, S::Error> {
+        s.collect_map(map.iter().map(|(signal, duration)| (signal, model::quantity::print_duration(*duration))))
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<Signal, Duration>, D::Error> {
+        let texts = BTreeMap::<Signal, String>::deserialize(d)?;
+        let parse = |text: &str| {
+            model::quantity::parse_duration(text).map_err(|_| D::Error::custom("not a duration with a unit"))
+        };
+        texts.iter().map(|(signal, text)| Ok((*signal, parse(text)?))).collect()
+    }
+}
+
+/// `#[serde(with = "unit::address")]` on a `SocketAddr`.
+pub mod address {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::net::SocketAddr;
+    pub fn serialize<S: Serializer>(address: &SocketAddr, s: S) -> Result<S::Ok, S::Error> {
+        s.collect_str(address)
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<SocketAddr, D::Error> {
+        model::quantity::parse_address(&String::deserialize(d)?)
+            .ok_or_else(|| D::Error::custom("not an address and port"))
+    }
+}
+
+/// `#[serde(with = "unit::address_or_off")]` on an `Option<SocketAddr>`; `off` is `None`.
+pub mod address_or_off {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::net::SocketAddr;
+    pub fn serialize<S: Serializer>(address: &Option<SocketAddr>, s: S) -> Result<S::Ok, S::Error> {
+        match address {
+            Some(address) => s.collect_str(address),
+            None => s.serialize_str("off"),
+        }
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<SocketAddr>, D::Error> {
+        let text = String::deserialize(d)?;
+        match text.as_str() {
+            "off" => Ok(None),
+            text => model::quantity::parse_address(text)
+                .map(Some)
+                .ok_or_else(|| D::Error::custom("not an address and port")),
+        }
+    }
+}
+
+/// `#[serde(with = "unit::path_or_empty")]` on an `Option<PathBuf>`; the empty text is `None`.
+pub mod path_or_empty {
+    use serde::{Deserialize, Deserializer, Serializer};
+    use std::path::PathBuf;
+    pub fn serialize<S: Serializer>(path: &Option<PathBuf>, s: S) -> Result<S::Ok, S::Error> {
+        s.collect_str(&path.as_deref().unwrap_or("".as_ref()).display())
+    }
+    pub fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Option<PathBuf>, D::Error> {
+        Ok(Some(PathBuf::deserialize(d)?).filter(|path| !path.as_os_str().is_empty()))
+    }
+}
+
+/// Labels without those whose value is empty, as that of a variable that is not set.
+pub(super) fn filled_labels<'de, D: serde::Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let labels: BTreeMap<String, String> = serde::Deserialize::deserialize(d)?;
+    Ok(labels.into_iter().filter(|(_, value)| !value.is_empty()).collect())
+}

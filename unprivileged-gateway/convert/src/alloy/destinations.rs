@@ -1,0 +1,186 @@
+//! Destinations.
+
+use super::graph::{Component, Graph};
+use super::{Move, settings};
+use crate::conversion::{Desk, Part, slug};
+use crate::derived_sections::SENDING;
+use crate::value::{Entry, Value};
+use crate::yaml_output::{Map, Yaml};
+use crate::{access, log_sources, otlp, relabel};
+use std::collections::BTreeSet;
+
+/// The kind of destination that a part becomes.
+fn kind_of(kind: &str) -> Option<&'static str> {
+    Some(match kind {
+        "loki.write" => "loki",
+        "prometheus.remote_write" => "remote_write",
+        "pyroscope.write" => "pyroscope",
+        "otelcol.exporter.otlp" | "otelcol.exporter.otlphttp" => "otlp",
+        _ => return None,
+    })
+}
+
+pub(super) fn is_destination(kind: &str) -> bool {
+    kind_of(kind).is_some()
+}
+
+/// `send`, kind and name of a destination.
+pub(super) type Place = [String; 3];
+
+/// For every part the destinations that its endpoints become; none for other parts. OTLP exporters have one endpoint, the part itself.
+pub(super) fn places(graph: &Graph) -> Vec<Vec<Place>> {
+    let mut taken = BTreeSet::new();
+    let mut free = |kind: &str, wishes: &[String]| {
+        let stem = wishes.last().cloned().unwrap_or_default().chars().take(56).collect::<String>();
+        let more = (2..10).chain(taken.len() + 1..).map(|n| format!("{stem}-{n}"));
+        let name = wishes.iter().cloned().chain(more).find(|name| taken.insert((kind.to_owned(), name.clone())));
+        ["send".to_owned(), kind.to_owned(), name.unwrap_or(stem)]
+    };
+    let one = |part: &Component| {
+        let Some(kind) = kind_of(&part.kind) else { return Vec::new() };
+        let label = slug(&part.label);
+        if kind == "otlp" {
+            return vec![free(kind, &[label])];
+        }
+        let endpoints: Vec<&Entry> =
+            part.body.0.iter().filter(|entry| entry.name == "endpoint").take(ENDPOINTS_MAX).collect();
+        let given = |endpoint: &Entry| match &endpoint.body()?.peek("name")?.value {
+            Value::Text(text) => text.plain().filter(|name| !name.is_empty()).map(slug),
+            _ => None,
+        };
+        endpoints
+            .into_iter()
+            .map(|endpoint| free(kind, &given(endpoint).into_iter().chain([label.clone()]).collect::<Vec<_>>()))
+            .collect()
+    };
+    graph.parts.iter().map(one).collect()
+}
+
+/// Most endpoints of one part.
+const ENDPOINTS_MAX: usize = 100;
+
+const KEYS: [&str; 8] =
+    ["url", "endpoint", "protocol", "signals", "tenant", "line", "native_histograms", "external_labels"];
+
+pub(super) fn convert(moving: &mut Move<'_>, at: usize) {
+    let part = moving.part(at);
+    let places = moving.places[at].clone();
+    let Some([_, kind, _]) = places.first() else { return };
+    if !moving.graph.is_fed(at) {
+        return;
+    }
+    moving.done.insert(at);
+    if kind == "otlp" && moving.graph.arriving(at).next().is_none() {
+        let cure = "once something else sends there, add it below `send.otlp`";
+        return moving.desk.lost(part, part.at, "it got only what parts without a counterpart make", cure);
+    }
+    let mut common = Map::default();
+    match kind.as_str() {
+        "otlp" => {}
+        "loki" => log_sources::external_labels(&mut moving.desk, part, &mut common),
+        _ => moving.desk.put_labels(part, "external_labels", &mut common, "external_labels"),
+    }
+    let endpoints: Vec<Part<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };
+    for (place, endpoint) in places.iter().zip(endpoints) {
+        let path = [place[0].as_str(), &place[1], &place[2]];
+        let mut out = match moving.desk.out.at(&path[..2]).get(path[2]) {
+            Some(Yaml::Map(begun)) => begun.clone(),
+            _ => Map::default(),
+        };
+        if let Some(Yaml::Map(labels)) = common.get("external_labels") {
+            // Labels that a step set are closer to the record, and won before too.
+            let mut all = labels.clone();
+            all.add(out.at(&["external_labels"]));
+            out.put("external_labels", all);
+        }
+        match kind.as_str() {
+            "otlp" => exporter(moving, at, &mut out),
+            "remote_write" => remote_write(&mut moving.desk, endpoint, &mut out),
+            _ => {
+                access::put_address(&mut moving.desk, endpoint, "url", &mut out, "url");
+                moving.desk.put_text(endpoint, "tenant_id", &mut out, "tenant");
+                access::put_destination(&mut moving.desk, endpoint, &mut out);
+            }
+        }
+        // It is the destination's name.
+        endpoint.body.take("name");
+        moving.desk.finish(endpoint, &SENDING);
+        out.order(&KEYS);
+        let all = moving.desk.out.at(&path[..2]);
+        all.put(path[2], out);
+        all.note(path[2], part.id);
+        moving.desk.kept(part, &place.join("."));
+    }
+    moving.desk.finish(part, &SENDING);
+}
+
+/// Alloy adds external labels behind the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
+fn restore_external_labels(out: &mut Map) {
+    let (Some(Yaml::List(rules)), Some(Yaml::Map(labels))) = (out.get("write_relabel"), out.get("external_labels"))
+    else {
+        return;
+    };
+    let removes =
+        |rule: &Map| ["labelkeep", "labeldrop"].iter().any(|action| rule.get("action") == Some(&Yaml::text(*action)));
+    if !rules.iter().any(|rule| matches!(rule, Yaml::Map(rule) if removes(rule))) {
+        return;
+    }
+    let restore = |(name, value): (&str, &Yaml)| {
+        let mut rule = Map::default();
+        rule.put("source_labels", Yaml::List(vec![Yaml::text(name)]));
+        rule.note("source_labels", "an external label that the rules above may have removed");
+        rule.put("regex", Yaml::text("^$"));
+        rule.put("target_label", Yaml::text(name));
+        rule.put("replacement", value.clone());
+        rule.into()
+    };
+    let rules = labels.entries().map(restore).collect();
+    out.extend("write_relabel", rules);
+}
+
+fn remote_write(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+    restore_external_labels(out);
+    access::put_address(desk, part, "url", out, "url");
+    if let Some(message) = desk.plain(part, "protobuf_message")
+        && message.contains("v2")
+    {
+        out.put("protocol", Yaml::word(2));
+    }
+    // Alloy sends none unless told to.
+    let native = desk.flag(part, "send_native_histograms").unwrap_or(false);
+    out.put("native_histograms", Yaml::word(native));
+    access::put_destination(desk, part, out);
+    let rules: Vec<Yaml> = part.each("write_relabel_config").filter_map(|rule| relabel::rule(desk, rule)).collect();
+    if !rules.is_empty() {
+        out.extend("write_relabel", rules);
+    }
+    for name in ["sigv4", "azuread", "google_iam"] {
+        if let Some(block) = part.below(name) {
+            block.body.tick_all();
+            desk.lost(
+                part,
+                block.at,
+                format!("credentials of the form `{name}` are not known"),
+                "put a proxy that signs before the backend, or use `oauth2`",
+            );
+        }
+    }
+}
+
+fn exporter(moving: &mut Move<'_>, at: usize, out: &mut Map) {
+    let part = moving.part(at);
+    let signals = moving.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
+    out.put("signals", Yaml::List(signals));
+    let desk = &mut moving.desk;
+    let Some(client) = part.below("client") else {
+        return desk.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
+    };
+    otlp::client(desk, part, client, moving.graph.parts[at].kind.ends_with("otlphttp"), out);
+    if let Some(auth) = client.body.take("auth") {
+        match moving.graph.named_in(&auth.value)[..] {
+            [found] => settings::handler(desk, moving.graph, found, out),
+            _ => desk.lost(part, auth.at, "its `auth` names no part of these files", "write the credentials by hand"),
+        }
+    }
+    desk.finish(client, &SENDING);
+}

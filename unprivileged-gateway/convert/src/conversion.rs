@@ -1,0 +1,345 @@
+//! Where settings are read and results are laid down.
+//!
+//! A clerk with two trays: what is asked for by name is taken from the form and ticked off; what nobody asked for goes to the tray of losses at the end.
+//! A secret is never copied: its place is taken by a file that the report says to write, or by the variable it came from.
+
+use crate::report::{Fate, Report};
+use crate::source::At;
+use crate::unit;
+use crate::value::{Body, Entry, Piece, Text, Value};
+use crate::yaml_output::{Map, Yaml, can_stand_plain};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where files with secrets are expected.
+const SECRETS: &str = "/etc/bulkhead/secrets";
+
+/// A part of the old configuration while it is read.
+#[derive(Clone, Copy)]
+pub(crate) struct Part<'a> {
+    /// `loki.write.default`, or the way to a place in a YAML file.
+    pub(crate) id: &'a str,
+    pub(crate) at: At,
+    pub(crate) body: &'a Body,
+}
+
+impl<'a> Part<'a> {
+    /// The settings below a name, spoken of as the same part.
+    pub(crate) fn below(self, name: &str) -> Option<Part<'a>> {
+        let entry = self.body.take(name)?;
+        entry.body().map(|body| Part { at: entry.at, body, ..self })
+    }
+
+    /// Each block of this name, or each map of the list that stands there.
+    pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = Part<'a>> {
+        self.body.all(name).flat_map(move |entry| {
+            let items: Vec<(At, &Body)> = match &entry.value {
+                Value::Map(body) => vec![(entry.at, body)],
+                Value::List(items) => items.iter().filter_map(|item| Some((item.at, item.value.body()?))).collect(),
+                _ => Vec::new(),
+            };
+            items.into_iter().map(move |(at, body)| Part { at, body, ..self })
+        })
+    }
+}
+
+impl Entry {
+    pub(crate) fn body(&self) -> Option<&Body> {
+        self.value.body()
+    }
+}
+
+/// What a part exports that may hold a secret.
+#[derive(Clone, Debug)]
+pub(crate) enum Kept {
+    /// `local.file`: its path.
+    File(Text),
+    /// What else: how a person would name it.
+    Elsewhere(String),
+}
+
+/// What is being written.
+#[derive(Default)]
+pub(crate) struct Desk {
+    pub(crate) report: Report,
+    pub(crate) out: Map,
+    /// By the part that exports them.
+    pub(crate) kept: BTreeMap<String, Kept>,
+    /// Files that were given out, and for which place of the old file.
+    files: BTreeMap<String, At>,
+    /// Names of stages that are taken.
+    stages: BTreeSet<String>,
+    /// Signals of which a stage keeps a share.
+    pub(crate) sampled: BTreeSet<String>,
+    /// For our chart, which adds what surrounds the gateway: the Secret whose keys are those files.
+    chart: Option<&'static str>,
+}
+
+impl Desk {
+    pub(crate) fn in_chart(secret: &'static str) -> Desk {
+        Desk { chart: Some(secret), ..Desk::default() }
+    }
+
+    pub(crate) fn is_in_chart(&self) -> bool {
+        self.chart.is_some()
+    }
+
+    pub(crate) fn has_secrets(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// How many stages of `process` there are.
+    pub(crate) fn stage_count(&self) -> usize {
+        self.stages.len()
+    }
+
+    /// A name for a stage that no other has.
+    pub(crate) fn stage_name(&mut self, stem: &str) -> String {
+        let short: String = stem.chars().take(56).collect();
+        let others = (2..10).chain(self.stages.len() + 1..).map(|n| format!("{short}-{n}"));
+        let mut names = std::iter::once(stem.to_owned()).chain(others);
+        let name = names.find(|name| !self.stages.contains(name)).unwrap_or(short);
+        self.stages.insert(name.clone());
+        name
+    }
+
+    pub(crate) fn lost(&mut self, part: Part<'_>, at: At, what: impl Into<String>, cure: impl Into<String>) {
+        self.report.add(Fate::Lost, at, part.id, what, cure);
+    }
+
+    pub(crate) fn changed(&mut self, part: Part<'_>, what: impl Into<String>, cure: impl Into<String>) {
+        self.report.add(Fate::Changed, part.at, part.id, what, cure);
+    }
+
+    /// `became`: a path of our configuration.
+    pub(crate) fn kept(&mut self, part: Part<'_>, became: &str) {
+        self.report.add(Fate::Kept, part.at, part.id, format!("is `{became}`"), "");
+    }
+
+    /// A part whose work is done without being asked for.
+    pub(crate) fn needless(&mut self, part: Part<'_>, why: &str) {
+        self.report.add(Fate::Kept, part.at, part.id, why, "");
+    }
+
+    /// A value that is there and cannot be read.
+    fn unread(&mut self, part: Part<'_>, entry: &Entry) {
+        let why = match &entry.value {
+            Value::Opaque(why) => format!("comes from {why}, which is computed when Alloy runs"),
+            Value::Reference(path) => format!("is taken from `{}`", path.join(".")),
+            _ => "has a form that is not expected there".to_owned(),
+        };
+        self.lost(part, entry.at, format!("`{}` {why}", entry.name), "write the value into gateway.yaml by hand");
+    }
+
+    pub(crate) fn text(&mut self, part: Part<'_>, name: &str) -> Option<Text> {
+        part.body.take(name).and_then(|entry| self.read(part, entry))
+    }
+
+    /// The text of an entry that is at hand.
+    pub(crate) fn read(&mut self, part: Part<'_>, entry: &Entry) -> Option<Text> {
+        entry.tick();
+        let text = as_text(&entry.value);
+        if text.as_ref().is_none_or(|text| text.plain().is_none() && !can_stand_plain(text)) {
+            if entry.value != Value::Null {
+                self.unread(part, entry);
+            }
+            return None;
+        }
+        text
+    }
+
+    /// A text without variables.
+    pub(crate) fn plain(&mut self, part: Part<'_>, name: &str) -> Option<String> {
+        let text = self.text(part, name)?;
+        if text.plain().is_none() {
+            let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
+            self.lost(part, at, format!("`{name}` holds a variable where none can stand"), "write the value itself");
+        }
+        text.plain().map(str::to_owned)
+    }
+
+    pub(crate) fn put_text(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        if let Some(text) = self.text(part, name).filter(|text| !text.is_empty()) {
+            out.put(ours, Yaml::Text(text));
+        }
+    }
+
+    pub(crate) fn put_flag(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        out.put_some(ours, self.flag(part, name).map(Yaml::word));
+    }
+
+    pub(crate) fn flag(&mut self, part: Part<'_>, name: &str) -> Option<bool> {
+        let entry = part.body.take(name)?;
+        let flag = as_text(&entry.value).and_then(|text| crate::yaml_input::flag(text.plain()?));
+        if flag.is_none() {
+            self.unread(part, entry);
+        }
+        flag
+    }
+
+    pub(crate) fn put_duration(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        self.put_unit(part, name, out, ours, unit::duration);
+    }
+
+    pub(crate) fn put_size(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        self.put_unit(part, name, out, ours, unit::size);
+    }
+
+    fn put_unit(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str, read: fn(&str) -> Option<String>) {
+        let Some(text) = self.text(part, name) else { return };
+        match text.plain().map(read) {
+            None => out.put(ours, Yaml::Text(text)),
+            Some(Some(value)) => out.put(ours, Yaml::Word(value)),
+            Some(None) => {
+                let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
+                self.lost(part, at, format!("`{name}` cannot be read"), format!("write `{ours}` with its unit"));
+            }
+        }
+    }
+
+    /// A whole number; 0 stands for "no limit" on both sides.
+    pub(crate) fn put_number(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        let Some(text) = self.text(part, name) else { return };
+        match text.plain().map(str::parse::<u64>) {
+            Some(Ok(number)) => out.put(ours, Yaml::word(number)),
+            None => out.put(ours, Yaml::Text(text)),
+            Some(Err(_)) => {
+                let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
+                self.lost(part, at, format!("`{name}` is no whole number"), format!("write `{ours}` by hand"));
+            }
+        }
+    }
+
+    pub(crate) fn texts(&mut self, part: Part<'_>, name: &str) -> Vec<Text> {
+        let Some(entry) = part.body.take(name) else { return Vec::new() };
+        let items = match &entry.value {
+            Value::List(items) => items.iter().map(|item| as_text(&item.value)).collect::<Option<Vec<_>>>(),
+            value => as_text(value).map(|text| vec![text]),
+        };
+        items.unwrap_or_else(|| {
+            self.unread(part, entry);
+            Vec::new()
+        })
+    }
+
+    /// A map of names to texts. A value that may be a secret is left out.
+    pub(crate) fn put_labels(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        let Some(entry) = part.body.take(name) else { return };
+        let Some(body) = entry.body() else { return self.unread(part, entry) };
+        for label in &body.0 {
+            if crate::value::secretish(&label.name) {
+                label.tick();
+                self.lost(
+                    part,
+                    label.at,
+                    format!("`{}` may be a secret and was not copied", label.name),
+                    "write it by hand",
+                );
+            } else if let Some(text) = self.read(part, label) {
+                let text = if ours == "external_labels" { text.optional() } else { text };
+                out.at(&[ours]).put(&label.name, Yaml::Text(text));
+            }
+        }
+    }
+
+    /// A secret `name`, or the path in `NAME_file`, becomes `ours` from a variable, or `OURS_file`.
+    pub(crate) fn put_secret(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+        let file = format!("{ours}_file");
+        if let Some(path) = self.text(part, &format!("{name}_file")).filter(|path| !path.is_empty()) {
+            out.put(&file, Yaml::Text(path));
+        }
+        let Some(entry) = part.body.take(name).filter(|entry| entry.value != Value::Null) else { return };
+        match self.hidden(part, entry) {
+            Hidden::Variable(text) => out.put(ours, Yaml::Text(text)),
+            Hidden::File(path) => out.put(&file, Yaml::Text(path)),
+        }
+    }
+
+    fn secret_path(&self, name: &str) -> String {
+        match self.chart {
+            Some(secret) => format!("{SECRETS}/{secret}/{name}"),
+            None => format!("{SECRETS}/{name}"),
+        }
+    }
+
+    /// The file with the key by which values are hashed; one for all stages.
+    pub(crate) fn hash_key(&mut self, part: Part<'_>) -> String {
+        let path = self.secret_path("process-key");
+        if self.files.insert("process-key".to_owned(), part.at).is_none() {
+            let cure = "write one secret there, the same on every gateway: `openssl rand -hex 32`";
+            self.report.add(Fate::Secret, part.at, part.id, format!("`{path}`"), cure);
+        }
+        path
+    }
+
+    /// Where a secret is to be found from now on.
+    pub(crate) fn hidden(&mut self, part: Part<'_>, entry: &Entry) -> Hidden {
+        let from_environment = |text: &Text| {
+            !text.0.is_empty() && text.0.iter().all(|piece| matches!(piece, Piece::Variable { default: None, .. }))
+        };
+        let mut source = format!("write the value of `{}` there", entry.name);
+        match &entry.value {
+            Value::Text(text) if from_environment(text) => return Hidden::Variable(text.clone()),
+            Value::Reference(path) => {
+                let owner = (1..path.len()).rev().find_map(|end| self.kept.get(&path[..end].join(".")));
+                match owner {
+                    Some(Kept::File(path)) => return Hidden::File(path.clone()),
+                    Some(Kept::Elsewhere(where_from)) => {
+                        source = format!("write there what is in {where_from}, or mount it")
+                    }
+                    None => source = format!("write there what `{}` held", path.join(".")),
+                }
+            }
+            _ => {}
+        }
+        let stem = format!("{}-{}", slug(part.id), slug(&entry.name));
+        let numbers = (2..10).chain(self.files.len() + 1..);
+        let mut names = std::iter::once(stem.clone()).chain(numbers.map(|n| format!("{stem}-{n}")));
+        let name = names.find(|name| *self.files.entry(name.clone()).or_insert(entry.at) == entry.at).unwrap_or(stem);
+        let path = self.secret_path(&name);
+        self.report.add(Fate::Secret, entry.at, part.id, format!("`{path}`"), source);
+        Hidden::File(Text::from(path))
+    }
+
+    /// A file that the operator has to write, for a secret that cannot be carried over.
+    pub(crate) fn new_secret(&mut self, part: Part<'_>, name: &str) -> Yaml {
+        let entry = Entry::new(name.to_owned(), String::new(), part.at, Value::Null);
+        let (Hidden::File(path) | Hidden::Variable(path)) = self.hidden(part, &entry);
+        Yaml::Text(path)
+    }
+
+    /// Everything that nobody asked for is a loss, but what is in `moot` (name, why it needs no counterpart).
+    pub(crate) fn finish(&mut self, part: Part<'_>, moot: &[(&str, &str)]) {
+        let is_below =
+            |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
+        for (path, at) in part.body.leftovers() {
+            match moot.iter().find(|(name, _)| is_below(&path, name)) {
+                Some((_, why)) => self.report.add(Fate::Needless, part.at, part.id, format!("`{path}` {why}"), ""),
+                None => self.lost(part, at, format!("`{path}` has no counterpart"), ""),
+            }
+        }
+        part.body.tick_all();
+    }
+}
+
+/// Where a secret lies after the move.
+pub(crate) enum Hidden {
+    Variable(Text),
+    File(Text),
+}
+
+pub(crate) fn as_text(value: &Value) -> Option<Text> {
+    match value {
+        Value::Text(text) => Some(text.clone()),
+        Value::Number(number) => Some(Text::from(number.to_string())),
+        Value::Bool(flag) => Some(Text::from(flag.to_string())),
+        _ => None,
+    }
+}
+
+/// Letters, digits and dashes, as our names and files have them; never empty, at most 63 characters.
+pub(crate) fn slug(name: &str) -> String {
+    let kept: String =
+        name.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' }).take(63).collect();
+    let kept = kept.trim_matches(['-', '_']);
+    if kept.is_empty() { "default".to_owned() } else { kept.to_owned() }
+}

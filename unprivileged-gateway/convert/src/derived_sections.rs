@@ -1,0 +1,78 @@
+//! Sections that follow from the others, and what sending from a log on the disk makes needless.
+
+use crate::conversion::Desk;
+use crate::value::{Piece, Text};
+use crate::yaml_output::{Map, Yaml};
+
+/// Settings of destinations that the log on the disk, and sending from it, make needless.
+pub(crate) const SENDING: [(&str, &str); 23] = [
+    ("batch_wait", "needs no setting: what waits is sent as one"),
+    ("batch_size", "needs no setting: what waits is sent as one"),
+    ("min_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
+    ("max_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
+    ("max_backoff_retries", "is for ever: what waits lies on the disk"),
+    ("retry_on_http_429", "is always so"),
+    ("retry_on_failure", "is for ever: what waits lies on the disk"),
+    ("queue_config", "needs no setting: what waits lies on the disk (`storage.max`)"),
+    ("sending_queue", "needs no setting: what waits lies on the disk (`storage.max`)"),
+    ("wal", "is `storage`: everything is on the disk before it is accepted"),
+    ("metadata_config", "needs no setting"),
+    ("send_exemplars", "is always so"),
+    ("max_streams", "needs no setting"),
+    ("debug_metrics", "needs no setting"),
+    ("encoding", "is protobuf"),
+    ("write_buffer_size", "needs no setting"),
+    ("read_buffer_size", "needs no setting"),
+    ("balancer_name", "needs no setting"),
+    ("keepalive", "needs no setting"),
+    ("wait_for_ready", "needs no setting"),
+    ("http2_ping_timeout", "needs no setting"),
+    ("http2_read_idle_timeout", "needs no setting"),
+    ("disable_keep_alives", "needs no setting"),
+];
+
+/// Adds what the carried-over sections need beside them, and puts all in the usual order.
+pub(crate) fn sections(desk: &mut Desk) {
+    let has = |desk: &Desk, section: &str, keys: &[&str]| match desk.out.get(section) {
+        Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),
+        _ => false,
+    };
+    let of_node = has(desk, "logs", &["pods", "files"]) || has(desk, "profiles", &["cpu"]);
+    let of_cluster = has(desk, "scrape", &["servicemonitors", "annotated_pods"]) || has(desk, "profiles", &["pull"]);
+    if of_node && !desk.is_in_chart() {
+        desk.out.put("probe", Map::default());
+        desk.out.note("probe", "the privileged process beside the gateway: it reads the logs and stacks of this node");
+    }
+    if has(desk, "logs", &["pods"]) || has(desk, "profiles", &["cpu"]) || of_cluster {
+        let is_in_chart = desk.is_in_chart();
+        let kubernetes = desk.out.at(&["kubernetes"]);
+        if of_node && !of_cluster && !is_in_chart {
+            let node = Text(vec![Piece::Variable { name: "K8S_NODE_NAME".into(), default: Some(String::new()) }]);
+            kubernetes.put("node", Yaml::Text(node));
+        }
+    }
+    if !desk.out.has("http") && !desk.out.is_empty() && !desk.is_in_chart() {
+        desk.out.at(&["http"]).put("auth", Yaml::word("none"));
+        desk.out.note(
+            "http",
+            "as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token",
+        );
+    }
+    const ORDER: [&str; 14] = [
+        "node",
+        "storage",
+        "memory",
+        "http",
+        "probe",
+        "kubernetes",
+        "receive",
+        "logs",
+        "scrape",
+        "profiles",
+        "process",
+        "send",
+        "cluster",
+        "local_view",
+    ];
+    desk.out.order(&ORDER);
+}

@@ -1,0 +1,254 @@
+//! One of the protocols that [`crate::run`] speaks: from frames to pushes, and one request with one push.
+//!
+//! The protocols differ in how records are packed and how a push is divided; what follows from an answer is the same for all.
+
+use crate::dispatch::Load;
+use crate::loki::{LokiOut, StreamRates};
+use crate::otlp::OtlpOut;
+use crate::pyroscope::PyroscopeOut;
+use crate::response::Answer;
+use crate::transform::{Push, Reader, Round, Walk};
+use bytes::Bytes;
+use model::divide;
+use model::loki::Encoder;
+use model::loki::pushed::Pushed;
+use model::otlp::Request;
+use model::signal::Signal;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use wal::Frame;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Most pushes of a destination at once.
+const WIDTH: usize = 4;
+/// A profile is a push of its own, so there are more of them.
+const PROFILES_WIDTH: usize = 8;
+
+/// A protocol. Cheap to clone the sending half of it: [`Out::sender`].
+pub struct Out {
+    encoding: Encoding,
+    sender: Sender,
+}
+
+enum Encoding {
+    Loki(Box<Encoder>, StreamRates),
+    Otlp,
+    Pyroscope,
+}
+
+/// What sends a request.
+#[derive(Clone)]
+pub(super) enum Sender {
+    Loki(Arc<LokiOut>),
+    Otlp(Arc<OtlpOut>),
+    Pyroscope(Arc<PyroscopeOut>),
+}
+
+impl Out {
+    pub(super) fn loki(out: LokiOut, encoder: Encoder) -> Out {
+        Out { encoding: Encoding::Loki(Box::new(encoder), StreamRates::default()), sender: Sender::Loki(Arc::new(out)) }
+    }
+
+    pub(super) fn otlp(out: OtlpOut) -> Out {
+        Out { encoding: Encoding::Otlp, sender: Sender::Otlp(Arc::new(out)) }
+    }
+
+    pub(super) fn pyroscope(out: PyroscopeOut) -> Out {
+        Out { encoding: Encoding::Pyroscope, sender: Sender::Pyroscope(Arc::new(out)) }
+    }
+
+    /// What a refused request is called in quarantine.
+    pub(super) fn format(&self) -> &'static str {
+        match self.encoding {
+            Encoding::Loki(..) => "loki",
+            Encoding::Otlp => "otlp",
+            Encoding::Pyroscope => "pyroscope",
+        }
+    }
+
+    pub(super) fn width(&self) -> usize {
+        if matches!(self.encoding, Encoding::Pyroscope) { PROFILES_WIDTH } else { WIDTH }
+    }
+
+    /// Largest push that the configuration allows. Unit: bytes before compression.
+    pub(super) fn largest(&self) -> Option<usize> {
+        match &self.sender {
+            Sender::Otlp(otlp) => Some(otlp.request_bytes()),
+            Sender::Loki(_) | Sender::Pyroscope(_) => None,
+        }
+    }
+
+    /// The next round of a part, without the streams in `held`. None: there is no more of it.
+    pub(super) fn round(
+        &mut self,
+        reader: Reader<'_>,
+        frames: &[Frame],
+        walk: &mut Walk,
+        held: &BTreeSet<String>,
+    ) -> Option<Round> {
+        match (&mut self.encoding, &self.sender) {
+            (Encoding::Loki(encoder, rates), _) => reader.loki(encoder, rates, frames, walk, held),
+            (Encoding::Pyroscope, Sender::Pyroscope(to)) => reader.pyroscope(to.packer(), frames, walk),
+            (Encoding::Otlp | Encoding::Pyroscope, _) => reader.otlp(frames, walk),
+        }
+    }
+
+    /// This Loki stores no structured metadata: entries go out without from now on. False: that was known.
+    pub(super) fn leave_out_metadata(&mut self) -> bool {
+        match &mut self.encoding {
+            Encoding::Loki(encoder, _) => encoder.leave_out_metadata(),
+            Encoding::Otlp | Encoding::Pyroscope => false,
+        }
+    }
+
+    /// Bytes a second that this Loki allows one stream.
+    pub(super) fn learn_stream_rate(&mut self, rate: u64) {
+        if let Encoding::Loki(_, rates) = &mut self.encoding {
+            rates.limit(rate);
+        }
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        self.sender.clone()
+    }
+
+    /// One request.
+    pub(super) async fn send(&self, body: Bytes) -> Answer {
+        self.sender.send(body).await.0
+    }
+}
+
+impl Sender {
+    /// One request. Returns the answer, and the bytes that were sent.
+    pub(super) async fn send(&self, body: Bytes) -> (Answer, u64) {
+        let bytes = body.len() as u64;
+        match self {
+            Sender::Loki(loki) => (loki.send(body).await, bytes),
+            Sender::Otlp(otlp) => otlp.send(body).await,
+            Sender::Pyroscope(pyroscope) => (pyroscope.send(body).await, bytes),
+        }
+    }
+}
+
+/// How a push is divided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    Loki,
+    Otlp(Request),
+    Whole,
+}
+
+/// A push on its way, or a part of one.
+#[derive(Debug)]
+pub(super) struct Cargo {
+    pub(super) push: Push,
+    /// The batch of the belt that waits for it.
+    pub(super) batch: u64,
+    /// Frames that its records came in.
+    pub(super) seqs: Range<u64>,
+    pub(super) form: Form,
+    /// Its entries were too far behind for their stream and go out under another label set now.
+    pub(super) is_late: bool,
+    /// Parts of the push that are not settled.
+    parts: Arc<AtomicU32>,
+    streams: Vec<u64>,
+}
+
+impl Cargo {
+    pub(super) fn new(push: Push, batch: u64, seqs: Range<u64>, signal: Signal, format: &str) -> Cargo {
+        let form = match (format, signal) {
+            ("loki", _) => Form::Loki,
+            ("otlp", Signal::Traces) => Form::Otlp(Request::Traces),
+            ("otlp", Signal::Metrics) => Form::Otlp(Request::Metrics),
+            ("otlp", _) => Form::Otlp(Request::Logs),
+            _ => Form::Whole,
+        };
+        // Receivers of metrics take the samples of a series in their order only.
+        let streams = match form {
+            Form::Otlp(Request::Metrics) => vec![0],
+            _ => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
+        };
+        Cargo { push, batch, seqs, form, is_late: false, parts: Arc::new(AtomicU32::new(1)), streams }
+    }
+
+    /// One more part of the same push, to be settled by itself.
+    pub(super) fn part(&self, push: model::loki::Push) -> Cargo {
+        self.parts.fetch_add(1, Ordering::Relaxed);
+        let push = Push::from_loki(push, self.push.frames.clone());
+        let streams = push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect();
+        Cargo { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
+    }
+
+    /// The same under another label set.
+    pub(super) fn late(self) -> Cargo {
+        Cargo { is_late: true, ..self }
+    }
+
+    /// It is settled. True: nothing of the push is left.
+    pub(super) fn settle(&self) -> bool {
+        self.parts.fetch_sub(1, Ordering::Relaxed) == 1
+    }
+
+    /// Whose records these are, for people: labels of the stream, or nothing where that is not known.
+    pub(super) fn from(&self) -> String {
+        match (&self.push.streams[..], self.form) {
+            ([], Form::Otlp(_)) => service_of(&self.push.body),
+            (streams, _) => streams.join(" "),
+        }
+    }
+}
+
+impl Load for Cargo {
+    fn bytes(&self) -> usize {
+        self.push.raw_bytes
+    }
+
+    fn streams(&self) -> &[u64] {
+        &self.streams
+    }
+
+    fn is_single(&self) -> bool {
+        self.push.items <= 1 || self.form == Form::Whole
+    }
+
+    fn halves(&self) -> Option<[Cargo; 2]> {
+        let halves = match self.form {
+            Form::Whole => return None,
+            Form::Loki => {
+                Pushed::read(&self.push.body)?.halves()?.map(|half| Push::from_loki(half, self.push.frames.clone()))
+            }
+            Form::Otlp(kind) => divide::halves(kind, &self.push.body)?.map(|half| Push {
+                raw_bytes: half.body.len(),
+                body: half.body.into(),
+                items: half.items.into(),
+                streams: Vec::new(),
+                frames: self.push.frames.clone(),
+            }),
+        };
+        self.parts.fetch_add(1, Ordering::Relaxed);
+        let half = |push: Push| {
+            let streams = match self.form {
+                Form::Loki => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
+                _ => self.streams.clone(),
+            };
+            Cargo { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
+        };
+        Some(halves.map(half))
+    }
+}
+
+/// `service.name` of the first resource of an OTLP request.
+fn service_of(request: &[u8]) -> String {
+    use model::wire::{Fields, Value};
+    let inner = |message, number| {
+        Fields(message).flatten().find_map(|(n, value)| match value {
+            Value::Bytes(content) if n == number => Some(content),
+            _ => None,
+        })
+    };
+    let resource = inner(request, 1).and_then(|resource| inner(resource, 1)).unwrap_or_default();
+    let named = model::attributes::pairs(resource).find(|(name, _)| *name == "service.name");
+    named.map_or(String::new(), |(_, value)| format!("service.name={value}"))
+}

@@ -1,0 +1,241 @@
+//! Streams that a destination limits by name: they wait by themselves while all others go on.
+//!
+//! What was refused of them waits in memory; what comes later stays in the log and is read again from where the stream was left out, some at
+//! a time. Pushes hold one stream and are no larger and no more frequent than the limit allows, where the destination states it. A stream that
+//! stays over its limit for longer than its patience goes to quarantine, oldest records first.
+
+use crate::dispatch::Load;
+use crate::exporter::Cargo;
+use crate::response::Answer;
+use crate::run::{Done, Runner};
+use crate::transform::{Part, Walk};
+use futures_util::stream::FuturesUnordered;
+use model::chunk::join::Joiner;
+use std::collections::{BTreeSet, VecDeque};
+use std::future::Future;
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+use store::reader::retry::Backoff;
+
+/// Log bytes that are read again at a time.
+const READ_BYTES: usize = 256 << 10;
+/// Longest pause of a stream whose limit is not stated.
+const LONGEST: Duration = Duration::from_secs(10);
+/// Reason of records that were over the limit of their stream for too long.
+const STREAM_LIMITED: &str = "stream_limited";
+
+/// A batch that was sent without these streams.
+struct Skipped {
+    end: u64,
+    batch: u64,
+    since: Instant,
+}
+
+/// Streams that were limited together.
+pub(super) struct Limited {
+    number: u64,
+    streams: BTreeSet<String>,
+    queue: VecDeque<Cargo>,
+    skipped: VecDeque<Skipped>,
+    /// Where the streams were left out first and are read again, and where lines began that were open there.
+    from: Option<(u64, u64)>,
+    joiner: Option<Joiner>,
+    /// The batch that is being encoded has entries of these streams.
+    is_met: bool,
+    is_in_flight: bool,
+    since: Instant,
+    due: Instant,
+    backoff: Backoff,
+    /// Bytes a second that the destination allows each stream.
+    rate: Option<u64>,
+}
+
+impl Limited {
+    pub(super) fn streams(&self) -> impl Iterator<Item = &String> {
+        self.streams.iter()
+    }
+
+    /// A batch begins that leaves them out. `lead`: where lines began that are open there.
+    pub(super) fn follows(&mut self, lead: u64, first: u64) {
+        self.from.get_or_insert((lead, first));
+    }
+
+    pub(super) fn met(&mut self, streams: &BTreeSet<String>) {
+        self.is_met |= !self.streams.is_disjoint(streams);
+    }
+
+    /// A batch ends before `end`. True: it has entries that are read again, and must stay open.
+    pub(super) fn passes(&mut self, end: u64, batch: u64) -> bool {
+        let is_met = std::mem::take(&mut self.is_met);
+        if is_met {
+            self.skipped.push_back(Skipped { end, batch, since: Instant::now() });
+        } else if self.skipped.is_empty() {
+            (self.from, self.joiner) = (None, None);
+        }
+        is_met
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        let has_more = !self.queue.is_empty() || !self.skipped.is_empty();
+        (!self.is_in_flight && has_more).then_some(self.due)
+    }
+
+    /// Nothing of them waits: they can go with the others from the next batch on.
+    pub(super) fn is_over(&self) -> bool {
+        self.queue.is_empty() && self.skipped.is_empty() && !self.is_in_flight
+    }
+
+    fn waits_since(&self) -> Instant {
+        self.skipped.front().map_or(self.since, |skipped| skipped.since.min(self.since))
+    }
+}
+
+impl Runner {
+    /// Entries that were refused because of a limit of their stream.
+    pub(super) fn limit(&mut self, cargo: Cargo, rate: Option<u64>, text: &str) {
+        let now = Instant::now();
+        let mut streams: BTreeSet<String> = cargo.push.streams.iter().cloned().collect();
+        if let Some(known) = self.limited.iter_mut().find(|limited| !limited.streams.is_disjoint(&streams)) {
+            // What was refused again comes before what was read later.
+            match known.queue.front().is_some_and(|next| next.seqs.start >= cargo.seqs.start) {
+                true => known.queue.push_front(cargo),
+                false => known.queue.push_back(cargo),
+            }
+            known.rate = rate.or(known.rate);
+            return;
+        }
+        let (destination, signal) = (&self.it.id, self.it.signal);
+        let stream = streams.first().map_or("", String::as_str);
+        tracing::warn!(%destination, %signal, stream, answer = text, "stream is over its limit, its records wait");
+        let number = self.limited.last().map_or(0, |limited| limited.number + 1);
+        let mut backoff = Backoff::default();
+        let due = now + backoff.next(fastrand::f64(), None);
+        self.limited.push(Limited {
+            number,
+            streams: std::mem::take(&mut streams),
+            queue: [cargo].into(),
+            skipped: VecDeque::new(),
+            from: None,
+            joiner: None,
+            is_met: false,
+            is_in_flight: false,
+            since: now,
+            due,
+            backoff,
+            rate,
+        });
+    }
+
+    /// Sends one push of each limited stream whose time has come.
+    pub(super) fn send_limited(&mut self, work: &mut FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>) {
+        let now = Instant::now();
+        for at in 0..self.limited.len() {
+            if self.limited[at].due().is_none_or(|due| due > now) {
+                continue;
+            }
+            if self.limited[at].queue.is_empty() {
+                self.read_again(at);
+            }
+            let limited = &mut self.limited[at];
+            let Some(mut cargo) = limited.queue.pop_front() else { continue };
+            let most = limited.rate.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
+            while cargo.bytes() > most
+                && !cargo.is_single()
+                && let Some([first, second]) = cargo.halves()
+            {
+                limited.queue.push_front(second);
+                cargo = first;
+            }
+            limited.is_in_flight = true;
+            let number = limited.number;
+            let request = self.request(&cargo);
+            work.push(Box::pin(async move {
+                let answer = request.await;
+                Done::SentLimited(number, cargo, answer)
+            }));
+        }
+    }
+
+    /// Reads the next frames for streams that were left out of them, and lets go of the batches that are through.
+    fn read_again(&mut self, at: usize) {
+        let Limited { from, skipped, joiner, streams, .. } = &mut self.limited[at];
+        let (Some((lead, first)), Some(end)) = (*from, skipped.back().map(|skipped| skipped.end)) else { return };
+        let (streams, known) = (streams.clone(), joiner.take());
+        let batch = skipped.front().map_or(0, |skipped| skipped.batch);
+        // A log that cannot be read now is read when the stream is due again.
+        let Ok(read) = self.it.log.reader(if known.is_some() { first } else { lead }).read(READ_BYTES) else { return };
+        let frames: Vec<_> = read.frames.into_iter().filter(|frame| frame.seq < end).collect();
+        let begin = frames.partition_point(|frame| frame.seq < first);
+        let mut joiner = known.unwrap_or_else(|| {
+            let mut joiner = self.it.joiner.fresh();
+            self.reader().skim(&mut joiner, &frames[..begin]);
+            joiner
+        });
+        let mut next = frames.last().map_or(end, |frame| frame.seq + 1);
+        if next <= first && !frames.is_empty() {
+            // All of what was read lies before the place: lines were open for longer than one reading.
+            self.limited[at].from = Some((next, first));
+            self.limited[at].joiner = None;
+            return;
+        }
+        let mut walk = Walk::new(Part { frames: begin..frames.len(), streams: Some(streams) }, joiner);
+        let mut pushes = Vec::new();
+        while let Some(round) = self.round(&frames, &mut walk, &BTreeSet::new()) {
+            pushes.extend(round.pushes);
+        }
+        joiner = walk.into_joiner();
+        for push in pushes {
+            let seqs = frames[push.frames.start].seq..frames[push.frames.end - 1].seq + 1;
+            self.belt.hold(batch);
+            let format = self.it.out.format();
+            let cargo = Cargo::new(push, batch, seqs, self.it.signal, format);
+            self.limited[at].queue.push_back(cargo);
+        }
+        next = next.max(first);
+        let limited = &mut self.limited[at];
+        (limited.from, limited.joiner) = (Some((next, next)), Some(joiner));
+        while let Some(done) = limited.skipped.pop_front_if(|skipped| skipped.end <= next) {
+            self.belt.finish(done.batch, Default::default());
+        }
+    }
+
+    pub(super) fn answered_limited(&mut self, number: u64, cargo: Cargo, answer: Answer) {
+        let (now, patience) = (Instant::now(), self.it.stream_patience);
+        let Some(limited) = self.limited.iter_mut().find(|limited| limited.number == number) else { return };
+        limited.is_in_flight = false;
+        let is_too_late = now.duration_since(limited.waits_since()) >= patience;
+        match answer {
+            Answer::RetryStreams { text, .. } if is_too_late => {
+                limited.due = now;
+                self.reject(cargo, STREAM_LIMITED, &text);
+            }
+            Answer::RetryStreams { after, ref text, .. } => {
+                limited.due = now + limited.backoff.next(fastrand::f64(), after).min(LONGEST);
+                self.it.ledger.failed(text.clone(), limited.due.duration_since(now));
+                self.accepted(cargo, answer);
+            }
+            Answer::Retry { after, text, .. } => {
+                let pause = limited.backoff.next(fastrand::f64(), after).min(LONGEST);
+                limited.due = now + pause;
+                limited.queue.push_front(cargo);
+                self.it.ledger.failed(text, pause);
+            }
+            Answer::TooLarge { text } | Answer::Refused { text, .. } => {
+                match cargo.halves().filter(|_| !cargo.is_single()) {
+                    Some([first, second]) => {
+                        limited.queue.push_front(second);
+                        limited.queue.push_front(first);
+                    }
+                    None => self.reject(cargo, "refused", &text),
+                }
+            }
+            answer => {
+                let pause = limited.rate.map_or(0.0, |rate| cargo.bytes() as f64 / rate.max(1) as f64);
+                (limited.due, limited.since) = (now + Duration::from_secs_f64(pause), now);
+                limited.backoff = Backoff::default();
+                self.it.ledger.succeeded();
+                self.accepted(cargo, answer);
+            }
+        }
+    }
+}

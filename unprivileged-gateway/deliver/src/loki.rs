@@ -1,0 +1,172 @@
+//! Pushes to Loki, and which streams get a push of their own.
+//!
+//! Loki's answer tells what became of the last stream of a push: of the others, entries that break a limit of their stream are dropped in
+//! silence. So a stream that may be limited, or whose entries may be too old for it, goes out alone ([`StreamRates`]).
+
+use crate::response::{Answer, retry_after};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use model::chunk::FileLabels;
+use model::loki::{Encoder, Filled, Options, push_response};
+use net::http::{HttpClient, SetupError, one_line};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A push of this size is large enough for Loki to be worth its while, and small enough for its limits: those of a request, of a message
+/// between its parts (4 MiB), and of a burst. Unit: bytes before compression.
+pub(super) const PUSH_BYTES: usize = 1 << 20;
+/// Rates are those of about the last second.
+const RATE_OVER: Duration = Duration::from_secs(1);
+/// A stream with less than this in a push does not get one of its own for its rate. Unit: bytes.
+const ALONE_BYTES: usize = 32 << 10;
+/// Bytes a second from which on a stream may be limited, where no limit is known. Loki's default is 3 MiB.
+const BUSY_RATE: f64 = 65_536.0;
+/// Entries older than this may be too far behind others of their stream: by default Loki takes what is up to an hour behind.
+const OLD: Duration = Duration::from_secs(1_800);
+/// How long a stream that goes out alone for its old entries proves that Loki takes them.
+const OLD_PROVEN_FOR: Duration = Duration::from_secs(60);
+/// Streams that are remembered.
+const STREAMS_MAX: usize = 20_000;
+
+/// One Loki.
+pub struct LokiOut {
+    client: HttpClient,
+}
+
+/// How busy the streams of one Loki are.
+#[derive(Default)]
+pub(super) struct StreamRates {
+    streams: HashMap<u64, StreamRate>,
+    /// Bytes a second that this Loki allows a stream, once it has said so.
+    limit: Option<f64>,
+}
+
+struct StreamRate {
+    bytes: f64,
+    at: Instant,
+    old_since: Option<Instant>,
+}
+
+impl StreamRates {
+    pub(super) fn limit(&mut self, rate: u64) {
+        self.limit = Some(rate as f64);
+    }
+
+    /// Takes note of what a stream sends, and says whether it needs a push of its own. `now_ns`: unix nanoseconds.
+    pub(super) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
+        if self.streams.len() >= STREAMS_MAX {
+            self.streams.retain(|_, known| now.duration_since(known.at) < OLD_PROVEN_FOR);
+        }
+        if self.streams.len() >= STREAMS_MAX {
+            self.streams.clear();
+        }
+        let known = self.streams.entry(xxh3_64(stream.labels.as_bytes())).or_insert(StreamRate {
+            bytes: 0.0,
+            at: now,
+            old_since: None,
+        });
+        let left = (-now.duration_since(known.at).as_secs_f64() / RATE_OVER.as_secs_f64()).exp();
+        (known.bytes, known.at) = (known.bytes * left + stream.raw_bytes as f64, now);
+        let busy = self.limit.map_or(BUSY_RATE, |limit| BUSY_RATE.min(limit / 2.0));
+        let is_busy = known.bytes >= busy && (self.limit.is_some() || stream.raw_bytes >= ALONE_BYTES);
+        let is_old = stream.oldest.saturating_add(OLD.as_nanos() as u64) < now_ns;
+        let is_proven = known.old_since.is_some_and(|since| now.duration_since(since) < OLD_PROVEN_FOR);
+        if is_old && !is_proven {
+            known.old_since = Some(now);
+        }
+        is_busy || is_old && !is_proven
+    }
+}
+
+impl LokiOut {
+    pub fn new(name: &str, config: &config::Loki) -> Result<LokiOut, SetupError> {
+        let destination = format!("loki/{name}");
+        let mut headers = HeaderMap::new();
+        headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
+        headers.insert(http::header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
+        if let Some(tenant) = &config.tenant {
+            let value = HeaderValue::from_str(tenant).map_err(|_| SetupError::Other {
+                destination: destination.clone(),
+                why: format!("tenant {tenant:?} cannot be sent in a header: use visible ASCII"),
+            })?;
+            headers.insert(HeaderName::from_static("x-scope-orgid"), value);
+        }
+        let client = HttpClient::new(&destination, &config.url, headers, &config.common)?;
+        Ok(LokiOut { client })
+    }
+
+    pub async fn send(&self, body: Bytes) -> Answer {
+        let reply = match self.client.post(body).await {
+            Ok(reply) => reply,
+            Err(text) => return Answer::Retry { status: -1, after: None, text },
+        };
+        let text = format!("HTTP {}: {}", reply.status, one_line(&reply.body));
+        let (status, after) = (i32::from(reply.status), retry_after(&reply.headers));
+        let said = String::from_utf8_lossy(&reply.body).into_owned();
+        match push_response::judge(reply.status, &said) {
+            push_response::Verdict::Stored => Answer::Stored { rejected: 0, text },
+            push_response::Verdict::Blocked { .. } => Answer::Discarded { text },
+            push_response::Verdict::PartlyStored { .. } => Answer::PartlyStored { said, text },
+            push_response::Verdict::Retry { streams, .. } if streams.is_empty() => {
+                Answer::Retry { status, after, text }
+            }
+            push_response::Verdict::Retry { streams, .. } => Answer::RetryStreams { streams, after, said, text },
+            push_response::Verdict::Split { .. } => Answer::TooLarge { text },
+            push_response::Verdict::Refused { .. } => Answer::Refused { status, reason: "refused", text },
+        }
+    }
+}
+
+/// What writes the pushes of a Loki.
+pub(super) fn encoder(config: &config::Loki, files: Arc<FileLabels>) -> Encoder {
+    let mut encoder = Encoder::new(options(config, files));
+    encoder.set_push_bytes(PUSH_BYTES);
+    encoder
+}
+
+/// The encoder's options: together with the WAL records they decide every byte that is sent.
+pub fn options(config: &config::Loki, files: Arc<FileLabels>) -> Options {
+    Options {
+        files,
+        external_labels: config.external_labels.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
+        line: match config.line {
+            config::Line::Body => model::loki::Line::Body,
+            config::Line::AlloyJson => model::loki::Line::AlloyJson,
+        },
+        limits: model::loki::Limits {
+            line_bytes: config.limits.line as usize,
+            label_names: config.limits.label_names as usize,
+            label_name_bytes: config.limits.label_name as usize,
+            label_value_bytes: config.limits.label_value as usize,
+            metadata_bytes: config.limits.metadata as usize,
+            metadata_entries: config.limits.metadata_entries as usize,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_that_may_be_limited_or_too_old_goes_out_alone() {
+        let (mut rates, start) = (StreamRates::default(), Instant::now());
+        let now_ns = 1_800_000_000_000_000_000;
+        let stream = |labels, raw_bytes, age_s: u64| Filled {
+            labels,
+            entries: 1,
+            raw_bytes,
+            oldest: now_ns - age_s * 1_000_000_000,
+        };
+        let second = |n| start + Duration::from_secs(n);
+        assert!(!rates.is_alone(stream("quiet", 900, 1), start, now_ns));
+        assert!(rates.is_alone(stream("busy", 200 << 10, 1), start, now_ns));
+        assert!(!rates.is_alone(stream("busy", 2 << 10, 1), second(20), now_ns), "not any more");
+        assert!(rates.is_alone(stream("old", 900, 3_000), start, now_ns));
+        assert!(!rates.is_alone(stream("old", 900, 2_990), second(1), now_ns), "Loki has just taken older ones");
+        rates.limit(10 << 10);
+        assert!(rates.is_alone(stream("other", 6 << 10, 1), second(2), now_ns), "over half of the limit");
+    }
+}

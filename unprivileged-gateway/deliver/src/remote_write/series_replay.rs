@@ -1,0 +1,31 @@
+//! Series that a receiver had refused, brought to it once more, as they lie in quarantine: a request of protocol 1, which every receiver knows.
+
+use super::response::{Failed, Response, classify};
+use super::run::headers;
+use crate::response::Answer;
+use model::remote_write::{Protocol, Tally};
+use net::http::{HttpClient, SetupError};
+use wal::DestinationId;
+
+/// A receiver as configured now.
+pub struct Again(HttpClient);
+
+impl Again {
+    /// Errors: certificates or headers that cannot be used.
+    pub fn new(id: &DestinationId, to: &config::RemoteWrite) -> Result<Again, SetupError> {
+        HttpClient::new(id.as_str(), &to.url, headers(id, to, Protocol::One)?, &to.common).map(Again)
+    }
+
+    /// One try. `series`: a `WriteRequest`, not compressed.
+    pub async fn send(&self, series: &[u8]) -> Answer {
+        let body = match snap::raw::Encoder::new().compress_vec(series) {
+            Ok(body) => body,
+            Err(e) => return Answer::TooLarge { text: e.to_string() },
+        };
+        match classify(self.0.post(body.into()).await, Protocol::One, Tally::default()) {
+            Response::Accepted => Answer::Stored { rejected: 0, text: String::new() },
+            Response::Rejected(why) => Answer::Refused { status: 400, reason: why.reason, text: why.text },
+            Response::Failed(Failed { after, text, .. }) => Answer::Retry { status: -1, after, text },
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! `gateway wal quarantine replay`: what destinations had refused goes to them once more.
+//!
+//! A clerk goes through the cupboard from the oldest piece on and takes each to the counter that would not have it. What is taken now is crossed
+//! off; what is refused again, or finds its counter closed, stays where it lies. Nothing is moved, so an end in the middle costs at most
+//! what was sent since the last note ([`NOTE_EVERY`]): that is sent again by the next round.
+//!
+//! Accounts do not change: the destination had quarantined these records, and that is still true. Weakness: one piece after another, each in
+//! a request of its own.
+
+use crate::replay_sender::{Again, Outcome};
+use bytes::Bytes;
+use config::Config;
+use model::signal::Signal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use store::intake::Refusal;
+use store::quarantine::{self, Header};
+use store::{Quarantined, Store, log_json};
+use wal::inspect::LogView;
+use wal::{DestinationId, Frame};
+
+/// How long pieces may be sent and not be crossed off.
+const NOTE_EVERY: Duration = Duration::from_secs(1);
+
+/// What an operator wants to be sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wish {
+    /// Only to this one.
+    pub destination: Option<DestinationId>,
+    /// Only this piece, by its number in the list.
+    pub id: Option<u64>,
+}
+
+impl Wish {
+    fn is_for(&self, seq: u64, piece: &Header) -> bool {
+        self.id.is_none_or(|id| id == seq) && self.destination.as_ref().is_none_or(|d| d.as_str() == piece.destination)
+    }
+}
+
+/// What became of a destination's pieces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Row {
+    pub destination: String,
+    /// Pieces, and the records in them.
+    pub sent: u64,
+    pub records: u64,
+    /// Pieces.
+    pub refused: u64,
+    /// Pieces that were not tried, or found no answer.
+    pub left: u64,
+    /// About the first of those that stay.
+    pub why: Option<String>,
+}
+
+/// A destination and signal while the clerk is on his way.
+enum Counter {
+    Open(Box<Again>),
+    Closed,
+}
+
+struct Round<'a> {
+    store: &'a Store,
+    config: &'a Config,
+    counters: BTreeMap<(String, String), Counter>,
+    rows: BTreeMap<String, Row>,
+}
+
+/// Tries every piece that is wished for once. Errors: pieces were sent and cannot be crossed off.
+pub async fn replay(store: &Store, config: &Config, view: &LogView, wish: &Wish) -> Result<Vec<Row>, Refusal> {
+    let mut round = Round { store, config, counters: BTreeMap::new(), rows: BTreeMap::new() };
+    let mut book = Book { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
+    for frame in log_json::quarantined(view) {
+        let Some((piece, bytes)) = quarantine::open(&frame.payload) else {
+            // Another version's: only that can say what it is.
+            book.is_first = false;
+            continue;
+        };
+        let is_taken = wish.is_for(frame.seq, &piece) && round.take(&piece, &frame.payload.slice_ref(bytes)).await;
+        book.note(&frame, is_taken).await?;
+    }
+    book.close().await?;
+    if book.is_first {
+        // Nothing stays of all that was there when this began.
+        store.quarantine().pass(view.next_seq, 0);
+    }
+    Ok(round.rows.into_values().collect())
+}
+
+impl Round<'_> {
+    /// True: the destination has it now.
+    async fn take(&mut self, piece: &Header, bytes: &Bytes) -> bool {
+        let row = self.rows.entry(piece.destination.clone()).or_default();
+        row.destination.clone_from(&piece.destination);
+        let counter = self.counters.entry((piece.destination.clone(), piece.signal.clone()));
+        let counter = counter.or_insert_with(|| match open(self.config, self.store, piece) {
+            Ok(again) => Counter::Open(Box::new(again)),
+            Err(why) => {
+                row.why.get_or_insert(why);
+                Counter::Closed
+            }
+        });
+        let outcome = match counter {
+            Counter::Open(again) => again.send(piece, bytes).await,
+            Counter::Closed => {
+                row.left += 1;
+                return false;
+            }
+        };
+        match outcome {
+            Outcome::Taken => {
+                row.sent += 1;
+                row.records += piece.items;
+                return true;
+            }
+            Outcome::Refused(why) => {
+                row.refused += 1;
+                row.why.get_or_insert(why);
+            }
+            Outcome::Closed(why) => {
+                *counter = Counter::Closed;
+                row.left += 1;
+                row.why.get_or_insert(why);
+            }
+        }
+        false
+    }
+}
+
+/// Errors: a sentence.
+fn open(config: &Config, store: &Store, piece: &Header) -> Result<Again, String> {
+    let (kind, name) = piece.destination.split_once('/').unwrap_or((&piece.destination, ""));
+    let id = DestinationId::new(kind, name);
+    let signal = Signal::ALL.into_iter().find(|signal| signal.name() == piece.signal);
+    let signal = signal.ok_or_else(|| format!("{:?} is no signal that this version knows", piece.signal))?;
+    Again::new(config, store, &id, signal).map_err(|e| e.to_string())
+}
+
+/// What is crossed off.
+struct Book<'a> {
+    quarantine: &'a Quarantined,
+    /// Everything up to here is dealt with: then the pieces themselves go, and need no note.
+    is_first: bool,
+    sent: Vec<u128>,
+    since: Instant,
+}
+
+impl Book<'_> {
+    async fn note(&mut self, frame: &Frame, is_taken: bool) -> Result<(), Refusal> {
+        match (self.is_first, is_taken) {
+            (true, true) => self.quarantine.pass(frame.seq + 1, frame.items.into()),
+            // It stays; what lay before it had been crossed off.
+            (true, false) => self.quarantine.pass(frame.seq, 0),
+            (false, true) => self.sent.push(frame.hash),
+            (false, false) => {}
+        }
+        self.is_first &= is_taken;
+        if self.since.elapsed() >= NOTE_EVERY { self.close().await } else { Ok(()) }
+    }
+
+    async fn close(&mut self) -> Result<(), Refusal> {
+        if !self.sent.is_empty() {
+            self.quarantine.cross_off(&self.sent).await?;
+            self.sent.clear();
+        }
+        self.since = Instant::now();
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! `gateway wal replay`: records that the log still holds go to one destination once more.
+//!
+//! A librarian reads the old volumes aloud again for somebody whose notes have burnt. He begins at the volume in which the wanted hour lies
+//! ([`Span`]), passes over what is older, and reads in the order of the log to its end. When nobody listens any more he waits a while, then says up
+//! to which hour he came, so that the next reading can begin there.
+//!
+//! How far back it reaches is `storage.retain`'s business. Weakness: a backend that keeps what it has twice will have it twice: Loki knows a line
+//! that comes again, Tempo and Pyroscope do not.
+
+use crate::replay_sender::{Again, Given};
+use config::Config;
+use model::signal::Signal;
+use serde::Serialize;
+use std::time::Duration;
+use store::{Store, VIEW, destinations_of};
+use wal::inspect::LogView;
+use wal::{DestinationId, Log};
+
+/// Log bytes that make a batch.
+const BATCH_BYTES: usize = 1 << 20;
+/// How long a destination may give no answer before the reading ends.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// When records came in. Unit: unix nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub from: u64,
+    pub to: u64,
+}
+
+impl Span {
+    fn holds(self, at: u64) -> bool {
+        (self.from..self.to).contains(&at)
+    }
+}
+
+/// What became of one signal. Times: unix milliseconds, as the page has them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Row {
+    pub signal: String,
+    /// Records.
+    pub sent: u64,
+    /// Records that it would not have.
+    pub refused: u64,
+    /// About the first of those.
+    pub why: Option<String>,
+    /// Since when the log holds everything; what was wanted of the time before may be gone.
+    pub held_since_ms: u64,
+    /// It gives no answer: what came in from then on was not sent.
+    pub stopped_at_ms: Option<u64>,
+}
+
+/// Signals that a destination takes and can take twice. Errors: none; a sentence.
+pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, String> {
+    let why = match id.kind() {
+        "remote_write" => Some("receivers take samples in the order of their times, and refuse old ones"),
+        store::destination_config::KIND => Some("a core knows what it has had, and would store nothing"),
+        _ if id.kind() == VIEW.0 => Some("the local view reads the log by itself"),
+        _ => None,
+    };
+    if let Some(why) = why {
+        return Err(format!("{id} gets nothing a second time: {why}"));
+    }
+    let takes = |signal: &Signal| destinations_of(config, *signal).iter().any(|known| known.id() == *id);
+    let signals: Vec<Signal> = Signal::ALL.into_iter().filter(takes).collect();
+    if signals.is_empty() { Err(format!("{id} is not in the configuration")) } else { Ok(signals) }
+}
+
+/// Sends what `log` holds of `span`. Errors: the destination cannot be sent to, or the log cannot be read; a sentence.
+pub async fn replay(
+    (store, config): (&Store, &Config),
+    id: &DestinationId,
+    (signal, log): (Signal, &Log),
+    span: Span,
+) -> Result<Row, String> {
+    let mut to = Again::new(config, store, id, signal).map_err(|e| e.to_string())?;
+    let view = LogView::live(log).map_err(|e| format!("reading the log: {e}"))?;
+    let (first, held_since) = begins(&view, span.from);
+    let mut row = Row { signal: signal.name().to_owned(), held_since_ms: held_since / 1_000_000, ..Row::default() };
+    let mut reader = log.reader(first);
+    loop {
+        let batch = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
+        let is_end = batch.frames.is_empty() && batch.skipped.is_empty();
+        // They lie in the order in which they came in, but for a clock that was set back.
+        let is_past = batch.frames.iter().all(|frame| frame.appended_at >= span.to) && !batch.frames.is_empty();
+        if is_end || is_past {
+            return Ok(row);
+        }
+        let frames: Vec<_> = batch.frames.into_iter().filter(|frame| span.holds(frame.appended_at)).collect();
+        let Given { taken, refused, why, closed } = to.batch(&frames, PATIENCE).await;
+        row.sent += taken;
+        row.refused += refused;
+        row.why = row.why.or(why);
+        if let Some(text) = closed {
+            row.stopped_at_ms = frames.first().map(|frame| frame.appended_at / 1_000_000);
+            row.why = Some(text);
+            return Ok(row);
+        }
+    }
+}
+
+/// Number of the first frame of the segment in which `at` lies, and since when there are any. Unit: unix nanoseconds.
+fn begins(view: &LogView, at: u64) -> (u64, u64) {
+    let oldest = view.segments().next().map_or((0, 0), |segment| (segment.first_seq, segment.first_time));
+    let segment = view.segments().take_while(|segment| segment.first_time <= at).last();
+    (segment.map_or(oldest.0, |segment| segment.first_seq), oldest.1)
+}

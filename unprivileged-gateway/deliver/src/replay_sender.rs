@@ -1,0 +1,253 @@
+//! What a backend had refused for good, or has lost, brought to it once more.
+//!
+//! Like going back to a counter with a parcel after somebody has had a word with the clerk. A request that the backend itself refused goes as it
+//! was; a record that we held back, because it was over a limit, is made into a request by today's limits. One try each: whoever asks decides
+//! what the answer means. What the log still holds goes out as it did the first time.
+//!
+//! Weakness: what had stood in no request and can be made into none stays where it is: points that are no series, and frames for another
+//! gateway, which takes them off the log only.
+
+use crate::exporter::Out;
+use crate::remote_write::Again as SeriesAgain;
+use crate::response::Answer;
+use crate::start::protocol;
+use crate::transform::{Part, Reader, Walk};
+use bytes::Bytes;
+use config::Config;
+use model::chunk::FileLabels;
+use model::chunk::join::Joiner;
+use model::envelope::{self, Kind, Sidecar};
+use model::labels::Labels;
+use model::signal::Signal;
+use model::wire::{self, Fault};
+use net::http::SetupError;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::Store;
+use store::quarantine::Header;
+use store::reader::file_lines;
+use store::reader::retry::Backoff;
+use wal::{Codec, DestinationId, Epoch, Frame, PAYLOAD_BYTES_MAX};
+
+/// How one try ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Taken,
+    /// Still not wanted, or still over a limit.
+    Refused(String),
+    /// The destination takes nothing at the moment.
+    Closed(String),
+}
+
+/// What became of a batch. Unit: records.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Given {
+    pub taken: u64,
+    pub refused: u64,
+    /// About the first that was refused.
+    pub why: Option<String>,
+    /// It has stopped answering: the rest was not sent.
+    pub closed: Option<String>,
+}
+
+/// A destination as configured now, for one signal.
+pub struct Again {
+    id: DestinationId,
+    signal: Signal,
+    way: Way,
+}
+
+enum Way {
+    Out { out: Out, files: Arc<FileLabels>, joiner: Joiner },
+    Series(Box<SeriesAgain>),
+}
+
+impl Again {
+    /// Errors: it is not in the configuration, or cannot be set up.
+    pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<Again, SetupError> {
+        let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
+        let way = match config.send.remote_write.get(name).filter(|_| kind == "remote_write") {
+            Some(to) => Way::Series(Box::new(SeriesAgain::new(id, to)?)),
+            None => {
+                let (out, _, line_bytes) = protocol(config, store, kind, name, signal)?;
+                Way::Out { out, files: file_lines::labels(config), joiner: file_lines::joiner(config, line_bytes) }
+            }
+        };
+        Ok(Again { id: id.clone(), signal, way })
+    }
+
+    /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `patience`.
+    pub async fn batch(&mut self, frames: &[Frame], patience: Duration) -> Given {
+        let mut given = Given::default();
+        let Way::Out { out, files, joiner } = &mut self.way else {
+            given.closed = Some("series do not go this way".to_owned());
+            return given;
+        };
+        let reader = Reader { id: &self.id, signal: self.signal, files };
+        let mut walk = Walk::new(Part { frames: 0..frames.len(), streams: None }, joiner.clone());
+        while let Some(round) = out.round(reader, frames, &mut walk, &BTreeSet::new()) {
+            for bad in round.bad {
+                given.refused += bad.items;
+                given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
+            }
+            for push in round.pushes {
+                match patiently(out, push.body, patience).await {
+                    Outcome::Taken => given.taken += push.items,
+                    Outcome::Refused(why) => {
+                        given.refused += push.items;
+                        given.why.get_or_insert(why);
+                    }
+                    Outcome::Closed(why) => {
+                        given.closed = Some(why);
+                        return given;
+                    }
+                }
+            }
+        }
+        *joiner = walk.into_joiner();
+        given
+    }
+
+    /// One piece of quarantine.
+    pub async fn send(&mut self, piece: &Header, bytes: &Bytes) -> Outcome {
+        let (out, files, joiner) = match (&mut self.way, piece.format.as_str()) {
+            (Way::Series(to), "series") => return outcome(to.send(bytes).await),
+            (Way::Series(_), _) => return Outcome::Refused("it holds no series that could be sent".to_owned()),
+            (Way::Out { out, files, joiner }, _) => (out, files, joiner),
+        };
+        if piece.format == out.format() {
+            return outcome(out.send(bytes.clone()).await);
+        }
+        let Some(frame) = frame(piece, bytes) else {
+            return Outcome::Refused(format!("a piece of the form {:?} cannot be sent to {}", piece.format, self.id));
+        };
+        let reader = Reader { id: &self.id, signal: self.signal, files };
+        let requests = match requests(out, reader, frame, joiner.fresh()) {
+            Ok(requests) => requests,
+            Err(why) => return Outcome::Refused(why),
+        };
+        // Its stream is known: the one that it would have been in.
+        let stream = Some(&piece.labels).filter(|labels| piece.format == "otlp" && !labels.is_empty());
+        for request in requests {
+            let request = match (stream, out.format()) {
+                (Some(labels), "loki") => match in_stream(&request, labels) {
+                    Some(request) => request.into(),
+                    None => return Outcome::Refused("it cannot be put into its stream".to_owned()),
+                },
+                _ => request,
+            };
+            match outcome(out.send(request).await) {
+                Outcome::Taken => {}
+                other => return other,
+            }
+        }
+        Outcome::Taken
+    }
+}
+
+async fn patiently(out: &mut Out, request: Bytes, patience: Duration) -> Outcome {
+    let (begun, mut backoff) = (Instant::now(), Backoff::default());
+    loop {
+        let answer = out.send(request.clone()).await;
+        let after = match &answer {
+            Answer::Retry { after, .. } | Answer::RetryStreams { after, .. } => *after,
+            _ => return outcome(answer),
+        };
+        let pause = backoff.next(fastrand::f64(), after);
+        if begun.elapsed() + pause > patience {
+            return outcome(answer);
+        }
+        // As long as the backend asked for, or longer each time: nothing tells us when it is back.
+        tokio::time::sleep(pause).await;
+    }
+}
+
+fn outcome(answer: Answer) -> Outcome {
+    match answer {
+        Answer::Stored { rejected: 0, .. } => Outcome::Taken,
+        Answer::Stored { text, .. }
+        | Answer::Discarded { text }
+        | Answer::PartlyStored { text, .. }
+        | Answer::TooLarge { text }
+        | Answer::Refused { text, .. } => Outcome::Refused(text),
+        Answer::Retry { text, .. } | Answer::RetryStreams { text, .. } => Outcome::Closed(text),
+    }
+}
+
+/// A piece as it would lie in its signal's log. None: it never did in this form.
+fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
+    let lying = |kind, enrichment| {
+        let sidecar = Sidecar { received_at: piece.at, enrichment, ..Sidecar::default() };
+        Bytes::from([&envelope::header(kind, &sidecar), &bytes[..]].concat())
+    };
+    let payload = match (piece.format.as_str(), piece.signal.as_str()) {
+        ("frame", _) => bytes.clone(),
+        ("otlp", "logs") => lying(Kind::OtlpLogs, Vec::new()),
+        ("otlp", "traces") => lying(Kind::OtlpTraces, Vec::new()),
+        ("otlp", "metrics") => lying(Kind::OtlpMetrics, Vec::new()),
+        ("pprof", _) => {
+            let labels: Labels = piece.labels.parse().ok()?;
+            lying(Kind::Pprof, labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        }
+        _ => return None,
+    };
+    Some(Frame {
+        seq: piece.seq,
+        epoch: Epoch::default(),
+        items: u32::try_from(piece.items).unwrap_or(u32::MAX),
+        codec: Codec::Raw,
+        raw_len: u32::try_from(payload.len()).ok()?,
+        hops: 0,
+        appended_at: piece.at,
+        origin: None,
+        done: Vec::new(),
+        items_before: 0,
+        hash: 0,
+        payload,
+    })
+}
+
+/// The requests that a frame becomes. Errors: something in it is still over a limit, or malformed; a sentence.
+fn requests(out: &mut Out, reader: Reader<'_>, frame: Frame, joiner: Joiner) -> Result<Vec<Bytes>, String> {
+    let frames = [frame];
+    let mut walk = Walk::new(Part { frames: 0..1, streams: None }, joiner);
+    let mut requests = Vec::new();
+    while let Some(round) = out.round(reader, &frames, &mut walk, &BTreeSet::new()) {
+        if let Some(bad) = round.bad.first() {
+            return Err(format!("{}: {}", bad.reason, bad.text()));
+        }
+        requests.extend(round.pushes.into_iter().map(|push| push.body));
+    }
+    if requests.is_empty() { Err("there is nothing in it that could be sent".to_owned()) } else { Ok(requests) }
+}
+
+/// A Loki push with all of its entries in the stream `labels`. None: it is no push.
+fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
+    let length = snap::raw::decompress_len(push).ok().filter(|length| *length <= PAYLOAD_BYTES_MAX)?;
+    let mut plain = Vec::with_capacity(length + labels.len());
+    let raw = snap::raw::Decoder::new().decompress_vec(push).ok()?;
+    let mut rest = &raw[..];
+    while !rest.is_empty() {
+        let stream = bytes_of(&mut rest).ok()?;
+        let start = wire::open(&mut plain, 1);
+        wire::put_bytes(&mut plain, 1, labels.as_bytes());
+        let mut fields = stream.1;
+        while !fields.is_empty() {
+            let (number, value) = bytes_of(&mut fields).ok()?;
+            if number == 2 {
+                wire::put_bytes(&mut plain, 2, value);
+            }
+        }
+        wire::close(&mut plain, start);
+    }
+    snap::raw::Encoder::new().compress_vec(&plain).ok()
+}
+
+/// The next field of a message that has no others than those with bytes in them.
+fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), Fault> {
+    match wire::key(message)? {
+        (number, wire::LEN) => Ok((number, wire::bytes(message)?)),
+        _ => Err(Fault::Type),
+    }
+}

@@ -1,0 +1,562 @@
+//! The delivery loop of one destination and signal: reads frames in log order, encodes, sends, advances the cursor.
+//!
+//! A batch of frames becomes pushes, which a [`Dispatcher`] sends and sends again: several at once, a stream always in order, and a failing one
+//! beside the others. Rejected records are synced in quarantine before the cursor passes them. Streams that the destination limits by name are
+//! read again later, at their own pace ([`crate::limited`]). Nothing is given up because a destination is down.
+//!
+//! Lines of files may begin in one frame and end in another: then the cursor stays where the line began, `sent_upto` says what was sent, and
+//! the next start reads what lies between for its unfinished lines only.
+
+use crate::dispatch::{Dispatcher, Load, Piece, Reply, Settled};
+use crate::exporter::{Cargo, Form, Out};
+use crate::limited::Limited;
+use crate::response::{Answer, failure};
+use crate::transform::{Part, Reader, Round, Walk};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use model::chunk::FileLabels;
+use model::chunk::join::Joiner;
+use model::loki::push_response::{
+    NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND, rejected, stream_rate,
+};
+use model::loki::pushed::{Change, Pushed};
+use model::signal::Signal;
+use net::http::one_line;
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::reader::cursor_tracker::{BATCH_BYTES, Belt, Counts};
+use store::reader::file_lines::Closing;
+use store::reader::{keep_all, unless_stopped};
+use store::{AT_MOST, Ledger, QuarantineItem, Quarantined};
+use telemetry::destination::NOT_OTLP;
+use telemetry::{Request, Suspects, now_ns};
+use tokio::sync::watch;
+use wal::{DestinationId, Frame, Log};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// How long new records wait for company. A destination that is kept busy gets fewer and fuller pushes, at most one a second.
+const LINGER: Duration = Duration::from_millis(200);
+const LINGER_MAX: Duration = Duration::from_secs(1);
+/// Log bytes of a batch that earn one more [`LINGER`].
+const LINGER_BYTES: u64 = 64 << 10;
+/// Batches that may lie behind an unfinished one before the loop waits for it.
+const BELT_MAX: usize = 512;
+/// Rule under which records are counted that the destination accepted and threw away.
+const BLOCKED: &str = "blocked_by_destination";
+/// Reason of records that an operator set aside.
+const SET_ASIDE: &str = "set_aside";
+/// Reason of records that stood alone when the gateway ended.
+const UNSETTLED: &str = "unsettled";
+/// Label of entries that were too far behind the others of their stream; its value is the name of this gateway's node.
+const LATE: &str = "late";
+/// Pause after a failed read of the log.
+const READ_AGAIN: Duration = Duration::from_secs(1);
+/// How often the process log tells that a destination fails.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+/// How often the status is brought up to date while the destination fails.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// Everything one destination needs for one signal.
+pub struct Setup {
+    pub id: DestinationId,
+    pub signal: Signal,
+    /// `node.name`.
+    pub node: String,
+    pub log: Log,
+    pub rounds: watch::Receiver<u64>,
+    pub out: Out,
+    pub ledger: Arc<Ledger>,
+    pub quarantine: Quarantined,
+    pub stream_patience: Duration,
+    pub stop: watch::Receiver<bool>,
+    pub files: Arc<FileLabels>,
+    /// Empty: for lines of files that are open between two batches.
+    pub joiner: Joiner,
+}
+
+/// What ends while the loop goes on.
+pub(super) enum Done {
+    /// A push has its answer. None: the process ends.
+    Sent(Piece<Cargo>, Option<Answer>),
+    /// The same for a push of a limited stream, by the number of its [`Limited`].
+    SentLimited(u64, Cargo, Option<Answer>),
+    /// Records are synced in quarantine, each with the batch that waits for it; false: the process ends.
+    Kept(Vec<QuarantineItem>, Vec<u64>, bool),
+}
+
+type Work = FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>;
+
+/// Frames that are being encoded.
+struct Open {
+    frames: Vec<Frame>,
+    batch: u64,
+    walk: Walk,
+    /// Streams that are left out: they are read again later.
+    held: BTreeSet<String>,
+}
+
+pub struct Runner {
+    pub(super) it: Setup,
+    pub(super) belt: Belt,
+    dispatcher: Dispatcher<Cargo>,
+    open: Option<Open>,
+    pub(super) limited: Vec<Limited>,
+    /// Records on their way to quarantine, and their batches.
+    aside: (Vec<QuarantineItem>, Vec<u64>),
+    is_keeping: bool,
+    /// Frames below it were sent by an earlier run.
+    sent_upto: u64,
+    closing: Closing,
+    /// The log held nothing new; when to look again after something came.
+    caught_up: bool,
+    look_at: Option<Instant>,
+    last_batch: u64,
+    reported: Option<Instant>,
+    warned: Option<Instant>,
+}
+
+impl Runner {
+    pub fn new(setup: Setup) -> Runner {
+        let mut dispatcher = Dispatcher::new(setup.out.width());
+        if let Some(bytes) = setup.out.largest() {
+            dispatcher.limit(bytes);
+        }
+        Runner {
+            it: setup,
+            belt: Belt::default(),
+            dispatcher,
+            open: None,
+            limited: Vec::new(),
+            aside: Default::default(),
+            is_keeping: false,
+            sent_upto: 0,
+            closing: Closing::default(),
+            caught_up: false,
+            look_at: None,
+            last_batch: 0,
+            reported: None,
+            warned: None,
+        }
+    }
+
+    /// Runs until `stop` turns true. Whatever was not finished is read again by the next start.
+    pub async fn run(mut self) {
+        let cursor = self.it.log.cursor(&self.it.id).unwrap_or_default();
+        self.sent_upto = if self.it.signal == Signal::Logs { cursor.sent_upto } else { 0 };
+        let mut reader = self.it.log.reader(cursor.seq);
+        let mut work = Work::new();
+        while !*self.it.stop.borrow() {
+            self.give_up();
+            if let Err(text) = self.fill(&mut reader) {
+                self.it.ledger.failed(text, READ_AGAIN);
+                tokio::select! { _ = self.it.stop.changed() => {} () = tokio::time::sleep(READ_AGAIN) => {} }
+                continue;
+            }
+            self.report();
+            self.send(&mut work);
+            self.step();
+            self.wait(&mut work).await;
+        }
+        // A record that fails alone would have the next start send again all that was sent after it.
+        for cargo in self.dispatcher.remove(|cargo, failures| cargo.is_single() && failures.confirmed() > 0) {
+            self.reject(cargo, UNSETTLED, "the destination failed on it and accepted others, until this gateway ended");
+        }
+        self.keep_aside(&mut work);
+        // What is on its way may end within its grace; its answer still moves the cursor.
+        while let Some(done) = work.next().await {
+            self.done(done);
+            self.keep_aside(&mut work);
+        }
+        self.step();
+    }
+
+    /// Reads and encodes as far as there is room. Errors: a sentence; the place in the log is unchanged.
+    fn fill(&mut self, reader: &mut wal::Reader) -> Result<(), String> {
+        while self.dispatcher.has_room() && self.aside.0.is_empty() {
+            if let Some(mut open) = self.open.take() {
+                match self.round(&open.frames, &mut open.walk, &open.held) {
+                    Some(round) => {
+                        self.take_round(&open, round);
+                        self.open = Some(open);
+                    }
+                    None => self.close(open),
+                }
+                continue;
+            }
+            if self.belt.len() >= BELT_MAX || self.look_at.is_some_and(|at| at > Instant::now()) {
+                return Ok(());
+            }
+            let batch = reader.read(BATCH_BYTES).map_err(|e| {
+                let (destination, signal) = (&self.it.id, self.it.signal);
+                tracing::error!(%destination, %signal, error = %e, "reading the log failed, will retry");
+                format!("reading the log: {e}")
+            })?;
+            self.look_at = None;
+            if batch.frames.is_empty() && batch.skipped.is_empty() {
+                self.caught_up = true;
+                return Ok(());
+            }
+            self.caught_up = false;
+            self.skip_damage(&batch);
+            self.begin(batch.frames);
+        }
+        Ok(())
+    }
+
+    fn skip_damage(&mut self, batch: &wal::ReadBatch) {
+        for gap in &batch.skipped {
+            let (destination, signal) = (&self.it.id, self.it.signal);
+            tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "unreadable records skipped");
+            let id = self.belt.place(gap.to, gap.items);
+            self.belt.finish(id, Counts::damaged(gap.items));
+        }
+    }
+
+    /// Places a batch on the belt. It is one open piece itself until all of it is encoded.
+    fn begin(&mut self, frames: Vec<Frame>) {
+        let (Some(first), Some(last)) = (frames.first(), frames.last()) else { return };
+        self.last_batch = frames.iter().map(|frame| frame.payload.len() as u64).sum();
+        let items = |frames: &[Frame]| frames.iter().map(|f| u64::from(f.items)).sum::<u64>();
+        let floor = self.it.ledger.floor();
+        let given_up = frames.partition_point(|frame| frame.seq < floor);
+        let begin = frames.partition_point(|frame| frame.seq < self.sent_upto.max(floor));
+        let batch = self.belt.place(last.seq + 1, items(&frames));
+        self.belt.count(batch, Counts::dropped("intake_off", self.reader().left_out(&frames[given_up..])));
+        self.belt.count(batch, Counts::dropped(AT_MOST, items(&frames[..given_up])));
+        let mut joiner = self.it.joiner.clone();
+        let lead = joiner.needs().unwrap_or(first.seq).min(first.seq);
+        if self.it.signal == Signal::Logs {
+            self.reader().skim(&mut joiner, &frames[..begin]);
+        }
+        let walk = Walk::new(Part { frames: begin..frames.len(), streams: None }, joiner);
+        // Nothing is being encoded now, so that nothing of them can be left out any more.
+        self.limited.retain(|limited| !limited.is_over());
+        let held = self.limited.iter().flat_map(|limited| limited.streams().cloned()).collect();
+        for limited in &mut self.limited {
+            limited.follows(lead, frames[begin.min(frames.len() - 1)].seq);
+        }
+        self.open = Some(Open { batch, walk, held, frames });
+    }
+
+    /// All of a batch is encoded.
+    fn close(&mut self, open: Open) {
+        let end = open.frames.last().map_or(0, |frame| frame.seq + 1);
+        for limited in &mut self.limited {
+            if limited.passes(end, open.batch) {
+                self.belt.hold(open.batch);
+            }
+        }
+        self.it.joiner = open.walk.into_joiner();
+        if let Some(seq) = self.it.joiner.needs() {
+            self.belt.needs(open.batch, seq);
+        }
+        self.belt.finish(open.batch, Counts::default());
+    }
+
+    pub(super) fn reader(&self) -> Reader<'_> {
+        Reader { id: &self.it.id, signal: self.it.signal, files: &self.it.files }
+    }
+
+    /// The next round of a part. None: there is no more of it.
+    pub(super) fn round(&mut self, frames: &[Frame], walk: &mut Walk, held: &BTreeSet<String>) -> Option<Round> {
+        let reader = Reader { id: &self.it.id, signal: self.it.signal, files: &self.it.files };
+        self.it.out.round(reader, frames, walk, held)
+    }
+
+    fn take_round(&mut self, open: &Open, round: Round) {
+        let batch = open.batch;
+        for limited in &mut self.limited {
+            limited.met(&round.met_held);
+        }
+        self.belt.count(batch, Counts { cut: round.cut, ..Counts::dropped(NOT_OTLP, round.series) });
+        for item in round.bad {
+            self.put_aside(item, batch);
+        }
+        for push in round.pushes {
+            let seqs = open.frames[push.frames.start].seq..open.frames[push.frames.end - 1].seq + 1;
+            self.belt.hold(batch);
+            let format = self.it.out.format();
+            self.dispatcher.push(Cargo::new(push, batch, seqs, self.it.signal, format));
+        }
+    }
+
+    /// Starts whatever can be started now.
+    fn send(&mut self, work: &mut Work) {
+        while let Some(piece) = self.dispatcher.next(Instant::now()) {
+            let request = self.request(&piece.load);
+            work.push(Box::pin(async move {
+                let answer = request.await;
+                Done::Sent(piece, answer)
+            }));
+        }
+        if !self.dispatcher.is_paused() {
+            self.send_limited(work);
+        }
+        self.keep_aside(work);
+    }
+
+    /// One request with one push. None: the process ends before there is an answer.
+    pub(super) fn request(&self, cargo: &Cargo) -> impl Future<Output = Option<Answer>> + use<> {
+        let (sender, ledger, stop) = (self.it.out.sender(), self.it.ledger.clone(), self.it.stop.clone());
+        let (body, items, last_seq) = (cargo.push.body.clone(), cargo.push.items, cargo.seqs.end.saturating_sub(1));
+        async move {
+            let begun = Instant::now();
+            let (answer, bytes) = unless_stopped(&stop, sender.send(body)).await?;
+            ledger.requested(Request {
+                signal: ledger.signal,
+                status: answer.status(),
+                seconds: begun.elapsed().as_secs_f64(),
+                bytes,
+                items,
+                age_s: None,
+                last_seq,
+            });
+            Some(answer)
+        }
+    }
+
+    fn keep_aside(&mut self, work: &mut Work) {
+        if self.aside.0.is_empty() || self.is_keeping {
+            return;
+        }
+        self.is_keeping = true;
+        let (items, batches) = std::mem::take(&mut self.aside);
+        let (quarantine, ledger, stop) = (self.it.quarantine.clone(), self.it.ledger.clone(), self.it.stop.clone());
+        work.push(Box::pin(async move {
+            let is_synced = keep_all(&quarantine, &ledger, &stop, &items).await;
+            Done::Kept(items, batches, is_synced)
+        }));
+    }
+
+    /// Records that go to quarantine; their batch waits until they are synced there.
+    pub(super) fn put_aside(&mut self, item: QuarantineItem, batch: u64) {
+        self.it.ledger.rejected(item.reason, item.items, item.text(), item.labels());
+        self.belt.hold(batch);
+        self.aside.0.push(item);
+        self.aside.1.push(batch);
+    }
+
+    /// Until something is done, due or new.
+    async fn wait(&mut self, work: &mut Work) {
+        let now = Instant::now();
+        let nothing_waits = self.dispatcher.is_empty() && self.limited.iter().all(Limited::is_over);
+        if nothing_waits && self.open.is_none() && work.is_empty() {
+            self.it.ledger.idle();
+        }
+        let closing = self.closing.due(&self.it.joiner).filter(|_| self.caught_up);
+        let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.belt.len() < BELT_MAX;
+        let reads = self.look_at.filter(|_| can_read);
+        let is_paused = self.dispatcher.is_paused();
+        let limited = self.limited.iter().filter_map(|limited| limited.due()).min().filter(|_| !is_paused);
+        let reports = (is_paused || self.reported.is_some()).then(|| now + REPORT_EVERY);
+        let due = [self.dispatcher.wakes(now), reads, limited, reports].into_iter().flatten().min();
+        let timer = async |at: Option<Instant>| match at {
+            Some(at) => tokio::time::sleep_until(at.into()).await,
+            None => std::future::pending().await,
+        };
+        let waits_for_more = self.caught_up && self.look_at.is_none();
+        let it = &mut self.it;
+        tokio::select! {
+            _ = it.stop.changed() => {}
+            Some(done) = work.next(), if !work.is_empty() => self.done(done),
+            () = timer(due) => {}
+            () = timer(closing) => self.closing.append(&it.log, now_ns()),
+            _ = it.rounds.changed(), if waits_for_more => {
+                let enough = it.log.waiting(&it.id).bytes >= BATCH_BYTES as u64;
+                let linger = LINGER.mul_f64(1.0 + self.last_batch as f64 / LINGER_BYTES as f64).min(LINGER_MAX);
+                self.look_at = Some(if enough { now } else { now + linger });
+            }
+        }
+    }
+
+    fn done(&mut self, done: Done) {
+        match done {
+            Done::Sent(_, None) | Done::SentLimited(_, _, None) | Done::Kept(_, _, false) => {}
+            Done::Sent(piece, Some(answer)) => self.answered(piece, answer),
+            Done::SentLimited(number, cargo, Some(answer)) => self.answered_limited(number, cargo, answer),
+            Done::Kept(items, batches, true) => {
+                self.is_keeping = false;
+                for (item, batch) in items.into_iter().zip(batches) {
+                    self.belt.finish(batch, Counts::quarantined(item.reason, item.items, item.bytes()));
+                }
+            }
+        }
+    }
+
+    fn answered(&mut self, piece: Piece<Cargo>, answer: Answer) {
+        let (reply, reason, text) = match &answer {
+            Answer::Stored { .. }
+            | Answer::Discarded { .. }
+            | Answer::PartlyStored { .. }
+            | Answer::RetryStreams { .. } => (Reply::Accepted, "", String::new()),
+            Answer::TooLarge { text } => (Reply::TooLarge, "too_large", text.clone()),
+            Answer::Refused { reason, text, .. } => (Reply::Rejected, *reason, text.clone()),
+            Answer::Retry { status, after, text } => {
+                let kind: String = text.chars().filter(|c| !c.is_numeric()).collect();
+                let failure = failure(*status, text);
+                let reply = Reply::Failed { failure, after: *after, text: xxh3_64(kind.as_bytes()) };
+                (reply, "server_error", text.clone())
+            }
+        };
+        match self.dispatcher.answered(piece, reply, Instant::now(), fastrand::f64()) {
+            Settled::Accepted(cargo) => {
+                self.it.ledger.succeeded();
+                self.accepted(cargo, answer);
+            }
+            Settled::Rejected(cargo) => self.reject(cargo, reason, &text),
+            Settled::Waits => {}
+        }
+        if matches!(reply, Reply::Failed { .. }) {
+            let now = Instant::now();
+            let pause = self.dispatcher.wakes(now).map_or(Duration::ZERO, |at| at.duration_since(now));
+            if self.warned.is_none_or(|at| now.duration_since(at) >= WARN_EVERY) {
+                self.warned = Some(now);
+                let (destination, signal) = (&self.it.id, self.it.signal);
+                tracing::warn!(%destination, %signal, error = text, "push failed, will retry");
+            }
+            self.it.ledger.failed(text, pause);
+        }
+    }
+
+    /// All of it, or a part, is the destination's now.
+    pub(super) fn accepted(&mut self, cargo: Cargo, answer: Answer) {
+        let batch = cargo.batch;
+        let (id, signal, seq) = (&self.it.id, self.it.signal, cargo.seqs.start);
+        match answer {
+            Answer::Stored { rejected, text } if rejected > 0 => {
+                let items = rejected.min(cargo.push.items);
+                let item = QuarantineItem::new(id, signal, seq, "partly_stored", &text, self.it.out.format())
+                    .with_labels(cargo.from())
+                    .with_payload(cargo.push.body.clone(), items);
+                self.put_aside(item, batch);
+            }
+            Answer::Discarded { text } => {
+                self.it.ledger.rejected(BLOCKED, cargo.push.items, &text, &cargo.from());
+                self.belt.count(batch, Counts::dropped(BLOCKED, cargo.push.items));
+            }
+            Answer::PartlyStored { said, text } | Answer::RetryStreams { said, text, .. } => {
+                self.partly_stored(&cargo, &said, &text);
+            }
+            _ => {}
+        }
+        self.belt.count(batch, Counts::sent(cargo.push.bytes()));
+        self.settle(&cargo);
+    }
+
+    /// Loki has stored the entries that its answer does not name.
+    fn partly_stored(&mut self, cargo: &Cargo, said: &str, text: &str) {
+        let push = (cargo.form == Form::Loki).then(|| Pushed::read(&cargo.push.body)).flatten();
+        let Some(push) = push else {
+            return self.aside_of(cargo, "partly_stored", text, cargo.push.body.clone(), cargo.push.items);
+        };
+        for Rejected { reason, text, entries } in rejected(&push, said) {
+            // Loki writes a line for each entry.
+            let text = one_line(text.lines().next().unwrap_or_default().as_bytes());
+            let select = |change: Change<'_>| push.select(change, |number| entries.contains(&number));
+            let again = match reason {
+                TOO_FAR_BEHIND if !cargo.is_late => {
+                    let node = self.it.node.clone();
+                    select(Change { label: Some((LATE, &node)), ..Change::default() })
+                        .map(|push| cargo.part(push).late())
+                }
+                NO_METADATA => {
+                    if self.it.out.leave_out_metadata() {
+                        let destination = &self.it.id;
+                        tracing::warn!(%destination, answer = text, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
+                    }
+                    self.belt.count(cargo.batch, Counts { cut: entries.len() as u64, ..Counts::default() });
+                    select(Change { without_metadata: true, ..Change::default() }).map(|push| cargo.part(push))
+                }
+                STREAM_RATE | STREAM_LIMIT => {
+                    if let Some(rate) = stream_rate(said) {
+                        self.it.out.learn_stream_rate(rate);
+                    }
+                    if let Some(push) = select(Change::default()) {
+                        let part = cargo.part(push);
+                        self.limit(part, stream_rate(said), &text);
+                    }
+                    continue;
+                }
+                _ => None,
+            };
+            match again {
+                Some(cargo) => self.dispatcher.push(cargo),
+                None => {
+                    if let Some(push) = select(Change::default()) {
+                        let part = cargo.part(push);
+                        self.reject(part, reason, &format!("HTTP 400: {text}"));
+                    }
+                }
+            }
+        }
+    }
+
+    /// A push goes to quarantine as it is.
+    pub(super) fn reject(&mut self, cargo: Cargo, reason: &'static str, text: &str) {
+        self.aside_of(&cargo, reason, text, cargo.push.body.clone(), cargo.push.items);
+        self.settle(&cargo);
+    }
+
+    fn aside_of(&mut self, cargo: &Cargo, reason: &'static str, text: &str, payload: bytes::Bytes, items: u64) {
+        let item =
+            QuarantineItem::new(&self.it.id, self.it.signal, cargo.seqs.start, reason, text, self.it.out.format())
+                .with_labels(cargo.from())
+                .with_payload(payload, items);
+        self.put_aside(item, cargo.batch);
+    }
+
+    /// One part of a push is done with.
+    fn settle(&mut self, cargo: &Cargo) {
+        if cargo.settle() {
+            self.belt.finish(cargo.batch, Counts::default());
+        }
+    }
+
+    /// Records that the destination fails on and an operator wants out of the way, and those that are over its `at_most`.
+    fn give_up(&mut self) {
+        if !self.dispatcher.is_retrying() && self.it.ledger.takes_set_aside() {
+            for cargo in self.dispatcher.remove(|_, failures| failures.tries() > 0) {
+                self.reject(cargo, SET_ASIDE, "set aside by an operator while the destination failed on it");
+            }
+        }
+        let floor = self.it.ledger.floor();
+        for cargo in self.dispatcher.remove(|cargo, _| cargo.seqs.end <= floor) {
+            self.belt.count(cargo.batch, Counts::dropped(AT_MOST, cargo.push.items));
+            self.settle(&cargo);
+        }
+    }
+
+    fn step(&mut self) {
+        if let Some(step) = self.belt.step() {
+            self.it.ledger.pass(&self.it.log, &step);
+        }
+    }
+
+    /// What the destination fails on and limits, for people.
+    fn report(&mut self) {
+        let now = Instant::now();
+        if self.reported.is_some_and(|at| now.duration_since(at) < REPORT_EVERY) {
+            return;
+        }
+        let suspects = self.dispatcher.suspect().map(|(cargo, since, others_accepted)| Suspects {
+            records: cargo.push.items,
+            from: cargo.from(),
+            text: self.it.ledger.health().last_error.map_or(String::new(), |error| error.text),
+            since_ms: (now_ns() / 1_000_000).saturating_sub(now.duration_since(since).as_millis() as u64),
+            others_accepted,
+        });
+        if suspects.is_none() && self.dispatcher.is_retrying() {
+            return;
+        }
+        let is_quiet = suspects.is_none() && self.limited.is_empty();
+        if is_quiet && self.reported.is_none() {
+            return;
+        }
+        self.it.ledger.suspects(suspects);
+        self.it.ledger.limited(self.limited.iter().flat_map(|limited| limited.streams().cloned()).collect());
+        self.reported = (!is_quiet).then_some(now);
+    }
+}

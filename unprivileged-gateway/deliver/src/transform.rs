@@ -1,0 +1,404 @@
+//! From log records to requests: the pure half of a destination.
+//!
+//! The same records and the same configuration give the same entries, whenever and however often they are asked for: a retry, a part of a
+//! batch and a start after a crash all come through here. Only which streams share a push follows from how busy they are.
+
+use crate::loki::StreamRates;
+use crate::otlp::REQUEST_BYTES;
+use crate::pyroscope::Packer;
+use crate::pyroscope_ingest;
+use bytes::Bytes;
+use model::attributes::{self, splice};
+use model::chunk::FileLabels;
+use model::chunk::join::{self, Joiner, Line};
+use model::chunk::otlp::Requests;
+use model::envelope::{Kind, Sidecar};
+use model::labels::Labels;
+use model::loki::{Encoder, Filled, LineAdded, Packing, Place};
+use model::otlp;
+use model::signal::Signal;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Instant;
+use store::QuarantineItem;
+use store::frame_codec::{self, Letter};
+use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
+use telemetry::now_ns;
+use wal::{DestinationId, Frame};
+
+/// What one round of pushes holds before it is sent, however large a request was. Unit: uncompressed bytes.
+const PUSH_BYTES: usize = 4 << 20;
+/// Lines that a round may put aside before it ends: each holds a payload of its own.
+const BAD_MAX: usize = 4 << 10;
+/// What a line of a file grows by on its way into a request. Unit: bytes.
+const LINE_OVERHEAD_BYTES: usize = 64;
+/// What the names of a pod take, roughly. Unit: bytes.
+const NAMES_BYTES: usize = 512;
+
+/// A part of a batch to be sent: frames by index, and which streams of them (all, if it does not say).
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub(super) frames: Range<usize>,
+    pub(super) streams: Option<BTreeSet<String>>,
+}
+
+/// A request: its bytes, and which part of the batch it was made of.
+#[derive(Clone, Debug)]
+pub(super) struct Push {
+    pub(super) body: Bytes,
+    /// Size before compression.
+    pub(super) raw_bytes: usize,
+    pub(super) items: u64,
+    /// Label text of each stream; empty for OTLP.
+    pub(super) streams: Vec<String>,
+    pub(super) frames: Range<usize>,
+}
+
+impl Push {
+    pub(super) fn bytes(&self) -> u64 {
+        self.body.len() as u64
+    }
+
+    pub(super) fn from_loki(push: model::loki::Push, frames: Range<usize>) -> Push {
+        let model::loki::Push { body, entries, raw_bytes, streams } = push;
+        Push { body: body.into(), raw_bytes, items: entries.into(), streams, frames }
+    }
+}
+
+/// One round of a part: its pushes hold different streams and may go at once; the next round comes after them.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    pub(super) pushes: Vec<Push>,
+    /// Records that can never be sent as they are.
+    pub(super) bad: Vec<QuarantineItem>,
+    /// Streams of `held` that were met and left out.
+    pub(super) met_held: BTreeSet<String>,
+    /// Lines whose end was cut off.
+    pub(super) cut: u64,
+    /// Samples of scraped series, which OTLP backends do not get.
+    pub(super) series: u64,
+}
+
+/// How far a part has been made into rounds. A part is walked once; only one round of it is in memory at a time.
+pub(super) struct Walk {
+    part: Part,
+    /// The next frame, and where in it; the end of the part's frames once everything has been made into rounds.
+    at: usize,
+    place: Place,
+    /// The same for a request that goes out as OTLP.
+    resource: attributes::Place,
+    /// Lines of files that are open, and where in a chunk the next one begins.
+    joiner: Joiner,
+    lines: Option<join::Walk>,
+}
+
+impl Walk {
+    /// `joiner`: as it is in front of the part's first frame.
+    pub(super) fn new(part: Part, joiner: Joiner) -> Walk {
+        let (place, resource) = Default::default();
+        Walk { at: part.frames.start, place, resource, part, joiner, lines: None }
+    }
+
+    /// Lines that are open behind what has been walked.
+    pub(super) fn into_joiner(self) -> Joiner {
+        self.joiner
+    }
+
+    /// Whether the frame is not yet used up; if it is, the next one comes.
+    fn step(&mut self, more: bool) {
+        if !more {
+            (self.at, self.lines) = (self.at + 1, None);
+            (self.place, self.resource) = Default::default();
+        }
+    }
+}
+
+/// For whom the records are: what it has already, it does not get again.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) id: &'a DestinationId,
+    pub(super) signal: Signal,
+    pub(super) files: &'a FileLabels,
+}
+
+impl Reader<'_> {
+    /// Records of a batch that are not for this destination. Those that another gateway has sent to it, before it left, are.
+    pub(super) fn left_out(self, frames: &[Frame]) -> u64 {
+        let is_left_out = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
+        frames.iter().filter(is_left_out).map(|f| u64::from(f.items)).sum()
+    }
+
+    fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
+        QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
+            .with_payload(frame_codec::whole(frame), u64::from(frame.items))
+    }
+
+    /// Takes note of frames that are not to be sent (again): lines that begin in them may end in later ones.
+    pub(super) fn skim(self, joiner: &mut Joiner, frames: &[Frame]) {
+        for frame in frames.iter().filter(|f| !f.is_done(self.id)) {
+            if let Some(chunk) = Chunk::open(frame) {
+                chunk.skim(joiner);
+            }
+        }
+    }
+
+    /// OTLP: requests laid end to end, up to the size every receiver takes. None: the part is done.
+    pub(super) fn otlp(self, frames: &[Frame], walk: &mut Walk) -> Option<Round> {
+        if walk.at >= walk.part.frames.end {
+            return None;
+        }
+        let mut out = Round::default();
+        let (mut open, mut size, mut made) = (Vec::new(), 0, 0);
+        while walk.at < walk.part.frames.end && made < PUSH_BYTES {
+            let (i, frame) = (walk.at, &frames[walk.at]);
+            let mut parts = Vec::new();
+            let more = !frame.is_done(self.id) && self.requests(frame, walk, &mut parts, &mut out);
+            // Of a frame that `process` has emptied there is nothing to send.
+            for (body, items) in parts.into_iter().filter(|(body, _)| !body.is_empty()) {
+                made += body.len();
+                if !open.is_empty() && size + body.len() > REQUEST_BYTES {
+                    out.pushes.extend(joined(std::mem::take(&mut open)));
+                    size = 0;
+                }
+                size += body.len();
+                open.push(Push { raw_bytes: body.len(), body, items, streams: Vec::new(), frames: i..i + 1 });
+            }
+            walk.step(more);
+        }
+        out.pushes.extend(joined(open));
+        Some(out)
+    }
+
+    /// The requests that one frame becomes. True: there is more of it.
+    fn requests(self, frame: &Frame, walk: &mut Walk, parts: &mut Vec<(Bytes, u64)>, out: &mut Round) -> bool {
+        match frame_codec::open(frame) {
+            Ok(Letter { kind: Kind::OtlpLogs | Kind::LogChunk, .. }) if self.signal == Signal::Logs => {}
+            Ok(Letter { kind: Kind::Series, .. }) => {
+                out.series += u64::from(frame.items);
+                return false;
+            }
+            Ok(Letter { sidecar, raw, .. }) => return self.named(frame, &sidecar, &raw, walk, parts, out),
+            Err(e) => {
+                out.bad.push(self.malformed(frame, &e.to_string()));
+                return false;
+            }
+        };
+        let Some(chunk) = Chunk::open(frame) else { return false };
+        let (mut made, mut bytes) = (Requests::default(), 0);
+        let mut cut = 0;
+        let mut take = |line: Line<'_>| {
+            cut += u64::from(line.cut || line.text.len() > OTLP_LINE_BYTES);
+            let full = made.add(&line, self.files, OTLP_LINE_BYTES, REQUEST_BYTES);
+            bytes += line.text.len() + LINE_OVERHEAD_BYTES;
+            parts.extend(full.map(|r| (r.body.into(), u64::from(r.items))));
+            bytes < PUSH_BYTES
+        };
+        let more = chunk.walk(&mut walk.joiner, &mut walk.lines, &mut take);
+        parts.extend(made.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
+        out.cut += cut;
+        match chunk.otlp().filter(|_| !more) {
+            Some(raw) => self.named(frame, &chunk.sidecar, raw, walk, parts, out),
+            None => more,
+        }
+    }
+
+    /// A request as it came, or with the names of the pods behind it; then in pieces, if it is too large for one request with them.
+    /// True: there is more of it.
+    fn named(
+        self,
+        frame: &Frame,
+        sidecar: &Sidecar,
+        raw: &Bytes,
+        walk: &mut Walk,
+        parts: &mut Vec<(Bytes, u64)>,
+        out: &mut Round,
+    ) -> bool {
+        if sidecar.resources.is_empty() {
+            parts.push((raw.clone(), u64::from(frame.items)));
+            return false;
+        }
+        let (mut place, mut made) = (Some(walk.resource), 0);
+        while let Some(from) = place.filter(|_| made < PUSH_BYTES) {
+            let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + NAMES_BYTES);
+            match splice(raw, &sidecar.resources, from, REQUEST_BYTES, &mut body) {
+                Ok(next) => place = next,
+                Err(fault) => {
+                    out.bad.push(self.malformed(frame, fault.text()));
+                    return false;
+                }
+            }
+            made += body.len();
+            let whole = from == attributes::Place::default() && place.is_none();
+            let items = if whole { frame.items } else { self.count(&body) };
+            parts.push((body.into(), u64::from(items)));
+        }
+        walk.resource = place.unwrap_or_default();
+        place.is_some()
+    }
+
+    /// Records in a piece of a request.
+    fn count(self, request: &[u8]) -> u32 {
+        let kind = match self.signal {
+            Signal::Traces => otlp::Request::Traces,
+            Signal::Metrics => otlp::Request::Metrics,
+            Signal::Logs | Signal::Profiles => otlp::Request::Logs,
+        };
+        otlp::check(kind, request).map_or(0, |counts| counts.items)
+    }
+
+    /// Pyroscope: a push for each profile, in one round. None: the part is done.
+    ///
+    /// Of a push with several profiles Pyroscope stores the good ones and rejects the whole; sent again, they would count twice.
+    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], walk: &mut Walk) -> Option<Round> {
+        let range = walk.at..walk.part.frames.end;
+        walk.at = range.end;
+        if range.is_empty() {
+            return None;
+        }
+        let mut out = Round::default();
+        for i in range.filter(|i| !frames[*i].is_done(self.id)) {
+            let frame = &frames[i];
+            let items = u64::from(frame.items);
+            let push = |body: Vec<u8>, raw_bytes, streams| Push {
+                body: body.into(),
+                raw_bytes,
+                items,
+                streams,
+                frames: i..i + 1,
+            };
+            let Letter { sidecar, raw, .. } = match frame_codec::open(frame) {
+                Ok(letter) if letter.kind == Kind::Pprof => letter,
+                Ok(Letter { kind: Kind::Ingest, sidecar, raw }) => {
+                    let body = pyroscope_ingest::seal(&sidecar.enrichment, &raw);
+                    out.pushes.push(push(
+                        body,
+                        raw.len(),
+                        pyroscope_ingest::application(&sidecar.enrichment).into_iter().collect(),
+                    ));
+                    continue;
+                }
+                Ok(_) => {
+                    out.bad.push(self.malformed(frame, "it is no profile"));
+                    continue;
+                }
+                Err(e) => {
+                    out.bad.push(self.malformed(frame, &e.to_string()));
+                    continue;
+                }
+            };
+            let labels = to.labels(&sidecar.enrichment);
+            let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
+            if let Err(offence) = to.judge(&labels, &raw) {
+                out.bad.push(
+                    QuarantineItem::new(self.id, self.signal, frame.seq, offence.reason, &offence.detail, "pprof")
+                        .with_labels(shown)
+                        .with_payload(raw, items),
+                );
+                continue;
+            }
+            let mut request = Vec::new();
+            to.put(&mut request, frame, &labels, &raw);
+            out.pushes.push(push(request, Packer::length(&raw), vec![shown]));
+        }
+        Some(out)
+    }
+
+    /// Loki: frames until a round is full, which a large request alone can do several times. None: the part is done.
+    pub(super) fn loki(
+        self,
+        encoder: &mut Encoder,
+        rates: &mut StreamRates,
+        frames: &[Frame],
+        walk: &mut Walk,
+        held: &BTreeSet<String>,
+    ) -> Option<Round> {
+        if walk.at >= walk.part.frames.end {
+            return None;
+        }
+        let mut out = Round::default();
+        while walk.at < walk.part.frames.end {
+            let frame = &frames[walk.at];
+            let more = !frame.is_done(self.id) && self.encode(encoder, frame, walk, &mut out);
+            walk.step(more);
+            if more || encoder.bytes() >= PUSH_BYTES {
+                break;
+            }
+        }
+        let met = RefCell::new(BTreeSet::new());
+        let keep = |labels: &str| match (held.contains(labels), &walk.part.streams) {
+            (true, _) => {
+                met.borrow_mut().insert(labels.to_owned());
+                false
+            }
+            (false, Some(only)) => only.contains(labels),
+            (false, None) => true,
+        };
+        let rates = RefCell::new(rates);
+        let alone = |stream: Filled<'_>| rates.borrow_mut().is_alone(stream, Instant::now(), now_ns());
+        let frames = &walk.part.frames;
+        let pushes = encoder.finish(&Packing { keep: &keep, alone: &alone });
+        out.pushes = pushes.into_iter().map(|push| Push::from_loki(push, frames.clone())).collect();
+        out.met_held = met.into_inner();
+        Some(out)
+    }
+
+    /// One frame into the encoder, from where the walk stands. True: the encoder is full and there is more of the frame.
+    fn encode(self, encoder: &mut Encoder, frame: &Frame, walk: &mut Walk, out: &mut Round) -> bool {
+        let chunk = match Chunk::read(frame) {
+            Ok(chunk) => chunk,
+            Err(e) => {
+                out.bad.push(self.malformed(frame, &e.to_string()));
+                return false;
+            }
+        };
+        let Round { bad, cut, .. } = &mut *out;
+        let mut take = |line: Line<'_>| {
+            match encoder.add_line(&line) {
+                LineAdded::Entry { cut: was } => *cut += u64::from(was),
+                LineAdded::Refused(why) => bad.push(self.refused(frame, &line, &why)),
+            }
+            encoder.bytes() < PUSH_BYTES && bad.len() < BAD_MAX
+        };
+        if chunk.walk(&mut walk.joiner, &mut walk.lines, &mut take) {
+            return true;
+        }
+        let Some(raw) = chunk.otlp() else { return false };
+        let added = encoder.add_from(frame.seq, &chunk.sidecar, raw, walk.place, PUSH_BYTES);
+        out.cut += u64::from(added.cut);
+        if let Some(e) = added.malformed {
+            out.bad.push(self.malformed(frame, &e.to_string()));
+        }
+        for offender in added.offenders {
+            let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
+            out.bad.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
+        }
+        walk.place = added.next.unwrap_or_default();
+        added.next.is_some()
+    }
+
+    /// A line that Loki would not take, as an OTLP request of its own: it can be sent again once the limit is raised.
+    fn refused(self, frame: &Frame, line: &Line<'_>, why: &model::loki::RefusedLine) -> QuarantineItem {
+        let mut made = Requests::default();
+        made.add(line, self.files, OTLP_LINE_BYTES, usize::MAX);
+        let body = made.finish(self.files).map(|r| r.body).unwrap_or_default();
+        QuarantineItem::new(self.id, self.signal, frame.seq, why.reason, &why.detail, "otlp")
+            .with_labels(why.labels.to_string())
+            .with_payload(body.into(), 1)
+    }
+}
+
+fn joined(mut parts: Vec<Push>) -> Option<Push> {
+    if parts.len() <= 1 {
+        return parts.pop();
+    }
+    let frames = parts.first()?.frames.start..parts.last()?.frames.end;
+    let mut body = Vec::with_capacity(parts.iter().map(|p| p.body.len()).sum());
+    parts.iter().for_each(|p| body.extend_from_slice(&p.body));
+    let items = parts.iter().map(|p| p.items).sum();
+    Some(Push { raw_bytes: body.len(), body: body.into(), items, streams: Vec::new(), frames })
+}
+
+#[cfg(test)]
+#[path = "transform_tests.rs"]
+mod tests;

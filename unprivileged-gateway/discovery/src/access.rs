@@ -1,0 +1,53 @@
+//! What is shown to a target, and how the target is checked.
+
+use config::{Secret, SecretSource};
+use net::oauth2::OAuth2;
+use std::path::PathBuf;
+
+/// Credentials and certificates towards one job's targets. The default shows nothing and trusts the system's authorities.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    pub credential: Credential,
+    pub tls: Tls,
+    /// `http://` or `https://` URL of a proxy that requests go through.
+    pub proxy: Option<String>,
+}
+
+/// What goes into the header `Authorization`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Credential {
+    #[default]
+    None,
+    Basic {
+        user: String,
+        password: SecretSource,
+    },
+    /// `SCHEME TOKEN`; the scheme is usually `Bearer`.
+    Token {
+        scheme: String,
+        token: SecretSource,
+    },
+    OAuth2(Box<OAuth2>),
+}
+
+/// How a target's certificate is checked, and ours.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tls {
+    pub ca: Option<Pem>,
+    pub cert: Option<Pem>,
+    pub key: Option<Pem>,
+    /// Name to expect in the certificate, where it differs from the host dialled.
+    pub server_name: Option<String>,
+    /// Takes any certificate.
+    pub insecure: bool,
+    /// `TLS12` or `TLS13`; older ones are not spoken.
+    pub min_version: Option<String>,
+    pub max_version: Option<String>,
+}
+
+/// Certificates or a key, from a file that is read when it has changed, or from a Secret or ConfigMap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pem {
+    File(PathBuf),
+    Text(Secret),
+}

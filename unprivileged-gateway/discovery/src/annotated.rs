@@ -1,0 +1,226 @@
+//! Pods that ask to be scraped: annotations `prometheus.io/...`.
+//!
+//! A house that puts its own sign at the door: it says at which door to knock and on which floor to ask, and it can speak for itself
+//! only. So the pod's own address is dialled and no other, nothing is shown to it (no credential, no certificate), and it is not followed
+//! anywhere else.
+//!
+//! | annotation | effect |
+//! |---|---|
+//! | `prometheus.io/scrape` | `"true"`: scraped |
+//! | `prometheus.io/port` | this port alone; otherwise every TCP port that the containers declare, or else 80 (443) |
+//! | `prometheus.io/scheme`, `path`, `param_NAME` | `http` or `https`; the path; a parameter of the query |
+//!
+//! One address is one target, whatever the number of containers: the label `container` names the one that declares the port, and is
+//! missing where none does. Pods that have ended are not asked.
+
+use crate::kubernetes_labels::{Identified, Identity, Memory, PodPort, dialled, sanitised};
+use crate::monitor::Shelf;
+use crate::relabel::Source;
+use crate::{Access, Job, Preset, Settings};
+use model::labels::Editor;
+use model::relabel::{Rule, Rules};
+use pods::object::Pod;
+use std::sync::Arc;
+
+/// Label `job` of these targets: what Alloy gives them where its component bears this name.
+pub const JOB: &str = "prometheus.scrape.annotated_pods";
+
+/// Annotated pods, and what is remembered of them from one round to the next.
+#[derive(Debug)]
+pub struct AnnotatedPods {
+    settings: Arc<Settings>,
+    preset: Arc<Preset>,
+    exclude_apps: Vec<String>,
+    rules: Rules,
+    memory: Memory,
+    job: Option<Arc<Job>>,
+}
+
+impl AnnotatedPods {
+    /// `exclude_apps`: pods whose label `app.kubernetes.io/name` or `app` is one of these are left out.
+    pub fn new(settings: Settings, exclude_apps: Vec<String>) -> AnnotatedPods {
+        let settings = shy(settings);
+        AnnotatedPods {
+            preset: Preset::new(JOB, &settings).into(),
+            settings: settings.into(),
+            exclude_apps,
+            rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
+            memory: Memory::default(),
+            job: None,
+        }
+    }
+
+    /// The job `annotated_pods`; the one of the last round if nothing changed.
+    pub fn job(&mut self, pods: &Shelf<Pod>) -> Arc<Job> {
+        let found = pods.iter().filter(|pod| !is_one_of(pod, &self.exclude_apps)).flat_map(doors);
+        let collector = self.memory.round(found, &self.preset, &self.rules, self.settings.keep_dropped);
+        let job = collector.into_job("annotated_pods".into(), self.settings.clone());
+        let job = self.job.take().filter(|before| before.is(&job)).unwrap_or_else(|| Arc::new(job));
+        self.job = Some(job.clone());
+        job
+    }
+}
+
+fn is_one_of(pod: &Pod, apps: &[String]) -> bool {
+    let names = ["app.kubernetes.io/name", "app"].map(|label| pod.meta.labels.get(label));
+    names.into_iter().flatten().any(|name| apps.contains(name))
+}
+
+/// Settings for targets that named themselves.
+pub(super) fn shy(settings: Settings) -> Settings {
+    Settings { access: Arc::new(Access::default()), follow_redirects: false, only_addresses: true, ..settings }
+}
+
+/// Rules that copy meta labels to labels.
+pub(super) fn copies(from: &[&str], to: &[&str]) -> Rules {
+    let copy = |(from, to): (&&str, &&str)| Rule {
+        source_labels: vec![format!("__meta_kubernetes_{from}")],
+        target_label: (*to).to_owned(),
+        ..Rule::default()
+    };
+    // Names of our own; a test reads the result.
+    Rules::new(&from.iter().zip(to).map(copy).collect::<Vec<_>>()).unwrap_or_default()
+}
+
+/// An annotation by the name that it has as a meta label: `prometheus.io/scrape` is `prometheus_io_scrape`.
+pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    let found = pod.meta.annotations.iter().find(|(key, _)| key.len() == name.len() && sanitised(key) == name);
+    found.map(|(_, value)| value.as_str())
+}
+
+/// One address of a pod that asks to be scraped.
+#[derive(Debug)]
+struct Door {
+    at: PodPort,
+    /// None: the scheme's own.
+    port: Option<u16>,
+}
+
+impl Identified for Door {
+    fn identity(&self) -> Identity {
+        self.at.identity()
+    }
+}
+
+impl Source for Door {
+    fn describe(&self, labels: &mut Editor) {
+        self.at.describe(labels);
+        let pod = &self.at.pod;
+        if let Some(ip) = pod.ips.first() {
+            let mut address = String::new();
+            dialled(*ip, self.port, &mut address);
+            labels.set("__address__", &address);
+        }
+        if let Some(scheme @ ("http" | "https")) = annotation(pod, "prometheus_io_scheme") {
+            labels.set("__scheme__", scheme);
+        }
+        if let Some(path) = annotation(pod, "prometheus_io_path") {
+            labels.set("__metrics_path__", path);
+        }
+        for (key, value) in &pod.meta.annotations {
+            if let Some(name) = key.strip_prefix("prometheus.io/param_") {
+                labels.set(&format!("__param_{name}"), value);
+            }
+        }
+    }
+}
+
+/// The doors of one pod: none unless it asks.
+fn doors(pod: &Arc<Pod>) -> Vec<Door> {
+    let ended = matches!(pod.phase.as_str(), "Succeeded" | "Failed");
+    if ended || pod.ips.is_empty() || annotation(pod, "prometheus_io_scrape") != Some("true") {
+        return Vec::new();
+    }
+    if let Some(port) = annotation(pod, "prometheus_io_port").and_then(|port| port.parse().ok()) {
+        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::nowhere(pod));
+        return vec![Door { at, port: Some(port) }];
+    }
+    let declared = PodPort::all(pod, None).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
+    let mut doors: Vec<Door> = Vec::new();
+    for at in declared.filter(|at| pod.containers.get(at.container).is_some_and(|container| !container.init)) {
+        let port = at.port().map(|port| port.number);
+        if doors.iter().all(|door| door.port != port) {
+            doors.push(Door { at, port });
+        }
+    }
+    if doors.is_empty() {
+        doors.push(Door { at: PodPort::nowhere(pod), port: None });
+    }
+    doors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitor::fixtures::{container, map, pod};
+
+    const ON: (&str, &str) = ("prometheus.io/scrape", "true");
+
+    /// The targets of one pod with these annotations.
+    fn targets(annotations: &[(&str, &str)], change: impl Fn(&mut Pod)) -> Vec<String> {
+        let mut pod = pod("shop", "web-1", "10.0.0.1", &[("app", "web")]);
+        pod.meta.annotations = map(annotations);
+        change(&mut pod);
+        let mut pods = Shelf::default();
+        pods.put(pod.into());
+        let job = AnnotatedPods::new(Settings::default(), vec!["loki".to_owned()]).job(&pods);
+        assert!(!job.settings.follow_redirects && *job.settings.access == Access::default());
+        assert_eq!(job.problem, None);
+        let one = |target: &Arc<crate::Target>| {
+            assert_eq!(target.labels.get("job"), JOB);
+            let labels = ["namespace", "pod", "container"].map(|name| target.labels.get(name));
+            format!("{} {}", target.url(), labels.join(" "))
+        };
+        job.targets.iter().map(one).collect()
+    }
+
+    #[test]
+    fn a_port_that_is_named_is_one_target_in_the_container_that_declares_it() {
+        let port = |port| [ON, ("prometheus.io/port", port)];
+        assert_eq!(targets(&port("15000"), |_| {}), ["http://10.0.0.1:15000/metrics shop web-1 sidecar"]);
+        assert_eq!(targets(&port("9090"), |_| {}), ["http://10.0.0.1:9090/metrics shop web-1 app"]);
+        // Nobody declares it: no container rather than a wrong one, unless there is only one.
+        assert_eq!(targets(&port("1234"), |_| {}), ["http://10.0.0.1:1234/metrics shop web-1 "]);
+        assert_eq!(
+            targets(&port("1234"), |pod| pod.containers.truncate(1)),
+            ["http://10.0.0.1:1234/metrics shop web-1 app"]
+        );
+    }
+
+    #[test]
+    fn without_a_port_every_declared_one_is_a_target() {
+        let all = targets(&[ON], |pod| pod.containers.push(container("twin", &[("web", 8080)])));
+        let wanted = [("8080", "app"), ("9090", "app"), ("15000", "sidecar")];
+        assert_eq!(all, wanted.map(|(port, name)| format!("http://10.0.0.1:{port}/metrics shop web-1 {name}")));
+        let bare = |pod: &mut Pod| pod.containers = vec![container("app", &[])];
+        assert_eq!(targets(&[ON], bare), ["http://10.0.0.1:80/metrics shop web-1 app"]);
+        let secure = [ON, ("prometheus.io/scheme", "https")];
+        assert_eq!(targets(&secure, bare), ["https://10.0.0.1:443/metrics shop web-1 app"]);
+    }
+
+    #[test]
+    fn a_pod_says_path_and_parameters_and_never_whom_to_ask() {
+        let said = [
+            ON,
+            ("prometheus.io/port", "9090"),
+            ("prometheus.io/path", "//evil.example/x?y"),
+            ("prometheus.io/scheme", "ftp"),
+            ("prometheus.io/param_format", "a&b"),
+            ("prometheus.io/address", "evil.example"),
+        ];
+        assert_eq!(targets(&said, |_| {}), ["http://10.0.0.1:9090//evil.example/x%3Fy?format=a%26b shop web-1 app"]);
+        let port = [ON, ("prometheus.io/port", "80@evil.example")];
+        assert!(targets(&port, |_| {}).iter().all(|url| url.starts_with("http://10.0.0.1:")));
+        let six = |pod: &mut Pod| pod.ips = vec!["fd00::1".parse().expect("an address")];
+        assert_eq!(targets(&said[..2], six), ["http://[fd00::1]:9090/metrics shop web-1 app"]);
+    }
+
+    #[test]
+    fn pods_that_do_not_ask_have_ended_or_are_excluded_are_left_alone() {
+        assert!(targets(&[], |_| {}).is_empty());
+        assert!(targets(&[("prometheus.io/scrape", "yes")], |_| {}).is_empty());
+        assert!(targets(&[ON], |pod| pod.phase = "Failed".to_owned()).is_empty());
+        assert!(targets(&[ON], |pod| pod.ips.clear()).is_empty());
+        assert!(targets(&[ON], |pod| pod.meta.labels = map(&[("app.kubernetes.io/name", "loki")])).is_empty());
+    }
+}

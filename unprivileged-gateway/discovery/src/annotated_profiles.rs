@@ -1,0 +1,272 @@
+//! Pods that offer profiles: annotations `profiles.grafana.com/...`.
+//!
+//! The neighbour of [`annotated`](super::annotated), with a sign for each room: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
+//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. The sign for `cpu` holds
+//! for every configured type that has none of its own: one annotation turns on all.
+//!
+//! Each type is a job, because each has its own path. What a target returns, and what is made of it, is the puller's business.
+
+use crate::annotated::{annotation, copies, shy};
+use crate::kubernetes_labels::{Identified, Identity, Memory, PodPort, dialled};
+use crate::monitor::Shelf;
+use crate::relabel::Source;
+use crate::{Job, Jobs, Preset, Settings};
+use config::Pull;
+use model::labels::Editor;
+use model::relabel::Rules;
+use pods::object::Pod;
+use std::sync::Arc;
+
+/// A type of profile that is pulled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Profile {
+    Cpu,
+    Memory,
+    Mutex,
+    Block,
+    Goroutine,
+    Fgprof,
+}
+
+impl Profile {
+    pub const ALL: [Profile; 6] =
+        [Profile::Cpu, Profile::Memory, Profile::Mutex, Profile::Block, Profile::Goroutine, Profile::Fgprof];
+
+    /// As in annotations and in the configuration.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Profile::Cpu => "cpu",
+            Profile::Memory => "memory",
+            Profile::Mutex => "mutex",
+            Profile::Block => "block",
+            Profile::Goroutine => "goroutine",
+            Profile::Fgprof => "fgprof",
+        }
+    }
+
+    /// The label `__name__` under which Pyroscope stores it.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Profile::Cpu => "process_cpu",
+            other => other.word(),
+        }
+    }
+
+    /// Where Go's `net/http/pprof` serves it.
+    pub const fn path(self) -> &'static str {
+        match self {
+            Profile::Cpu => "/debug/pprof/profile",
+            Profile::Memory => "/debug/pprof/allocs",
+            Profile::Mutex => "/debug/pprof/mutex",
+            Profile::Block => "/debug/pprof/block",
+            Profile::Goroutine => "/debug/pprof/goroutine",
+            Profile::Fgprof => "/debug/fgprof",
+        }
+    }
+
+    /// Whether the target measures for as long as `seconds=` says, and answers then.
+    pub const fn is_timed(self) -> bool {
+        matches!(self, Profile::Cpu | Profile::Fgprof)
+    }
+}
+
+/// Pods that offer profiles, and what is remembered of them from one round to the next.
+#[derive(Debug)]
+pub struct ProfiledPods {
+    settings: Arc<Settings>,
+    rules: Rules,
+    types: Vec<Type>,
+}
+
+#[derive(Debug)]
+struct Type {
+    profile: Profile,
+    preset: Arc<Preset>,
+    memory: Memory,
+    job: Option<Arc<Job>>,
+}
+
+impl ProfiledPods {
+    /// A timed type is asked to measure for a second less than the interval; its answer takes that much longer than `settings.timeout`.
+    pub fn new(settings: Settings, types: &[Profile]) -> ProfiledPods {
+        let settings = shy(settings);
+        let one = |profile: &Profile| {
+            let mut preset = Preset::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
+            preset.path = profile.path().to_owned();
+            if profile.is_timed() {
+                let seconds = settings.interval.as_secs().saturating_sub(1).max(1);
+                preset.params.insert("seconds".to_owned(), vec![seconds.to_string()]);
+            }
+            Type { profile: *profile, preset: preset.into(), memory: Memory::default(), job: None }
+        };
+        ProfiledPods {
+            types: types.iter().map(one).collect(),
+            settings: settings.into(),
+            rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
+        }
+    }
+
+    /// The jobs `profiles/TYPE`; each the one of the last round if nothing changed in it.
+    pub fn jobs(&mut self, pods: &Shelf<Pod>) -> Jobs {
+        let (rules, settings) = (&self.rules, &self.settings);
+        let mut jobs = Jobs::new();
+        for Type { profile, preset, memory, job } in &mut self.types {
+            let found = pods.iter().flat_map(|pod| rooms(pod, *profile));
+            let id: Arc<str> = format!("profiles/{}", profile.word()).into();
+            let new = memory.round(found, preset, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
+            let new = job.take().filter(|before| before.is(&new)).unwrap_or_else(|| Arc::new(new));
+            *job = Some(new.clone());
+            jobs.insert(id, new);
+        }
+        jobs
+    }
+}
+
+/// A pod's port that serves one type of profile.
+#[derive(Debug)]
+struct Room {
+    at: PodPort,
+    port: u16,
+    profile: Profile,
+}
+
+impl Identified for Room {
+    fn identity(&self) -> Identity {
+        self.at.identity()
+    }
+}
+
+/// `profiles.grafana.com/TYPE.FIELD`, or else that of `cpu`.
+fn sign<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&'a str> {
+    let of = |profile: Profile| annotation(pod, &format!("profiles_grafana_com_{}_{field}", profile.word()));
+    of(profile).or_else(|| of(Profile::Cpu))
+}
+
+/// None unless the pod offers this type, runs, and names the port or has but one.
+fn rooms(pod: &Arc<Pod>, profile: Profile) -> Option<Room> {
+    let absent = matches!(pod.phase.as_str(), "Pending" | "Succeeded" | "Failed" | "Completed") || pod.ips.is_empty();
+    if absent || sign(pod, profile, "scrape") != Some("true") {
+        return None;
+    }
+    let mut declared = PodPort::all(pod, None).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
+    let at = if let Some(name) = sign(pod, profile, "port_name") {
+        declared.find(|at| at.port().is_some_and(|port| port.name == name))?
+    } else if let Some(port) = sign(pod, profile, "port").and_then(|port| port.parse().ok()) {
+        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::nowhere(pod));
+        return Some(Room { at, port, profile });
+    } else {
+        declared.next().filter(|_| declared.next().is_none())?
+    };
+    let port = at.port()?.number;
+    Some(Room { at, port, profile })
+}
+
+impl Source for Room {
+    fn describe(&self, labels: &mut Editor) {
+        self.at.describe(labels);
+        let pod = &self.at.pod;
+        if let Some(ip) = pod.ips.first() {
+            let mut address = String::new();
+            dialled(*ip, Some(self.port), &mut address);
+            labels.set("__address__", &address);
+        }
+        if let Some(scheme @ ("http" | "https")) = sign(pod, self.profile, "scheme") {
+            labels.set("__scheme__", scheme);
+        }
+        // A path is for one type only.
+        if let Some(path) = annotation(pod, &format!("profiles_grafana_com_{}_path", self.profile.word())) {
+            labels.set("__metrics_path__", path);
+        }
+        for (key, value) in &pod.meta.labels {
+            labels.set(&crate::kubernetes_labels::sanitised(key), value);
+        }
+        let container = pod.containers.get(self.at.container).map(|container| container.name.as_str());
+        let usual = container.map_or("unspecified".to_owned(), |name| format!("{}/{name}", pod.meta.key.namespace));
+        let named = [
+            "profiles_grafana_com_service_name",
+            "resource_opentelemetry_io_service_name",
+            "pyroscope_io_service_name",
+        ];
+        let service = named.iter().find_map(|name| annotation(pod, name)).unwrap_or(&usual);
+        labels.set("service_name", service);
+        for name in ["service_repository", "service_git_ref", "service_root_path"] {
+            if let Some(value) = annotation(pod, &format!("profiles_grafana_com_{name}")) {
+                labels.set(name, value);
+            }
+        }
+    }
+}
+
+/// The largest profile that is taken as it comes over the wire. Unit: bytes.
+pub const BODY_BYTES_MAX: u64 = 32 << 20;
+
+/// How profiles are asked for.
+pub fn settings(config: &Pull) -> Settings {
+    let mut settings = Settings { interval: config.interval, clustered: config.clustered, ..Settings::default() };
+    settings.timeout = settings.timeout.min(config.interval);
+    settings.limits.body = BODY_BYTES_MAX;
+    settings
+}
+
+/// Types by the names that the configuration gives them; `gateway check` refuses others.
+pub fn types(config: &Pull) -> Vec<Profile> {
+    Profile::ALL.into_iter().filter(|profile| config.types.iter().any(|name| name == profile.word())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitor::fixtures::{map, pod};
+
+    fn jobs(annotations: &[(&str, &str)]) -> Jobs {
+        let mut pod = pod("shop", "web-1", "10.0.0.1", &[("app", "web"), ("team.io/name", "blue")]);
+        pod.meta.annotations = map(annotations);
+        let mut pods = Shelf::default();
+        pods.put(pod.into());
+        let settings = Settings { interval: std::time::Duration::from_secs(15), ..Settings::default() };
+        ProfiledPods::new(settings, &Profile::ALL[..5]).jobs(&pods)
+    }
+
+    fn urls(annotations: &[(&str, &str)]) -> Vec<String> {
+        jobs(annotations).values().flat_map(|job| job.targets.iter().map(|target| target.url())).collect()
+    }
+
+    #[test]
+    fn one_annotation_in_either_spelling_turns_on_all_types() {
+        for on in ["profiles.grafana.com/cpu_scrape", "profiles.grafana.com/cpu.scrape"] {
+            let found = urls(&[(on, "true"), ("profiles.grafana.com/cpu.port", "9090")]);
+            let paths = ["block", "profile?seconds=14", "goroutine", "allocs", "mutex"];
+            assert_eq!(found, paths.map(|path| format!("http://10.0.0.1:9090/debug/pprof/{path}")));
+        }
+    }
+
+    #[test]
+    fn a_type_may_differ_from_the_others() {
+        let found = urls(&[
+            ("profiles.grafana.com/cpu.scrape", "true"),
+            ("profiles.grafana.com/cpu.port_name", "admin"),
+            ("profiles.grafana.com/memory.port_name", "proxy"),
+            ("profiles.grafana.com/memory.path", "/heap"),
+            ("profiles.grafana.com/memory.scheme", "https"),
+            ("profiles.grafana.com/mutex.scrape", "false"),
+            ("profiles.grafana.com/block_scrape", "false"),
+            ("profiles.grafana.com/goroutine.scrape", "false"),
+        ]);
+        assert_eq!(found, ["http://10.0.0.1:9090/debug/pprof/profile?seconds=14", "https://10.0.0.1:15000/heap"]);
+        // Two containers with three ports, and none is named.
+        assert!(urls(&[("profiles.grafana.com/cpu.scrape", "true")]).is_empty());
+    }
+
+    #[test]
+    fn a_profile_carries_the_labels_of_its_pod_and_a_service_name() {
+        let usual = [("profiles.grafana.com/cpu.scrape", "true"), ("profiles.grafana.com/cpu.port", "9090")];
+        let named = [&usual[..], &[("profiles.grafana.com/service_name", "front")]].concat();
+        for (annotations, service) in [(&usual[..], "shop/app"), (&named, "front")] {
+            let jobs = jobs(annotations);
+            let labels = &jobs["profiles/cpu"].targets[0].labels;
+            let found = ["service_name", "namespace", "pod", "container", "app", "team_io_name", "instance"];
+            let wanted = [service, "shop", "web-1", "app", "web", "blue", "10.0.0.1:9090"];
+            assert_eq!(found.map(|name| labels.get(name)), wanted);
+        }
+    }
+}

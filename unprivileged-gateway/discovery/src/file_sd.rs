@@ -1,0 +1,225 @@
+//! Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
+//!
+//! A letter tray that is looked into every few seconds. A sheet is read when it is another one than before; one that cannot be read is
+//! put aside, the last good one stays valid, and it is said which and why. Weakness: a change waits for the next look, up to
+//! [`LOOK_EVERY`]; watching the folder would miss changes on network file systems.
+
+use crate::job_template::Order;
+use crate::{Board, Jobs};
+use config::InFiles;
+use model::labels::Labels;
+use model::relabel::BadRule;
+use net::tls::Stamp;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// How often the files are looked at.
+pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Largest file that is read; ten thousand targets need about one. Unit: bytes.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+/// Most files that one pattern may name.
+const FILES_MAX: usize = 10_000;
+
+/// One entry of a file.
+#[derive(Deserialize)]
+struct Group {
+    targets: Vec<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+}
+
+/// The provider `files`.
+pub struct Files(Vec<Tray>);
+
+struct Tray {
+    order: Order,
+    paths: Vec<PathBuf>,
+    sheets: BTreeMap<PathBuf, Sheet>,
+}
+
+/// A file as it was read last.
+#[derive(Default)]
+struct Sheet {
+    stamp: Option<Stamp>,
+    /// Of the last good content.
+    found: Vec<Labels>,
+    problem: Option<String>,
+}
+
+impl Files {
+    /// Errors: a rule that `gateway check` refuses too.
+    pub fn new(jobs: &BTreeMap<String, InFiles>) -> Result<Files, BadRule> {
+        let tray = |(name, job): (&String, &InFiles)| {
+            let order = Order::new("files", name, &job.asked)?;
+            Ok(Tray { order, paths: job.paths.clone(), sheets: BTreeMap::new() })
+        };
+        jobs.iter().map(tray).collect::<Result<_, _>>().map(Files)
+    }
+
+    /// Pins up the jobs, and again whenever a file has changed.
+    pub async fn run(mut self, board: Board, mut stop: watch::Receiver<bool>) {
+        let mut before = Jobs::new();
+        loop {
+            // Files may lie on a disk that does not answer.
+            let looked = tokio::task::spawn_blocking(move || {
+                let jobs = self.look();
+                (self, jobs)
+            });
+            let Ok((files, jobs)) = looked.await else {
+                tracing::error!("the files of targets are no longer read, by a bug; the last targets stay");
+                return;
+            };
+            self = files;
+            let same = |(id, job): (&_, &_)| before.get(id).is_some_and(|old| std::sync::Arc::ptr_eq(old, job));
+            if before.len() != jobs.len() || !jobs.iter().all(same) {
+                board.publish("files", jobs.clone());
+                before = jobs;
+            }
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    fn look(&mut self) -> Jobs {
+        self.0.iter_mut().map(|tray| (tray.order.id(), tray.look())).collect()
+    }
+}
+
+impl Tray {
+    fn look(&mut self) -> std::sync::Arc<crate::Job> {
+        let mut problems = Vec::new();
+        let mut named = BTreeSet::new();
+        for path in &self.paths {
+            match matching(path) {
+                Ok(paths) => named.extend(paths),
+                Err(why) => problems.push(why),
+            }
+        }
+        // A file that is gone has no targets any more. A folder that cannot be read says nothing about its files.
+        if problems.is_empty() {
+            self.sheets.retain(|path, _| named.contains(path));
+        }
+        for path in named {
+            self.sheets.entry(path.clone()).or_default().look(&path);
+        }
+        let found = self.sheets.values().flat_map(|sheet| &sheet.found).cloned().collect();
+        problems.extend(self.sheets.values().filter_map(|sheet| sheet.problem.clone()));
+        self.order.fill(found, (!problems.is_empty()).then(|| problems.join("; ")))
+    }
+}
+
+impl Sheet {
+    fn look(&mut self, path: &Path) {
+        let stamp = Stamp::of(path);
+        if stamp.is_some() && stamp == self.stamp {
+            return;
+        }
+        self.stamp = stamp;
+        match read(path) {
+            Ok(found) => (self.found, self.problem) = (found, None),
+            Err(why) => {
+                let text = format!("{}: {why}; its last good content stays valid", path.display());
+                if self.problem.as_ref() != Some(&text) {
+                    tracing::warn!("{text}");
+                }
+                self.problem = Some(text);
+            }
+        }
+    }
+}
+
+/// The files that a path names: itself, or all that match the `*` in its last part.
+fn matching(path: &Path) -> Result<Vec<PathBuf>, String> {
+    if !path.file_name().is_some_and(|name| name.to_string_lossy().contains('*')) {
+        return Ok(vec![path.to_owned()]);
+    }
+    let folder = path.parent().unwrap_or(Path::new("."));
+    let listed =
+        std::fs::read_dir(folder).map_err(|e| format!("the folder {} cannot be read: {e}", folder.display()))?;
+    let files = listed.filter_map(Result::ok).map(|entry| entry.path()).filter(|file| is_named(path, file));
+    Ok(files.take(FILES_MAX).collect())
+}
+
+/// Whether a path, perhaps with a `*` in its last part, names this file.
+pub(super) fn is_named(path: &Path, file: &Path) -> bool {
+    let last = |path: &'_ Path| path.file_name().and_then(|name| name.to_str()).map(str::to_owned).unwrap_or_default();
+    let (pattern, name) = (last(path), last(file));
+    let fits = match pattern.split_once('*') {
+        Some((start, end)) => name.len() >= start.len() + end.len() && name.starts_with(start) && name.ends_with(end),
+        None => name == pattern,
+    };
+    fits && path.parent() == file.parent()
+}
+
+fn read(path: &Path) -> Result<Vec<Labels>, String> {
+    let text = config::text_file::read(path, FILE_BYTES_MAX).map_err(|e| e.to_string())?;
+    let json = path.extension().is_some_and(|extension| extension == "json");
+    let groups: Vec<Group> = match json {
+        true => serde_json::from_str(&text).map_err(|e| e.to_string())?,
+        false => serde_saphyr::from_str(&text).map_err(|e| e.to_string())?,
+    };
+    let from = path.display().to_string();
+    let labels = |group: &Group, target: &str| {
+        let own = group.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        Labels::new(own.chain([("__address__", target), ("__meta_filepath", from.as_str())]))
+    };
+    Ok(groups.iter().flat_map(|group| group.targets.iter().map(move |target| labels(group, target))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{Imagined, Request, load};
+
+    fn files(pattern: &Path) -> Files {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let config = folder.path().join("gateway.yaml");
+        let text = format!(
+            "storage: {{ path: /nowhere }}\nlocal_view: {{}}\nscrape: {{ files: {{ fleet: {{ paths: [ '{}' ] }} }} }}\n",
+            pattern.display()
+        );
+        std::fs::write(&config, text).expect("a file");
+        let loaded = load(&Request { files: vec![config], ..Request::default() }, &Imagined::default());
+        let loaded = loaded.unwrap_or_else(|e| panic!("{e}"));
+        Files::new(&loaded.config.scrape.expect("a section").files).expect("no rules")
+    }
+
+    fn instances(job: &crate::Job) -> Vec<String> {
+        job.targets
+            .iter()
+            .map(|target| format!("{}/{}", target.labels.get("job"), target.labels.get("instance")))
+            .collect()
+    }
+
+    #[test]
+    fn a_broken_file_keeps_its_last_targets_and_is_named_and_a_gone_one_has_none() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("a file");
+        write("a.yaml", "- targets: [ 'a:1' ]\n  labels: { job: own, __meta_x: y }\n");
+        write("b.json", r#"[{ "targets": ["b:1", "b:2"] }]"#);
+        write("c.txt", "not ours");
+        let mut files = files(&folder.path().join("*"));
+        std::fs::remove_file(folder.path().join("c.txt")).expect("it was there");
+        let job = files.0[0].look();
+        assert_eq!(instances(&job), ["own/a:1", "fleet/b:1", "fleet/b:2"]);
+        assert_eq!(
+            job.targets[0].discovered.labels().get("__meta_filepath"),
+            folder.path().join("a.yaml").display().to_string()
+        );
+        assert!(std::sync::Arc::ptr_eq(&job, &files.0[0].look()), "nothing changed, nobody reads it again");
+
+        write("b.json", r#"[{ "targets": ["b:1", "#);
+        let broken = files.0[0].look();
+        assert_eq!(instances(&broken), instances(&job));
+        assert!(broken.problem.as_deref().is_some_and(|why| why.contains("b.json") && why.contains("last good")));
+        std::fs::remove_file(folder.path().join("b.json")).expect("it was there");
+        let gone = files.0[0].look();
+        assert_eq!((instances(&gone), &gone.problem), (vec!["own/a:1".to_owned()], &None));
+    }
+}

@@ -1,0 +1,215 @@
+//! A scrape job and its targets, as providers hand them over and scrapers take them.
+//!
+//! A delivery round on one card: the houses, how often to ring, whom to let in, what to do with what is handed out. Nothing here is
+//! a reference to a source of targets: a card can be compared, kept and worked off when its writer is gone.
+
+use crate::{Access, Discovered};
+use model::labels::Labels;
+use model::relabel::Rules;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Targets that are asked in the same way ("scrape pool" in Prometheus).
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// `static/NAME`, `files/NAME`, `serviceMonitor/NAMESPACE/NAME/INDEX`, `podMonitor/...`, `annotated_pods`, `profiles/...`.
+    pub id: Arc<str>,
+    pub settings: Arc<Settings>,
+    /// After relabelling; no two have the same key.
+    pub targets: Vec<Arc<Target>>,
+    /// Targets that a rule dropped, for the page; at most [`Settings::keep_dropped`] of them.
+    pub dropped: Vec<Dropped>,
+    /// How many were dropped in all.
+    pub dropped_total: usize,
+    /// Why the job, or a part of it, is not served; for people.
+    pub problem: Option<String>,
+    /// What is served, but not as it was written, such as a timeout longer than the interval; for people.
+    pub notice: Option<String>,
+}
+
+impl Job {
+    pub fn new(id: &str, settings: Settings, targets: Vec<Arc<Target>>) -> Job {
+        Job {
+            id: id.into(),
+            settings: settings.into(),
+            targets,
+            dropped: Vec::new(),
+            dropped_total: 0,
+            problem: None,
+            notice: None,
+        }
+    }
+}
+
+impl Job {
+    /// True if nothing in this job is new: the same settings, the same targets, the same words.
+    pub fn is(&self, other: &Job) -> bool {
+        let same_settings =
+            Arc::ptr_eq(&self.settings, &other.settings) || self.problem.is_some() && self.targets.is_empty();
+        let words = |job: &Job| (job.problem.clone(), job.notice.clone(), job.dropped_total);
+        same_settings
+            && words(self) == words(other)
+            && self.targets.len() == other.targets.len()
+            && self.targets.iter().zip(&other.targets).all(|(one, other)| Arc::ptr_eq(one, other))
+            && self.dropped.iter().zip(&other.dropped).all(|(one, other)| one.discovered.is(&other.discovered))
+    }
+}
+
+/// Something to ask for numbers. [`crate::relabel`] makes them.
+///
+/// An `Arc` that is not the one of before may still hold an equal target: something changed that only [`Target::discovered`] tells.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// What every series of it carries; no name begins with `__`.
+    pub labels: Labels,
+    /// Before relabelling; takes no part in comparisons.
+    pub discovered: Discovered,
+    /// `http` or `https`.
+    pub https: bool,
+    /// `host:port`; the port is always there.
+    pub address: Arc<str>,
+    /// Path and query, beginning with `/`.
+    pub path: Arc<str>,
+    /// The job's, unless a rule wrote `__scrape_interval__`.
+    pub interval: Duration,
+    /// The job's, unless a rule wrote `__scrape_timeout__`; never longer than the interval.
+    pub timeout: Duration,
+    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*` (alloy-parity 8.2): which
+    /// node owns the target, and when in the interval it is asked.
+    pub key: u64,
+}
+
+impl PartialEq for Target {
+    fn eq(&self, other: &Target) -> bool {
+        let asked = |target: &Target| (target.key, target.https, target.interval, target.timeout);
+        asked(self) == asked(other)
+            && self.address == other.address
+            && self.path == other.path
+            && self.labels == other.labels
+    }
+}
+
+impl Eq for Target {}
+
+impl Target {
+    /// `http://10.0.0.1:9100/metrics`.
+    pub fn url(&self) -> String {
+        format!("{}://{}{}", if self.https { "https" } else { "http" }, self.address, self.path)
+    }
+}
+
+/// A target that a relabelling rule dropped.
+#[derive(Clone, Debug)]
+pub struct Dropped {
+    pub discovered: Discovered,
+}
+
+/// The first form of exposition that is tried where a target does not say what it sends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocol {
+    Protobuf,
+    OpenMetrics1,
+    OpenMetrics0,
+    Text1,
+    #[default]
+    Text0,
+}
+
+/// How the targets of a job are asked, and what becomes of the answer.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Of targets that have none of their own: see [`Target::interval`].
+    pub interval: Duration,
+    /// Never longer than the interval.
+    pub timeout: Duration,
+    /// In order of preference; empty: all that we know, protobuf first if `native_histograms`.
+    pub protocols: Vec<Protocol>,
+    /// What a body without a usable content type is read as; none: such a scrape fails.
+    pub fallback: Option<Protocol>,
+    pub native_histograms: bool,
+    /// Keep the classic buckets of a histogram that has native ones too.
+    pub classic_histograms: bool,
+    pub honor_labels: bool,
+    pub honor_timestamps: bool,
+    pub track_timestamps_staleness: bool,
+    pub follow_redirects: bool,
+    /// Names are not looked up: for targets that pods name themselves, of which only the pod's own address may be dialled.
+    pub only_addresses: bool,
+    pub limits: Limits,
+    pub metric_relabel: Arc<Rules>,
+    /// What is shown to the target, and how it is checked. None ever for targets that an annotation named.
+    pub access: Arc<Access>,
+    /// Shared out over the cluster; otherwise every node asks every target.
+    pub clustered: bool,
+    /// Dropped targets to remember.
+    pub keep_dropped: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            interval: Duration::from_secs(30),
+            timeout: Duration::from_secs(10),
+            protocols: Vec::new(),
+            fallback: Some(Protocol::Text0),
+            native_histograms: true,
+            classic_histograms: true,
+            honor_labels: false,
+            honor_timestamps: true,
+            track_timestamps_staleness: false,
+            follow_redirects: true,
+            only_addresses: false,
+            limits: Limits::default(),
+            metric_relabel: Arc::default(),
+            access: Arc::default(),
+            clustered: true,
+            keep_dropped: 100,
+        }
+    }
+}
+
+/// Beyond these a whole scrape fails; 0: no limit but the program's own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// Samples after metric relabelling.
+    pub samples: u64,
+    /// Targets of the job; more: all of them fail.
+    pub targets: u64,
+    pub labels: u64,
+    /// Unit: bytes.
+    pub label_name: u64,
+    /// Unit: bytes.
+    pub label_value: u64,
+    /// Uncompressed. Unit: bytes.
+    pub body: u64,
+    /// Buckets of a native histogram; a finer one is made coarser until it fits.
+    pub buckets: u64,
+}
+
+/// Who asks a target: the seam for the cluster. Alone, a node owns everything.
+pub trait Owner: Send + Sync + 'static {
+    /// Is this target ours now? `key`: [`Target::key`].
+    fn owns(&self, key: u64) -> bool;
+
+    /// Rises whenever an answer of [`Owner::owns`] may have changed. A receiver whose sender is gone: never again.
+    fn changes(&self) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
+
+    /// Registers a scrape loop and its targets, for the status and the watchdog.
+    fn watch(&self, _targets: crate::Board, _is_behind: IsBehind) {}
+}
+
+/// Whether a scrape loop is behind its schedule at this time.
+pub type IsBehind = Box<dyn Fn(tokio::time::Instant) -> bool + Send + Sync>;
+
+/// A node without a cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Alone;
+
+impl Owner for Alone {
+    fn owns(&self, _: u64) -> bool {
+        true
+    }
+}

@@ -1,0 +1,127 @@
+//! A scrape job from the configuration, ready to be filled with targets by whoever finds them.
+//!
+//! Like a pad of order forms with the sender's address printed on: settings, rules and labels are the same on each sheet, only the goods
+//! differ. A sheet that would say the same as the last one is the last one, so that nobody downstream reads it again.
+
+use crate::relabel::{self, Preset};
+use crate::{Access, Credential, Job, Limits, Pem, Settings, Tls};
+use config::{Asked, Relabel, Scheme, SecretSource, TargetAuth, TargetTls};
+use model::labels::Labels;
+use model::relabel::{BadRule, Rules};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A job without its targets.
+pub(super) struct Order {
+    id: String,
+    settings: Settings,
+    preset: Preset,
+    rules: Rules,
+    labels: BTreeMap<String, String>,
+    last: Option<(Vec<Labels>, Arc<Job>)>,
+}
+
+impl Order {
+    /// `kind`: `static` or `files`. Errors: a rule that `gateway check` refuses too.
+    pub(super) fn new(kind: &str, name: &str, asked: &Asked) -> Result<Order, BadRule> {
+        let rules = |rules: &[Relabel]| {
+            let rules: Vec<_> = rules.iter().map(Relabel::rule).collect();
+            Rules::new(&rules)
+        };
+        let settings = Settings { metric_relabel: rules(&asked.metric_relabel)?.into(), ..settings(asked) };
+        let job = asked.labels.get("job").map_or(name, String::as_str);
+        let preset = Preset {
+            https: asked.scheme == Scheme::Https,
+            path: asked.path.clone(),
+            params: asked.params.clone(),
+            ..Preset::new(job, &settings)
+        };
+        let rules = rules(&asked.relabel)?;
+        Ok(Order { id: format!("{kind}/{name}"), settings, preset, rules, labels: asked.labels.clone(), last: None })
+    }
+
+    /// The job with these targets: each is its labels from before relabelling, `__address__` among them. They win over the job's.
+    /// `problem`: what could not be found, for people.
+    pub(super) fn fill(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
+        found.sort_unstable();
+        if let Some((before, job)) = &self.last
+            && *before == found
+            && job.problem == problem
+        {
+            return job.clone();
+        }
+        let with_ours = |labels: &Labels| {
+            let ours = self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+            Labels::new(ours.chain(labels.iter()))
+        };
+        let all: Vec<Labels> = found.iter().map(with_ours).collect();
+        let mut job = relabel::job(&self.id, self.settings.clone(), self.preset.clone(), &self.rules, all);
+        job.problem = match (problem, job.problem) {
+            (Some(problem), Some(other)) => Some(format!("{problem}; {other}")),
+            (problem, other) => problem.or(other),
+        };
+        let job = Arc::new(job);
+        self.last = Some((found, job.clone()));
+        job
+    }
+
+    pub(super) fn id(&self) -> Arc<str> {
+        self.id.as_str().into()
+    }
+}
+
+fn settings(asked: &Asked) -> Settings {
+    let limits = &asked.limits;
+    Settings {
+        interval: asked.interval,
+        timeout: asked.timeout.min(asked.interval),
+        native_histograms: asked.native_histograms,
+        honor_labels: asked.honor_labels,
+        honor_timestamps: asked.honor_timestamps,
+        track_timestamps_staleness: asked.track_timestamps_staleness,
+        follow_redirects: asked.follow_redirects,
+        limits: Limits {
+            samples: limits.samples.into(),
+            targets: limits.targets.into(),
+            labels: limits.labels.into(),
+            label_name: limits.label_name,
+            label_value: limits.label_value,
+            body: limits.body,
+            buckets: limits.buckets.into(),
+        },
+        access: Arc::new(Access {
+            credential: match &asked.oauth2 {
+                Some(oauth2) => Credential::OAuth2(Box::new(oauth2.into())),
+                None => asked.auth.as_ref().map(credential).unwrap_or_default(),
+            },
+            tls: asked.tls.as_ref().map(tls).unwrap_or_default(),
+            proxy: asked.proxy.clone(),
+        }),
+        clustered: asked.clustered,
+        ..Settings::default()
+    }
+}
+
+fn credential(auth: &TargetAuth) -> Credential {
+    let bearer = |token| Credential::Token { scheme: "Bearer".to_owned(), token };
+    match auth {
+        TargetAuth { bearer_file: Some(path), .. } => bearer(SecretSource::File(path.clone())),
+        TargetAuth { bearer: Some(token), .. } => bearer(SecretSource::Inline(token.clone())),
+        TargetAuth { basic: Some(basic), .. } => {
+            Credential::Basic { user: basic.user.clone(), password: basic.password.clone() }
+        }
+        _ => Credential::None,
+    }
+}
+
+fn tls(tls: &TargetTls) -> Tls {
+    let file = |path: &Option<std::path::PathBuf>| path.clone().map(Pem::File);
+    Tls {
+        ca: file(&tls.ca_file),
+        cert: file(&tls.cert_file),
+        key: file(&tls.key_file),
+        server_name: tls.server_name.clone(),
+        insecure: tls.insecure,
+        ..Tls::default()
+    }
+}

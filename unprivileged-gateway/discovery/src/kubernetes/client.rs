@@ -1,0 +1,119 @@
+//! Where the API server is, and how to talk to it.
+//!
+//! An address book with three ways to be filled: the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for
+//! tests. Nothing is dialled here; the watches do that, and try again for ever. [`Paced`] stands between them and a server that
+//! ends every watch at once: `kube` would open the next one without a pause, hundreds a second.
+
+use config::Api;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use kube::client::{Body, ClientBuilder};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Client, Config};
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::Instant;
+use tower::{Layer, Service};
+
+/// Where a pod finds the token of its service account.
+const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+
+/// What the configuration and the machine say about the API.
+pub(super) enum Found {
+    /// There is none, or none is wanted; why, for people.
+    Off(String),
+    At(Box<Config>),
+}
+
+/// Errors: there should be one, and its description cannot be read; for people.
+pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<Found, String> {
+    let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
+    let mut config = match (api, &kubernetes.kubeconfig) {
+        (Api::Off, _) => return Ok(Found::Off("`kubernetes.api` is off".to_owned())),
+        (Api::Url(url), _) => Config::new(url),
+        (Api::Auto, Some(path)) => {
+            let failed = |e: &dyn std::fmt::Display| format!("the kubeconfig {} cannot be used: {e}", path.display());
+            let file = Kubeconfig::read_from(path).map_err(|e| failed(&e))?;
+            Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| failed(&e))?
+        }
+        (Api::Auto, None) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() && !Path::new(TOKEN).exists() => {
+            return Ok(Found::Off("this is no pod, and there is no `kubernetes.kubeconfig`".to_owned()));
+        }
+        (Api::Auto, None) => Config::incluster()
+            .map_err(|e| format!("the pod's service account cannot be used: {e}; is its token mounted?"))?,
+    };
+    config.connect_timeout = Some(CONNECT_MAX);
+    // The watches have a pause of their own, and their errors are to be seen.
+    config.default_retry = false;
+    Ok(Found::At(Box::new(config)))
+}
+
+/// Hears of every watch that was opened, by the plural name of its kind.
+pub(super) type Opened = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// Errors: certificates or credentials that cannot be used; for people.
+pub(super) fn client(config: Config, between: Duration, opened: Opened) -> Result<Client, String> {
+    let builder = ClientBuilder::try_from(config).map_err(|e| format!("no client for the Kubernetes API: {e}"))?;
+    Ok(builder.with_layer(&PacedLayer { between, opened }).build())
+}
+
+struct PacedLayer {
+    between: Duration,
+    opened: Opened,
+}
+
+impl<S> Layer<S> for PacedLayer {
+    type Service = Paced<S>;
+    fn layer(&self, inner: S) -> Paced<S> {
+        Paced { inner, between: self.between, opened: self.opened.clone(), begun: HashMap::new() }
+    }
+}
+
+/// Holds back the answer to a watch that follows too closely on the one before, and tells of those that were opened: `kube` goes on
+/// with a broken watch without a word.
+struct Paced<S> {
+    inner: S,
+    between: Duration,
+    opened: Opened,
+    /// When the last watch of a path was let through. As many entries as there are watches.
+    begun: HashMap<String, Instant>,
+}
+
+impl<S, B> Service<Request<Body>> for Paced<S>
+where
+    S: Service<Request<Body>, Response = Response<B>>,
+    S::Future: Send + 'static,
+    S::Error: 'static,
+    B: Send + 'static,
+{
+    type Response = Response<B>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<B>, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+        if !query.split('&').any(|pair| pair == "watch=true") {
+            return Box::pin(self.inner.call(request));
+        }
+        let (path, now) = (path.to_owned(), Instant::now());
+        let due = self.begun.get(&path).map_or(now, |last| now.max(*last + self.between));
+        self.begun.insert(path.clone(), due);
+        let (answer, opened) = (self.inner.call(request), self.opened.clone());
+        Box::pin(async move {
+            let answer = answer.await?;
+            tokio::time::sleep_until(due).await;
+            if answer.status().is_success() {
+                opened(path.rsplit('/').next().unwrap_or_default());
+            }
+            Ok(answer)
+        })
+    }
+}

@@ -1,0 +1,307 @@
+//! From what the watches tell to scrape jobs on the board.
+//!
+//! A newspaper's desk: reports come in at any time, the paper goes to press when the wires have been quiet for a moment, and never later
+//! than a few seconds after the first report. Nothing is printed before every correspondent has called once, since half a picture gives
+//! targets with half their labels. What has not changed is not set anew ([`Monitors`] and [`AnnotatedPods`] remember it), and an edition
+//! equal to the last one is not printed.
+//!
+//! Weakness: one desk. While jobs are made, reports wait; a press that takes long therefore rests nine times as long, so that it costs at
+//! most a tenth of a core.
+
+use super::secrets::{self, Vault};
+use super::status::{Status, Trouble};
+use super::watch::{Change, News, Pace};
+use super::wire::{EndpointSlices, Kind, Nodes, OldEndpoints};
+use crate::annotated::AnnotatedPods;
+use crate::annotated_profiles::ProfiledPods;
+use crate::monitor::{Cluster, Monitors, Named, PodMonitor, ServiceMonitor, Shelf};
+use crate::{Board, Job, Jobs, Settings};
+use kube::Client;
+use pods::object::{Endpoints, Place, Pod, Service};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use telemetry::kubernetes::Rejected;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+/// The name under which jobs are pinned to the board.
+pub const PROVIDER: &str = "kubernetes";
+/// Reports that wait for the desk; then the watches wait.
+pub(super) const REPORTS_WAITING: usize = 1_024;
+
+/// A report: which kind, by its plural name, and what.
+pub(super) struct Report {
+    pub(super) plural: &'static str,
+    pub(super) what: What,
+}
+
+/// What can be reported.
+pub(super) enum What {
+    Pods(Vec<Change<Pod>>),
+    Services(Vec<Change<Service>>),
+    Endpoints(Vec<Change<Vec<Arc<Endpoints>>>>),
+    Nodes(Vec<Change<Place>>),
+    ServiceMonitors(Vec<Change<ServiceMonitor>>),
+    PodMonitors(Vec<Change<PodMonitor>>),
+    Trouble(Trouble),
+}
+
+impl Report {
+    /// `wrap` says which kind the changes are of.
+    pub(super) fn new<O>(plural: &'static str, news: News<O>, wrap: impl FnOnce(Vec<Change<O>>) -> What) -> Report {
+        let what = match news {
+            News::Listed { changes, .. } => wrap(changes),
+            News::Changed(change) => wrap(vec![change]),
+            News::Interrupted(trouble) => What::Trouble(trouble),
+        };
+        Report { plural, what }
+    }
+}
+
+/// Everything that jobs are made of.
+struct Material {
+    cluster: Cluster,
+    monitors: Monitors,
+    annotated: Option<AnnotatedPods>,
+    profiled: Option<ProfiledPods>,
+    vault: Vault,
+}
+
+/// The desk.
+pub(super) struct Desk {
+    material: Arc<Mutex<Material>>,
+    client: Client,
+    board: Board,
+    /// Of those who fetch profiles.
+    profiles: Board,
+    status: Status,
+    pace: Pace,
+    /// Kinds that have not called yet.
+    awaited: BTreeSet<&'static str>,
+    changed: bool,
+    /// None: nothing yet; what hangs there is of an earlier configuration.
+    printed: Option<Jobs>,
+    rest_until: Instant,
+    /// Becomes true when a monitor asks for the labels of nodes.
+    nodes: watch::Sender<bool>,
+}
+
+impl Desk {
+    /// `awaited`: the plural names of all kinds that will report.
+    pub(super) fn new(
+        scrape: &config::Scrape,
+        awaited: BTreeSet<&'static str>,
+        (client, board, status, pace): (Client, Board, Status, Pace),
+        nodes: watch::Sender<bool>,
+    ) -> Desk {
+        let monitors = scrape.servicemonitors.unwrap_or_default();
+        let usual = Settings {
+            native_histograms: monitors.native_histograms,
+            ..settings(monitors.interval, monitors.clustered)
+        };
+        let annotated = |pods: &config::AnnotatedPods| {
+            AnnotatedPods::new(settings(pods.interval, pods.clustered), pods.exclude_apps.clone())
+        };
+        let material = Material {
+            cluster: Cluster::default(),
+            monitors: Monitors::new(usual),
+            annotated: scrape.annotated_pods.as_ref().map(annotated),
+            profiled: None,
+            vault: Vault::new(monitors.files),
+        };
+        Desk {
+            material: Arc::new(Mutex::new(material)),
+            client,
+            board,
+            profiles: Board::default(),
+            status,
+            pace,
+            awaited,
+            changed: true,
+            printed: None,
+            rest_until: Instant::now(),
+            nodes,
+        }
+    }
+
+    /// Pods that offer profiles get jobs on a board of their own.
+    pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, board: Board) -> Desk {
+        let profiled = |pull| {
+            ProfiledPods::new(crate::annotated_profiles::settings(pull), &crate::annotated_profiles::types(pull))
+        };
+        self.material().profiled = pull.map(profiled);
+        self.profiles = board;
+        self
+    }
+
+    /// Works until nobody reports any more.
+    pub(super) async fn run(mut self, mut reports: mpsc::Receiver<Report>) {
+        let mut again = tokio::time::interval(self.pace.secrets);
+        again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                report = reports.recv() => match report {
+                    Some(report) => self.take(report),
+                    None => return,
+                },
+                _ = again.tick() => self.read_again().await,
+            }
+            if self.changed && self.awaited.is_empty() {
+                self.settle(&mut reports).await;
+                self.print().await;
+            }
+        }
+    }
+
+    fn material(&self) -> MutexGuard<'_, Material> {
+        // A panic while jobs were made is a bug in one of them; the material is what it was.
+        self.material.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take(&mut self, report: Report) {
+        let taken = self.material().take(report.what);
+        match taken {
+            Ok(changed) => {
+                self.awaited.remove(report.plural);
+                self.changed |= changed;
+                if changed && self.material().wants_nodes() && !self.nodes.send_replace(true) {
+                    self.awaited.insert(Nodes::PLURAL);
+                }
+            }
+            // Without this kind for now. Any other trouble passes, and half a picture is worse than the old one.
+            Err(Trouble::Absent | Trouble::Forbidden(_)) => {
+                if self.awaited.remove(report.plural) && report.plural == EndpointSlices::PLURAL {
+                    self.awaited.insert(OldEndpoints::PLURAL);
+                }
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Takes reports until none has come for a moment, or the first has waited long enough.
+    async fn settle(&mut self, reports: &mut mpsc::Receiver<Report>) {
+        let last = Instant::now() + self.pace.settle_max;
+        loop {
+            let due = (Instant::now() + self.pace.settle).min(last).max(self.rest_until);
+            match tokio::time::timeout_at(due, reports.recv()).await {
+                Ok(Some(report)) => self.take(report),
+                Ok(None) | Err(_) => return,
+            }
+            if Instant::now() >= last.max(self.rest_until) {
+                return;
+            }
+        }
+    }
+
+    /// Makes the jobs, reading the credentials that they ask for on the way, and pins them up.
+    async fn print(&mut self) {
+        self.changed = false;
+        let begun = Instant::now();
+        let jobs = loop {
+            let material = self.material.clone();
+            let make = move || material.lock().unwrap_or_else(PoisonError::into_inner).jobs();
+            let Ok(jobs) = tokio::task::spawn_blocking(make).await else {
+                tracing::error!("scrape jobs could not be made, because of a bug; those of before stay");
+                return;
+            };
+            let missing = self.material().vault.missing();
+            if missing.is_empty() {
+                break jobs;
+            }
+            let read = secrets::read(&self.client, missing).await;
+            self.material().vault.put(read);
+        };
+        self.rest_until = Instant::now() + begun.elapsed().saturating_mul(9).min(Duration::from_secs(60));
+        let rejected = jobs.values().filter_map(|job| {
+            let why = job.problem.clone()?;
+            Some(Rejected { id: job.id.to_string(), why })
+        });
+        self.status.monitors(jobs.len(), rejected.collect());
+        let pair = |(old, new): (&Arc<Job>, &Arc<Job>)| Arc::ptr_eq(old, new);
+        let same = |old: &Jobs| old.len() == jobs.len() && old.values().zip(jobs.values()).all(pair);
+        if !self.printed.as_ref().is_some_and(same) {
+            let (profiles, others): (Jobs, Jobs) =
+                jobs.clone().into_iter().partition(|(id, _)| id.starts_with("profiles/"));
+            self.board.publish(PROVIDER, others);
+            self.profiles.publish(PROVIDER, profiles);
+            self.printed = Some(jobs);
+        }
+    }
+
+    /// Reads the credentials in use; new ones make new jobs.
+    async fn read_again(&mut self) {
+        let held = self.material().vault.held();
+        if !held.is_empty() {
+            let read = secrets::read(&self.client, held).await;
+            let changed = self.material().vault.put(read);
+            for place in &changed {
+                tracing::info!("{place} has changed; the jobs that use it are made anew");
+            }
+            self.changed |= !changed.is_empty();
+        }
+    }
+}
+
+/// What the configuration says of a section; the timeout is Prometheus' usual one.
+fn settings(interval: Duration, clustered: bool) -> Settings {
+    let usual = Settings::default();
+    Settings { interval, clustered, timeout: usual.timeout.min(interval), ..usual }
+}
+
+impl Material {
+    /// Whether anything is different now.
+    fn take(&mut self, what: What) -> Result<bool, Trouble> {
+        let cluster = &mut self.cluster;
+        Ok(match what {
+            What::Pods(changes) => put_all(&mut cluster.pods, changes),
+            What::Services(changes) => put_all(&mut cluster.services, changes),
+            What::Nodes(changes) => put_all(&mut cluster.nodes, changes),
+            What::Endpoints(changes) => {
+                let any = !changes.is_empty();
+                for change in changes {
+                    change
+                        .old
+                        .iter()
+                        .flat_map(|old| old.iter())
+                        .for_each(|piece| cluster.endpoints.remove(&piece.meta.key));
+                    let new = change.new.iter().flat_map(|new| new.iter());
+                    new.for_each(|piece| cluster.endpoints.put(piece.clone()));
+                }
+                any
+            }
+            What::ServiceMonitors(changes) => put_all(&mut cluster.service_monitors, changes),
+            What::PodMonitors(changes) => put_all(&mut cluster.pod_monitors, changes),
+            What::Trouble(trouble) => return Err(trouble),
+        })
+    }
+
+    fn wants_nodes(&self) -> bool {
+        self.cluster.service_monitors.iter().any(|monitor| monitor.spec.attach_metadata.node)
+            || self.cluster.pod_monitors.iter().any(|monitor| monitor.spec.attach_metadata.node)
+    }
+
+    fn jobs(&mut self) -> Jobs {
+        let mut jobs = self.monitors.jobs(&self.cluster, &self.vault);
+        if let Some(annotated) = &mut self.annotated {
+            let job = annotated.job(&self.cluster.pods);
+            jobs.insert(job.id.clone(), job);
+        }
+        if let Some(profiled) = &mut self.profiled {
+            jobs.extend(profiled.jobs(&self.cluster.pods));
+        }
+        self.vault.keep_used();
+        jobs
+    }
+}
+
+fn put_all<O: Named>(shelf: &mut Shelf<O>, changes: Vec<Change<O>>) -> bool {
+    let any = !changes.is_empty();
+    for Change { key, new, .. } in changes {
+        match new {
+            Some(new) => drop(shelf.put(new)),
+            None => drop(shelf.remove(&key)),
+        }
+    }
+    any
+}

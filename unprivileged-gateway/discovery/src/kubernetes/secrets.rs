@@ -1,0 +1,206 @@
+//! Keys of Secrets and ConfigMaps that monitors name: read when one is first asked for, and again while it is used.
+//!
+//! A locksmith's order book: whoever makes a job asks here for a key; one that is not in the drawer is written down, fetched, and the
+//! job is made once more. Only the keys that somebody named are kept, not the whole object. They are read again at an interval instead
+//! of being watched: a watch needs the right to list, which for Secrets is the right to read them all; `get` can be granted by name.
+//!
+//! Weakness: a rotated key is noticed after the interval, not at once.
+
+use super::status::Trouble;
+use config::Secret;
+use futures_util::StreamExt;
+use k8s_openapi::api::core::v1;
+use kube::{Api, Client};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Objects read at the same time.
+const AT_ONCE: usize = 8;
+const READ_MAX: Duration = Duration::from_secs(10);
+
+/// Which object: a Secret or a ConfigMap, its namespace and name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Secret,
+    ConfigMap,
+}
+
+/// An object that holds keys.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    kind: Kind,
+    namespace: String,
+    name: String,
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let kind = if self.kind == Kind::Secret { "Secret" } else { "ConfigMap" };
+        write!(f, "the {kind} {}/{}", self.namespace, self.name)
+    }
+}
+
+/// What is known of one object: the keys that were asked for.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Held {
+    /// None: the object has no such key, or it is not text.
+    keys: BTreeMap<String, Option<Secret>>,
+    /// Why the object could not be read.
+    problem: Option<String>,
+}
+
+/// The order book.
+#[derive(Default)]
+pub(super) struct Vault {
+    /// `scrape.servicemonitors.files`.
+    files: bool,
+    held: BTreeMap<Place, Held>,
+    asked: Mutex<Asked>,
+}
+
+#[derive(Default)]
+struct Asked {
+    /// Not in the drawer.
+    missing: BTreeMap<Place, BTreeSet<String>>,
+    /// Everything that was asked for since [`Vault::keep_used`].
+    used: BTreeSet<Place>,
+}
+
+impl Vault {
+    /// `files`: monitors may name files of this machine.
+    pub(super) fn new(files: bool) -> Vault {
+        Vault { files, ..Vault::default() }
+    }
+
+    fn asked(&self) -> MutexGuard<'_, Asked> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn key(&self, kind: Kind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
+        let place = Place { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+        self.asked().used.insert(place.clone());
+        let held = self.held.get(&place);
+        match held.and_then(|held| held.keys.get(key)) {
+            Some(Some(text)) => Ok(text.clone()),
+            Some(None) => match held.and_then(|held| held.problem.as_ref()) {
+                Some(why) => Err(format!("{place} cannot be read: {why}")),
+                None => Err(format!("{place} has no text under the key `{key}`")),
+            },
+            None => {
+                let why = format!("{place} is not read yet");
+                // The object is read once for all its keys.
+                let known = held.into_iter().flat_map(|held| held.keys.keys().cloned());
+                self.asked().missing.entry(place).or_default().extend(known.chain([key.to_owned()]));
+                Err(why)
+            }
+        }
+    }
+
+    /// What has to be read before jobs can be made.
+    pub(super) fn missing(&self) -> BTreeMap<Place, BTreeSet<String>> {
+        std::mem::take(&mut self.asked().missing)
+    }
+
+    /// Throws away what nobody has asked for since the last call.
+    pub(super) fn keep_used(&mut self) {
+        let used = std::mem::take(&mut self.asked().used);
+        self.held.retain(|place, _| used.contains(place));
+    }
+
+    /// Everything in the drawer.
+    pub(super) fn held(&self) -> BTreeMap<Place, BTreeSet<String>> {
+        self.held.iter().map(|(place, held)| (place.clone(), held.keys.keys().cloned().collect())).collect()
+    }
+
+    /// Lays what was read into the drawer; gives the objects that are not as they were.
+    pub(super) fn put(&mut self, read: Vec<(Place, BTreeSet<String>, Read)>) -> BTreeSet<Place> {
+        let mut changed = BTreeSet::new();
+        for (place, keys, read) in read {
+            let old = self.held.get(&place);
+            let mut new = Held::default();
+            match read {
+                Ok(mut all) => new.keys.extend(keys.into_iter().map(|key| (key.clone(), all.remove(&key)))),
+                // The server is away or refuses for now: what was good a minute ago is better than nothing.
+                Err(trouble) if trouble != Trouble::Absent && old.is_some_and(|old| old.problem.is_none()) => continue,
+                Err(trouble) => {
+                    new.problem = Some(match trouble {
+                        Trouble::Absent => "there is none".to_owned(),
+                        other => other.to_string(),
+                    });
+                    new.keys.extend(keys.into_iter().map(|key| (key, None)));
+                }
+            }
+            if old != Some(&new) {
+                changed.insert(place.clone());
+                self.held.insert(place, new);
+            }
+        }
+        changed
+    }
+}
+
+impl crate::monitor::Secrets for Vault {
+    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
+        self.key(Kind::Secret, namespace, name, key)
+    }
+
+    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String> {
+        self.key(Kind::ConfigMap, namespace, name, key).map(|text| text.expose().to_owned())
+    }
+
+    fn file(&self, path: &str) -> Result<PathBuf, String> {
+        let why = "files of the gateway are closed to monitors (`scrape.servicemonitors.files: false`); use a Secret";
+        self.files.then(|| PathBuf::from(path)).ok_or_else(|| why.to_owned())
+    }
+}
+
+/// The texts of one object by their keys.
+pub(super) type Read = Result<BTreeMap<String, Secret>, Trouble>;
+
+/// Reads objects, some at a time.
+pub(super) async fn read(
+    client: &Client,
+    places: BTreeMap<Place, BTreeSet<String>>,
+) -> Vec<(Place, BTreeSet<String>, Read)> {
+    let one = |(place, keys): (Place, BTreeSet<String>)| async move {
+        let read = match tokio::time::timeout(READ_MAX, read_one(client.clone(), &place)).await {
+            Ok(read) => read,
+            Err(_) => Err(Trouble::Unreachable(format!("no answer within {} s", READ_MAX.as_secs()))),
+        };
+        (place, keys, read)
+    };
+    futures_util::stream::iter(places).map(one).buffer_unordered(AT_ONCE).collect().await
+}
+
+async fn read_one(client: Client, place: &Place) -> Read {
+    let (namespace, name) = (&place.namespace, &place.name);
+    match place.kind {
+        Kind::Secret => {
+            let secret = Api::<v1::Secret>::namespaced(client, namespace).get(name).await;
+            let data = secret.map_err(|e| Trouble::of_call(&e))?.data.unwrap_or_default();
+            let text = |(key, bytes): (String, k8s_openapi::ByteString)| {
+                Some((key, Secret::new(String::from_utf8(bytes.0).ok()?)))
+            };
+            Ok(data.into_iter().filter_map(text).collect())
+        }
+        Kind::ConfigMap => {
+            let map = Api::<v1::ConfigMap>::namespaced(client, namespace).get(name).await;
+            let data = map.map_err(|e| Trouble::of_call(&e))?.data.unwrap_or_default();
+            Ok(data.into_iter().map(|(key, text)| (key, Secret::new(text))).collect())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::monitor::Secrets;
+
+    #[test]
+    fn monitors_get_files_of_this_machine_only_if_the_configuration_says_so() {
+        assert_eq!(Vault::new(true).file("/run/token"), Ok(PathBuf::from("/run/token")));
+        assert!(Vault::new(false).file("/run/token").is_err_and(|why| why.contains("scrape.servicemonitors.files")));
+    }
+}

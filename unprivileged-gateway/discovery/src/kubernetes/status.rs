@@ -1,0 +1,226 @@
+//! What is known about the API itself: is it there, which kinds are watched, what goes wrong.
+//!
+//! The board in a signal box: a lamp for the line, one for each track, and beside each lamp the last complaint in words. A lamp that
+//! changes is said once in the log; one that stays red is not said again. Weakness: it shows what the watches met, not what the server
+//! thinks of itself.
+
+use super::watch::News;
+use kube::runtime::watcher;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use telemetry::kubernetes::{Look, Reach, Rejected};
+
+/// `/-/ready` waits so long for the first list of pods (interface, "HTTP").
+const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
+
+/// Why a list or a watch does not work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// 404: the server does not know the kind (yet).
+    Absent,
+    /// 403 and 401, in the server's words.
+    Forbidden(String),
+    /// 410: what we knew is too old to go on from; a new list follows. Not a failure.
+    Outdated,
+    /// No answer at all.
+    Unreachable(String),
+    /// Any other answer.
+    Failed(String),
+}
+
+impl Trouble {
+    pub fn of(error: &watcher::Error) -> Trouble {
+        match error {
+            watcher::Error::InitialListFailed(e)
+            | watcher::Error::WatchStartFailed(e)
+            | watcher::Error::WatchFailed(e) => Trouble::of_call(e),
+            watcher::Error::WatchError(status) => Trouble::of_code(status.code, &status.message),
+            watcher::Error::NoResourceVersion => Trouble::Failed("an answer without a resource version".to_owned()),
+        }
+    }
+
+    pub fn of_call(error: &kube::Error) -> Trouble {
+        match error {
+            kube::Error::Api(status) => Trouble::of_code(status.code, &status.message),
+            kube::Error::SerdeError(e) => Trouble::Failed(format!("an answer that cannot be read: {e}")),
+            other => Trouble::Unreachable(root(other)),
+        }
+    }
+
+    fn of_code(code: u16, message: &str) -> Trouble {
+        match code {
+            404 => Trouble::Absent,
+            401 | 403 => Trouble::Forbidden(message.to_owned()),
+            410 => Trouble::Outdated,
+            _ => Trouble::Failed(format!("status {code}: {message}")),
+        }
+    }
+
+    /// `kube` would ask for the same watch again, for ever.
+    pub(super) fn needs_new_list(&self) -> bool {
+        matches!(self, Trouble::Absent | Trouble::Outdated | Trouble::Forbidden(_))
+    }
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Trouble::Absent => f.write_str("not installed in this cluster"),
+            Trouble::Outdated => f.write_str("the list is read anew"),
+            Trouble::Forbidden(why) | Trouble::Unreachable(why) | Trouble::Failed(why) => f.write_str(why),
+        }
+    }
+}
+
+/// The innermost reason: "connection refused" says more than "service error".
+fn root(error: &dyn std::error::Error) -> String {
+    let mut error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+/// The board. Cheap to clone; all clones are the same one.
+#[derive(Clone, Default)]
+pub struct Status(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    look: Look,
+    connecting: Option<Instant>,
+}
+
+impl Inner {
+    fn recovered(&mut self, plural: &str) {
+        if let Reach::Unreachable(_) = &self.look.reach {
+            tracing::info!("the Kubernetes API at {} answers again", self.look.server);
+        }
+        self.look.reach = Reach::Reachable;
+        if let Some(trouble) = self.look.kinds.get_mut(plural).and_then(|watched| watched.trouble.take()) {
+            tracing::info!("{plural} are watched again; before: {trouble}");
+        }
+    }
+}
+
+impl Status {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn look(&self) -> Look {
+        self.lock().look.clone()
+    }
+
+    /// The API may be used: readiness waits until it is known whether it is.
+    pub fn expect(&self) {
+        self.lock().connecting = Some(Instant::now());
+    }
+
+    /// The API is not used, for now or at all.
+    pub(super) fn unused(&self) {
+        self.lock().connecting = None;
+    }
+
+    /// From now on there should be answers.
+    pub fn connecting(&self, server: &str) {
+        let mut inner = self.lock();
+        inner.look.server = server.to_owned();
+        inner.look.reach = Reach::Connecting;
+        inner.connecting = Some(Instant::now());
+    }
+
+    /// Why `/-/ready` should wait: the first list of pods is not in, and 10 s have not passed.
+    pub fn awaited(&self) -> Option<String> {
+        let inner = self.lock();
+        let waited = inner.connecting?.elapsed();
+        let listed = inner.look.kinds.get("pods").is_some_and(|pods| pods.listed);
+        (!listed && waited < FIRST_LIST_MAX).then(|| {
+            format!("the first list of pods is not in yet; not waited for after {} s", FIRST_LIST_MAX.as_secs())
+        })
+    }
+
+    /// From now on a kind is watched; its numbers begin at zero.
+    pub(super) fn watches(&self, kind: &'static str, plural: &'static str) {
+        self.lock().look.kinds.entry(plural).or_default().kind = kind;
+    }
+
+    /// A kind answered; it has so many objects.
+    pub(super) fn works(&self, plural: &'static str, objects: usize) {
+        let mut inner = self.lock();
+        let watched = inner.look.kinds.entry(plural).or_default();
+        (watched.objects, watched.listed) = (objects, true);
+        inner.recovered(plural);
+    }
+
+    /// A watch was opened, or opened again.
+    pub(super) fn opened(&self, plural: &str) {
+        self.lock().recovered(plural);
+    }
+
+    pub(super) fn fails(&self, plural: &'static str, trouble: &Trouble) {
+        let mut inner = self.lock();
+        if *trouble == Trouble::Outdated {
+            return;
+        }
+        if *trouble != Trouble::Absent {
+            inner.look.failures += 1;
+        }
+        match trouble {
+            Trouble::Unreachable(why) => {
+                if !matches!(inner.look.reach, Reach::Unreachable(_)) {
+                    let server = &inner.look.server;
+                    tracing::warn!("the Kubernetes API at {server} cannot be reached: {why}; everything else goes on");
+                }
+                inner.look.reach = Reach::Unreachable(why.clone());
+            }
+            _ => inner.look.reach = Reach::Reachable,
+        }
+        let watched = inner.look.kinds.entry(plural).or_default();
+        let text = trouble.to_string();
+        let is_new = watched.trouble.as_deref() != Some(&text);
+        watched.trouble = Some(text);
+        if !is_new {
+            return;
+        }
+        match trouble {
+            Trouble::Absent => {
+                tracing::info!("{} is not installed in this cluster; it is picked up when it appears", watched.kind);
+            }
+            Trouble::Forbidden(why) => {
+                tracing::warn!(
+                    "{plural} cannot be watched: {why}; docs/kubernetes.md lists the rights that are needed"
+                );
+            }
+            Trouble::Failed(why) => tracing::warn!("{plural} cannot be watched: {why}; tried again"),
+            Trouble::Unreachable(_) | Trouble::Outdated => {}
+        }
+    }
+
+    pub(super) fn count<O>(&self, plural: &'static str, news: &News<O>) {
+        let changes = match news {
+            News::Listed { changes, .. } => changes.as_slice(),
+            News::Changed(change) => std::slice::from_ref(change),
+            News::Interrupted(_) => return,
+        };
+        let mut inner = self.lock();
+        let events = &mut inner.look.kinds.entry(plural).or_default().events;
+        for change in changes {
+            events[match (&change.old, &change.new) {
+                (None, _) => 0,
+                (Some(_), Some(_)) => 1,
+                (Some(_), None) => 2,
+            }] += 1;
+        }
+    }
+
+    /// What became of the monitors.
+    pub(super) fn monitors(&self, served: usize, rejected: Vec<Rejected>) {
+        let mut inner = self.lock();
+        for new in rejected.iter().filter(|new| !inner.look.rejected.contains(new)) {
+            tracing::warn!("{} is not scraped: {}", new.id, new.why);
+        }
+        (inner.look.monitors, inner.look.rejected) = (served, rejected);
+    }
+}

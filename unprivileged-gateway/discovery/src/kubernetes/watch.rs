@@ -1,0 +1,239 @@
+//! One watch of one kind, for everybody who needs it.
+//!
+//! A subscription to a gazette: first the whole back volume in instalments, then each issue as it appears. `kube`'s watcher does the
+//! reading: paged lists, bookmarks, going on after a broken connection, a new list after 410 Gone. Here the objects are compared with
+//! what is known, so that a pod of which only a timestamp changed is no news, and errors get their pause: short and growing while the
+//! server is away, long while it does not know the kind. A kind that appears later (its definition was installed) is found by the same
+//! list.
+//!
+//! Weakness: one page is held as text while it is read, some MiB; the API server is trusted not to send an endless one.
+
+use super::status::{Status, Trouble};
+use super::wire::{Arrived, Kind};
+use futures_util::StreamExt;
+use kube::runtime::watcher::{self, Event};
+use kube::{Api, Client};
+use pods::object::Key;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Objects asked for at once. Smaller than the usual 500: it is the peak of memory at a start.
+const PAGE: u32 = 250;
+
+/// How long to wait after what. Tests are in a hurry.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// After an error; doubles up to `error_max`.
+    pub error: Duration,
+    pub error_max: Duration,
+    /// While the server does not know the kind; doubles up to `absent_max`.
+    pub absent: Duration,
+    pub absent_max: Duration,
+    /// Two watches of one kind begin at least so far apart: `kube` opens the next one at once when a server or a proxy ends them.
+    pub watches: Duration,
+    /// A page of a list that takes longer is asked for again.
+    pub page: Duration,
+    /// Secrets and ConfigMaps in use are read again so often.
+    pub secrets: Duration,
+    /// Jobs are made when nothing has changed for so long, and at the latest `settle_max` after the first change.
+    pub settle: Duration,
+    pub settle_max: Duration,
+}
+
+impl Default for Pace {
+    fn default() -> Pace {
+        Pace {
+            error: Duration::from_millis(500),
+            error_max: Duration::from_secs(30),
+            absent: Duration::from_secs(5),
+            absent_max: Duration::from_secs(60),
+            watches: Duration::from_secs(1),
+            page: Duration::from_secs(60),
+            secrets: Duration::from_secs(30),
+            settle: Duration::from_millis(300),
+            settle_max: Duration::from_secs(5),
+        }
+    }
+}
+
+/// One object before and after; `old` absent: new, `new` absent: deleted.
+#[derive(Clone, Debug)]
+pub(super) struct Change<O> {
+    pub(super) key: Key,
+    pub(super) old: Option<Arc<O>>,
+    pub(super) new: Option<Arc<O>>,
+}
+
+/// What a watch tells.
+#[derive(Clone, Debug)]
+pub(super) enum News<O> {
+    /// A whole list is in: at the start, and whenever the watch had to begin anew.
+    Listed {
+        all: Vec<Arc<O>>,
+        changes: Vec<Change<O>>,
+    },
+    Changed(Change<O>),
+    /// It does not work for now; what is known stays as it is.
+    Interrupted(Trouble),
+}
+
+/// What is known of a kind.
+struct Known<O>(BTreeMap<Key, Arc<O>>);
+
+impl<O: PartialEq> Known<O> {
+    fn put(&mut self, key: Key, new: O) -> Option<Change<O>> {
+        let old = self.0.get(&key).cloned();
+        if old.as_deref() == Some(&new) {
+            return None;
+        }
+        let new = Arc::new(new);
+        self.0.insert(key.clone(), new.clone());
+        Some(Change { key, old, new: Some(new) })
+    }
+
+    fn remove(&mut self, key: Key) -> Option<Change<O>> {
+        self.0.remove(&key).map(|old| Change { key, old: Some(old), new: None })
+    }
+
+    fn replace(&mut self, all: BTreeMap<Key, O>) -> Vec<Change<O>> {
+        let gone: Vec<Key> = self.0.keys().filter(|key| !all.contains_key(*key)).cloned().collect();
+        let mut changes: Vec<Change<O>> = gone.into_iter().filter_map(|key| self.remove(key)).collect();
+        changes.extend(all.into_iter().filter_map(|(key, new)| self.put(key, new)));
+        changes
+    }
+}
+
+/// A pause that grows.
+struct Pause {
+    next: Duration,
+}
+
+impl Pause {
+    /// `first` and what follows, doubled up to `max`; a random part keeps a thousand nodes from coming back at once.
+    async fn sleep(&mut self, first: Duration, max: Duration) {
+        let this = self.next.clamp(first, max);
+        self.next = this * 2;
+        tokio::time::sleep(this / 2 + this.mul_f64(fastrand::f64() / 2.0)).await;
+    }
+}
+
+/// What to watch, and for whom.
+pub(super) struct Watch {
+    pub(super) client: Client,
+    /// A field selector; empty: everything.
+    pub(super) fields: String,
+    pub(super) pace: Pace,
+    pub(super) status: Status,
+}
+
+impl Watch {
+    /// Watches until it is dropped. `tell` is waited for: a slow reader slows the watch down, not the memory up.
+    pub(super) async fn run<K, F>(self, mut tell: impl FnMut(News<K::Object>) -> F + Send)
+    where
+        K: Kind,
+        F: Future<Output = ()> + Send,
+    {
+        self.status.watches(K::KIND, K::PLURAL);
+        let mut known = Known(BTreeMap::new());
+        let mut pause = Pause { next: Duration::ZERO };
+        loop {
+            let trouble = self.until_anew::<K, F>(&mut known, &mut pause, &mut tell).await;
+            if trouble == Trouble::Absent && !known.0.is_empty() {
+                // The definition was removed, and every object with it.
+                let changes = known.replace(BTreeMap::new());
+                tell(News::Listed { all: Vec::new(), changes }).await;
+            }
+        }
+    }
+
+    /// One life of `kube`'s watcher. Ends when only a new one helps; gives the reason.
+    async fn until_anew<K, F>(
+        &self,
+        known: &mut Known<K::Object>,
+        pause: &mut Pause,
+        tell: &mut (impl FnMut(News<K::Object>) -> F + Send),
+    ) -> Trouble
+    where
+        K: Kind,
+        F: Future<Output = ()> + Send,
+    {
+        let mut config = watcher::Config::default().page_size(PAGE);
+        if !self.fields.is_empty() {
+            config = config.fields(&self.fields);
+        }
+        let api: Api<Arrived<K>> = Api::all(self.client.clone());
+        let mut events = pin!(watcher::watcher(api, config));
+        let mut list = None;
+        loop {
+            // A running watch has its own limit; a list has none.
+            let event = match list {
+                Some(_) => match tokio::time::timeout(self.pace.page, events.next()).await {
+                    Ok(event) => event,
+                    Err(_) => {
+                        let trouble = Trouble::Unreachable(format!("no answer within {} s", self.pace.page.as_secs()));
+                        return self.troubled::<K, F>(trouble, pause, tell).await;
+                    }
+                },
+                None => events.next().await,
+            };
+            let news = match event {
+                Some(Ok(Event::Init)) => {
+                    list = Some(BTreeMap::new());
+                    continue;
+                }
+                Some(Ok(Event::InitApply(arrived))) => {
+                    if let Some(list) = &mut list {
+                        list.insert(arrived.key(), arrived.object);
+                    }
+                    continue;
+                }
+                Some(Ok(Event::InitDone)) => {
+                    let changes = known.replace(list.take().unwrap_or_default());
+                    Some(News::Listed { all: known.0.values().cloned().collect(), changes })
+                }
+                Some(Ok(Event::Apply(arrived))) => known.put(arrived.key(), arrived.object).map(News::Changed),
+                Some(Ok(Event::Delete(arrived))) => known.remove(arrived.key()).map(News::Changed),
+                Some(Err(error)) => {
+                    list = None;
+                    let trouble = self.troubled::<K, F>(Trouble::of(&error), pause, tell).await;
+                    if trouble.needs_new_list() {
+                        return trouble;
+                    }
+                    continue;
+                }
+                None => return Trouble::Failed("the watch ended".to_owned()),
+            };
+            pause.next = Duration::ZERO;
+            self.status.works(K::PLURAL, known.0.len());
+            if let Some(news) = news {
+                self.status.count(K::PLURAL, &news);
+                tell(news).await;
+            }
+        }
+    }
+
+    async fn troubled<K, F>(
+        &self,
+        trouble: Trouble,
+        pause: &mut Pause,
+        tell: &mut (impl FnMut(News<K::Object>) -> F + Send),
+    ) -> Trouble
+    where
+        K: Kind,
+        F: Future<Output = ()> + Send,
+    {
+        self.status.fails(K::PLURAL, &trouble);
+        if trouble != Trouble::Outdated {
+            tell(News::Interrupted(trouble.clone())).await;
+        }
+        let Pace { error, error_max, absent, absent_max, .. } = self.pace;
+        match trouble {
+            Trouble::Absent => pause.sleep(absent, absent_max).await,
+            _ => pause.sleep(error, error_max).await,
+        }
+        trouble
+    }
+}

@@ -1,0 +1,194 @@
+//! Kubernetes' JSON, read straight into the cut-down objects.
+//!
+//! A sieve under the chute: of each object that falls out of a list or a watch only the wanted lines stay in the hand; managed fields,
+//! environment, volumes and conditions are skipped while they are read and are never held, not for one object. [`Kind`] says where a kind
+//! stands in the API and what its sieve looks like; [`Arrived`] is what the `kube` crate carries from there to [`super::watch`].
+//!
+//! Weakness: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types; for custom resources
+//! it may not, so their `spec` is judged later and one by one.
+
+mod endpoints;
+mod monitor;
+mod pod;
+
+pub(crate) use endpoints::{EndpointSlices, OldEndpoints};
+pub(crate) use monitor::{PodMonitors, ServiceMonitors};
+pub(crate) use pod::Pods;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pods::object::{Key, Map, Meta, Place, Service};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, Deserializer};
+use std::borrow::Cow;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// `kubectl apply` keeps the whole object here once more.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// Something that can be watched.
+pub(crate) trait Kind: Send + Sync + 'static {
+    /// Empty for the core group.
+    const GROUP: &'static str;
+    const VERSION: &'static str = "v1";
+    const KIND: &'static str;
+    const PLURAL: &'static str;
+    /// As it arrives.
+    type Wire: DeserializeOwned;
+    /// As it is kept.
+    type Object: Clone + Debug + PartialEq + Send + Sync + 'static;
+
+    fn cut(wire: Self::Wire) -> (Head, Self::Object);
+}
+
+/// What every kind has under `metadata`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Head {
+    name: Arc<str>,
+    #[serde(deserialize_with = "absent")]
+    namespace: Arc<str>,
+    uid: String,
+    resource_version: String,
+    #[serde(deserialize_with = "absent")]
+    labels: Map,
+    #[serde(deserialize_with = "absent")]
+    annotations: Map,
+    #[serde(deserialize_with = "absent")]
+    owner_references: Vec<OwnerWire>,
+}
+
+impl Head {
+    /// Takes what is kept; name and version stay readable.
+    pub(crate) fn meta(&mut self) -> Meta {
+        self.annotations.remove(LAST_APPLIED);
+        Meta {
+            key: Key { namespace: self.namespace.clone(), name: self.name.clone() },
+            uid: std::mem::take(&mut self.uid),
+            labels: std::mem::take(&mut self.labels),
+            annotations: std::mem::take(&mut self.annotations),
+        }
+    }
+}
+
+/// `null` is as good as nothing.
+fn absent<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+/// One object on its way from the API. Its name and version are what `kube`'s watcher steers by.
+pub(crate) struct Arrived<K: Kind> {
+    meta: ObjectMeta,
+    pub(crate) object: K::Object,
+}
+
+impl<K: Kind> Arrived<K> {
+    pub(crate) fn key(&self) -> Key {
+        let text = |part: &Option<String>| part.as_deref().unwrap_or_default().into();
+        Key { namespace: text(&self.meta.namespace), name: text(&self.meta.name) }
+    }
+}
+
+impl<K: Kind> Clone for Arrived<K> {
+    fn clone(&self) -> Self {
+        Arrived { meta: self.meta.clone(), object: self.object.clone() }
+    }
+}
+
+impl<K: Kind> Debug for Arrived<K> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {:?}", K::KIND, self.key())
+    }
+}
+
+impl<'de, K: Kind> Deserialize<'de> for Arrived<K> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (head, object) = K::cut(K::Wire::deserialize(from)?);
+        let text = |part: &str| Some(part.to_owned()).filter(|part| !part.is_empty());
+        let meta = ObjectMeta {
+            name: text(&head.name),
+            namespace: text(&head.namespace),
+            resource_version: text(&head.resource_version),
+            ..ObjectMeta::default()
+        };
+        Ok(Arrived { meta, object })
+    }
+}
+
+impl<K: Kind> kube::Resource for Arrived<K> {
+    type DynamicType = ();
+    type Scope = kube::core::DynamicResourceScope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        K::KIND.into()
+    }
+    fn group((): &()) -> Cow<'_, str> {
+        K::GROUP.into()
+    }
+    fn version((): &()) -> Cow<'_, str> {
+        K::VERSION.into()
+    }
+    fn plural((): &()) -> Cow<'_, str> {
+        K::PLURAL.into()
+    }
+    fn meta(&self) -> &ObjectMeta {
+        &self.meta
+    }
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.meta
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct OwnerWire {
+    kind: String,
+    name: String,
+    #[serde(deserialize_with = "absent")]
+    controller: bool,
+}
+
+/// An absent protocol is TCP.
+fn protocol(given: String) -> String {
+    if given.is_empty() { "TCP".to_owned() } else { given }
+}
+
+/// Of a kind whose metadata is all that counts.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Bare {
+    metadata: Head,
+}
+
+/// Marker of the kind `Service`.
+pub(crate) struct Services;
+
+impl Kind for Services {
+    const GROUP: &'static str = "";
+    const KIND: &'static str = "Service";
+    const PLURAL: &'static str = "services";
+    type Wire = Bare;
+    type Object = Service;
+
+    fn cut(wire: Bare) -> (Head, Service) {
+        let mut head = wire.metadata;
+        let meta = head.meta();
+        (head, Service { meta })
+    }
+}
+
+/// Marker of the kind `Node`.
+pub(crate) struct Nodes;
+
+impl Kind for Nodes {
+    const GROUP: &'static str = "";
+    const KIND: &'static str = "Node";
+    const PLURAL: &'static str = "nodes";
+    type Wire = Bare;
+    type Object = Place;
+
+    fn cut(wire: Bare) -> (Head, Place) {
+        let mut head = wire.metadata;
+        let meta = head.meta();
+        (head, Place { meta })
+    }
+}

@@ -1,0 +1,53 @@
+//! The sieves for custom resources of the Prometheus operator.
+//!
+//! Nobody vouches for the shape of a `spec`: definitions differ by version and may let anything through. So it is read as plain JSON with
+//! the page, and understood one by one: what cannot be is rejected alone.
+
+use super::{Head, Kind};
+use crate::monitor::spec::Monitor;
+use crate::monitor::{PodMonitor, ServiceMonitor};
+use serde::Deserialize;
+use serde_json::Value;
+
+const GROUP: &str = "monitoring.coreos.com";
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MonitorWire {
+    metadata: Head,
+    #[serde(default)]
+    spec: Value,
+}
+
+/// Marker of the kind `ServiceMonitor`.
+pub(crate) struct ServiceMonitors;
+
+impl Kind for ServiceMonitors {
+    const GROUP: &'static str = GROUP;
+    const KIND: &'static str = "ServiceMonitor";
+    const PLURAL: &'static str = "servicemonitors";
+    type Wire = MonitorWire;
+    type Object = ServiceMonitor;
+
+    fn cut(wire: MonitorWire) -> (Head, ServiceMonitor) {
+        let mut head = wire.metadata;
+        let meta = head.meta();
+        (head, Monitor::new(meta, wire.spec))
+    }
+}
+
+/// Marker of the kind `PodMonitor`.
+pub(crate) struct PodMonitors;
+
+impl Kind for PodMonitors {
+    const GROUP: &'static str = GROUP;
+    const KIND: &'static str = "PodMonitor";
+    const PLURAL: &'static str = "podmonitors";
+    type Wire = MonitorWire;
+    type Object = PodMonitor;
+
+    fn cut(wire: MonitorWire) -> (Head, PodMonitor) {
+        let mut head = wire.metadata;
+        let meta = head.meta();
+        (head, Monitor::new(meta, wire.spec))
+    }
+}

@@ -1,0 +1,151 @@
+//! The sieve for pods.
+
+use super::{Head, Kind, absent, protocol};
+use pods::object::{Container, ContainerPort, Pod};
+use serde::Deserialize;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// On a static pod: what its log files are named by.
+const MIRROR: &str = "kubernetes.io/config.mirror";
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PodWire {
+    metadata: Head,
+    #[serde(default)]
+    spec: PodSpec,
+    #[serde(default)]
+    status: PodStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodSpec {
+    #[serde(deserialize_with = "absent")]
+    node_name: Arc<str>,
+    #[serde(deserialize_with = "absent")]
+    host_network: bool,
+    #[serde(deserialize_with = "absent")]
+    init_containers: Vec<ContainerWire>,
+    #[serde(deserialize_with = "absent")]
+    containers: Vec<ContainerWire>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerWire {
+    name: String,
+    image: String,
+    #[serde(deserialize_with = "absent")]
+    ports: Vec<ContainerPortWire>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ContainerPortWire {
+    name: String,
+    container_port: i64,
+    protocol: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodStatus {
+    phase: String,
+    // Kubernetes' own spelling.
+    #[serde(rename = "podIP")]
+    pod_ip: String,
+    #[serde(rename = "podIPs", deserialize_with = "absent")]
+    pod_ips: Vec<IpWire>,
+    #[serde(rename = "hostIP")]
+    host_ip: String,
+    start_time: Option<String>,
+    #[serde(deserialize_with = "absent")]
+    conditions: Vec<ConditionWire>,
+    #[serde(deserialize_with = "absent")]
+    init_container_statuses: Vec<ContainerStatusWire>,
+    #[serde(deserialize_with = "absent")]
+    container_statuses: Vec<ContainerStatusWire>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct IpWire {
+    ip: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ConditionWire {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerStatusWire {
+    name: String,
+    #[serde(rename = "containerID", deserialize_with = "absent")]
+    container_id: String,
+}
+
+fn container(wire: ContainerWire, init: bool, statuses: &mut [ContainerStatusWire]) -> Container {
+    let status = statuses.iter_mut().find(|status| status.name == wire.name);
+    let port = |port: ContainerPortWire| {
+        let number = u16::try_from(port.container_port).ok()?;
+        Some(ContainerPort { name: port.name, number, protocol: protocol(port.protocol) })
+    };
+    Container {
+        id: status.map(|status| std::mem::take(&mut status.container_id)).unwrap_or_default(),
+        ports: wire.ports.into_iter().filter_map(port).collect(),
+        name: wire.name,
+        image: wire.image,
+        init,
+    }
+}
+
+/// Marker of the kind `Pod`.
+pub(crate) struct Pods;
+
+impl Kind for Pods {
+    const GROUP: &'static str = "";
+    const KIND: &'static str = "Pod";
+    const PLURAL: &'static str = "pods";
+    type Wire = PodWire;
+    type Object = Pod;
+
+    fn cut(wire: PodWire) -> (Head, Pod) {
+        let PodWire { metadata: mut head, spec, mut status } = wire;
+        let meta = head.meta();
+        let owner = head.owner_references.iter().find(|owner| owner.controller);
+        let condition = status.conditions.iter().find(|condition| condition.kind == "Ready");
+        let mut ips: Vec<IpAddr> = status.pod_ips.iter().filter_map(|one| one.ip.parse().ok()).collect();
+        if ips.is_empty() {
+            ips.extend(status.pod_ip.parse::<IpAddr>());
+        }
+        let init =
+            spec.init_containers.into_iter().map(|wire| container(wire, true, &mut status.init_container_statuses));
+        let mut containers: Vec<Container> = init.collect();
+        containers
+            .extend(spec.containers.into_iter().map(|wire| container(wire, false, &mut status.container_statuses)));
+        let pod = Pod {
+            node: spec.node_name,
+            host_network: spec.host_network,
+            ips,
+            host_ip: status.host_ip.parse().ok(),
+            phase: status.phase,
+            ready: condition.and_then(|condition| match condition.status.as_str() {
+                "True" => Some(true),
+                "False" => Some(false),
+                _ => None,
+            }),
+            started: status.start_time,
+            controller: owner.map(|owner| (owner.kind.clone(), owner.name.clone())),
+            containers,
+            mirror: meta.annotations.get(MIRROR).cloned(),
+            meta,
+        };
+        (head, pod)
+    }
+}

@@ -1,0 +1,224 @@
+//! How the targets of a monitor's endpoint are asked: times, limits, protocols, credentials.
+//!
+//! An order form read by a patient clerk: what is left open gets the house's usual, what cannot be is refused with the box's name, and a
+//! wish that cannot be met to the letter (a timeout longer than the interval) is met as far as it goes, and said.
+//!
+//! Weakness: a monitor may name files of this machine (`bearerTokenFile`, `caFile`), as those for the kubelet do; whoever may write
+//! monitors can then have the token in that file sent to a target of his choice, unless [`Secrets::file`] refuses.
+
+use super::Secrets;
+use super::rules::written;
+use super::spec::{Asked, KeySelector, SecretOrConfigMap, Spec, TlsConfig, filled};
+use crate::{Access, Credential, Pem, Preset, Protocol, Settings, Tls, duration};
+use config::{Secret, SecretSource};
+use model::relabel::Rules;
+use net::oauth2::OAuth2;
+use std::path::PathBuf;
+
+/// What an endpoint asks for; [`access`] belongs to it and is read each time.
+#[derive(Clone, Debug)]
+pub(super) struct Form {
+    pub(super) settings: Settings,
+    pub(super) preset: Preset,
+    pub(super) notice: Option<String>,
+}
+
+pub(super) fn form<E>(id: &str, spec: &Spec<E>, asked: &Asked, usual: &Settings) -> Result<Form, String> {
+    let time = |text: &Option<String>, what: &str| match filled(text) {
+        None => Ok(None),
+        Some(text) => match duration::parse(text) {
+            Some(time) if !time.is_zero() => Ok(Some(time)),
+            _ => Err(format!("`{what}: {text}` is no duration; write a number and a unit, such as 30s")),
+        },
+    };
+    let interval = time(&asked.interval, "interval")?.unwrap_or(usual.interval);
+    let wanted = time(&asked.scrape_timeout, "scrapeTimeout")?;
+    let notice = wanted.filter(|wanted| *wanted > interval).map(|wanted| {
+        let (wanted, interval) = (duration::print(wanted), duration::print(interval));
+        format!("`scrapeTimeout: {wanted}` is longer than the interval; {interval} is used")
+    });
+    let metric_rules = written(&asked.metric_relabelings)
+        .and_then(|rules| Rules::new(&rules).map_err(|e| e.to_string()))
+        .map_err(|why| format!("`metricRelabelings`: {why}"))?;
+    let limits = &usual.limits;
+    let settings = Settings {
+        interval,
+        timeout: wanted.unwrap_or(usual.timeout).min(interval),
+        protocols: spec
+            .scrape_protocols
+            .iter()
+            .map(|name| protocol(name, "scrapeProtocols"))
+            .collect::<Result<_, _>>()?,
+        fallback: match filled(&spec.fallback_scrape_protocol) {
+            Some(name) => Some(protocol(name, "fallbackScrapeProtocol")?),
+            None => usual.fallback,
+        },
+        classic_histograms: spec.scrape_classic_histograms.unwrap_or(usual.classic_histograms),
+        honor_labels: asked.honor_labels,
+        honor_timestamps: asked.honor_timestamps.unwrap_or(usual.honor_timestamps),
+        track_timestamps_staleness: asked.track_timestamps_staleness.unwrap_or(usual.track_timestamps_staleness),
+        follow_redirects: asked.follow_redirects.unwrap_or(usual.follow_redirects),
+        limits: crate::Limits {
+            samples: spec.sample_limit.unwrap_or(limits.samples),
+            targets: spec.target_limit.unwrap_or(limits.targets),
+            labels: spec.label_limit.unwrap_or(limits.labels),
+            label_name: spec.label_name_length_limit.unwrap_or(limits.label_name),
+            label_value: spec.label_value_length_limit.unwrap_or(limits.label_value),
+            body: filled(&spec.body_size_limit).map_or(Ok(limits.body), size)?,
+            buckets: spec.native_histogram_bucket_limit.unwrap_or(limits.buckets),
+        },
+        metric_relabel: metric_rules.into(),
+        keep_dropped: match spec.keep_dropped_targets {
+            None | Some(0) => usual.keep_dropped,
+            Some(most) => most.try_into().unwrap_or(usize::MAX),
+        },
+        ..usual.clone()
+    };
+    let https = match asked.scheme.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
+        "" | "http" => false,
+        "https" => true,
+        other => return Err(format!("`scheme: {other}` is not known; write http or https")),
+    };
+    let mut preset = Preset { https, params: asked.params.clone(), ..Preset::new(id, &settings) };
+    if let Some(path) = filled(&asked.path) {
+        path.clone_into(&mut preset.path);
+    }
+    Ok(Form { settings, preset, notice })
+}
+
+fn protocol(name: &str, key: &str) -> Result<Protocol, String> {
+    Ok(match name {
+        "PrometheusProto" => Protocol::Protobuf,
+        "OpenMetricsText1.0.0" => Protocol::OpenMetrics1,
+        "OpenMetricsText0.0.1" => Protocol::OpenMetrics0,
+        "PrometheusText1.0.0" => Protocol::Text1,
+        "PrometheusText0.0.4" => Protocol::Text0,
+        _ => {
+            let known =
+                "PrometheusProto, OpenMetricsText1.0.0, OpenMetricsText0.0.1, PrometheusText1.0.0, PrometheusText0.0.4";
+            return Err(format!("`{key}`: `{name}` is not known; there are {known}"));
+        }
+    })
+}
+
+/// `50MB`, `1.5GiB`; all units are binary there.
+fn size(text: &str) -> Result<u64, String> {
+    let units = ["B", "KB", "MB", "GB", "TB", "PB"];
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let power = units.iter().position(|known| *known == unit.replace('i', ""));
+    let bytes = number.parse::<f64>().ok().zip(power).map(|(number, power)| number * 1024_f64.powi(power as i32));
+    match bytes {
+        _ if text == "0" => Ok(0),
+        // A cast from float to integer ends at the integer's bounds.
+        Some(bytes) => Ok(bytes as u64),
+        None => Err(format!("`bodySizeLimit: {text}` is no size; write a number and a unit, such as 50MB")),
+    }
+}
+
+/// Reads the credentials of an endpoint in `namespace`. A secret that is missing fails the endpoint.
+pub(super) fn access(asked: &Asked, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
+    let read = Reader { namespace, secrets };
+    let mut credentials = Vec::new();
+    if let Some(basic) = &asked.basic_auth {
+        let user = read.key(&basic.username, "basicAuth.username")?.map(|user| user.expose().to_owned());
+        let password = read.key(&basic.password, "basicAuth.password")?.unwrap_or_else(|| Secret::new(""));
+        credentials
+            .push(Credential::Basic { user: user.unwrap_or_default(), password: SecretSource::Inline(password) });
+    }
+    if let Some(authorization) = &asked.authorization {
+        let scheme = filled(&authorization.kind).unwrap_or("Bearer").trim().to_owned();
+        if scheme.eq_ignore_ascii_case("basic") {
+            return Err("`authorization.type: Basic` cannot be; use `basicAuth`".to_owned());
+        }
+        if let Some(key) = &authorization.credentials
+            && let Some(token) = read.key(key, "authorization.credentials")?
+        {
+            credentials.push(Credential::Token { scheme, token: SecretSource::Inline(token) });
+        }
+    }
+    let bearer = |token| Credential::Token { scheme: "Bearer".to_owned(), token };
+    if let Some(path) = filled(&asked.bearer_token_file) {
+        credentials.push(bearer(SecretSource::File(read.file(path, "bearerTokenFile")?)));
+    } else if let Some(key) = asked.bearer_token_secret.as_ref().filter(|key| !key.name.is_empty())
+        && let Some(token) = read.key(key, "bearerTokenSecret")?
+    {
+        credentials.push(bearer(SecretSource::Inline(token)));
+    }
+    if let Some(oauth2) = &asked.oauth2 {
+        let inline = |secret: Option<Secret>| SecretSource::Inline(secret.unwrap_or_else(|| Secret::new("")));
+        credentials.push(Credential::OAuth2(Box::new(OAuth2 {
+            client_id: inline(read.either(&oauth2.client_id, "oauth2.clientId")?),
+            client_secret: inline(read.key(&oauth2.client_secret, "oauth2.clientSecret")?),
+            token_url: oauth2.token_url.clone(),
+            scopes: oauth2.scopes.clone(),
+            endpoint_params: oauth2.endpoint_params.clone().into_iter().collect(),
+        })));
+    }
+    if credentials.len() > 1 {
+        return Err("more than one of basicAuth, authorization, oauth2 and a bearer token is set; keep one".to_owned());
+    }
+    let proxy = filled(&asked.proxy_url).map(str::to_owned);
+    if let Some(odd) = proxy.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://")) {
+        return Err(format!("`proxyUrl: {odd}` is not known; write http://HOST:PORT"));
+    }
+    let tls = asked.tls_config.as_ref().map_or(Ok(Tls::default()), |tls| read.tls(tls))?;
+    Ok(Access { credential: credentials.pop().unwrap_or_default(), tls, proxy })
+}
+
+struct Reader<'a> {
+    namespace: &'a str,
+    secrets: &'a dyn Secrets,
+}
+
+impl Reader<'_> {
+    /// None if the key is optional and missing.
+    fn key(&self, key: &KeySelector, what: &str) -> Result<Option<Secret>, String> {
+        match self.secrets.secret(self.namespace, &key.name, &key.key) {
+            // People make Secrets from files, which end with a line end.
+            Ok(secret) => Ok(Some(Secret::new(secret.expose().trim_end_matches(['\r', '\n'])))),
+            Err(_) if key.optional == Some(true) => Ok(None),
+            Err(why) => Err(format!("`{what}`: {why}")),
+        }
+    }
+
+    fn file(&self, path: &str, what: &str) -> Result<PathBuf, String> {
+        self.secrets.file(path).map_err(|why| format!("`{what}: {path}`: {why}"))
+    }
+
+    fn either(&self, source: &SecretOrConfigMap, what: &str) -> Result<Option<Secret>, String> {
+        match (&source.secret, &source.config_map) {
+            (Some(key), _) => self.key(key, what),
+            (None, Some(key)) => match self.secrets.config_map(self.namespace, &key.name, &key.key) {
+                Ok(text) => Ok(Some(Secret::new(text.trim_end_matches(['\r', '\n'])))),
+                Err(_) if key.optional == Some(true) => Ok(None),
+                Err(why) => Err(format!("`{what}`: {why}")),
+            },
+            (None, None) => Ok(None),
+        }
+    }
+
+    fn tls(&self, tls: &TlsConfig) -> Result<Tls, String> {
+        let pem = |file: &Option<String>, what: &str, text: Option<Secret>| match filled(file) {
+            Some(path) => self.file(path, what).map(|path| Some(Pem::File(path))),
+            None => Ok(text.map(Pem::Text)),
+        };
+        let key = tls.key_secret.as_ref().map_or(Ok(None), |key| self.key(key, "tlsConfig.keySecret"))?;
+        let version = |text: &Option<String>, newest: bool| match filled(text) {
+            None => Ok(None),
+            // Older ones are not spoken here at all, so "at least" one of them is met.
+            Some("TLS10" | "TLS11") if !newest => Ok(None),
+            Some(version @ ("TLS12" | "TLS13")) => Ok(Some(version.to_owned())),
+            Some(other) => Err(format!("`tlsConfig`: the version `{other}` is not spoken; write TLS12 or TLS13")),
+        };
+        Ok(Tls {
+            ca: pem(&tls.ca_file, "tlsConfig.caFile", self.either(&tls.ca, "tlsConfig.ca")?)?,
+            cert: pem(&tls.cert_file, "tlsConfig.certFile", self.either(&tls.cert, "tlsConfig.cert")?)?,
+            key: pem(&tls.key_file, "tlsConfig.keyFile", key)?,
+            server_name: filled(&tls.server_name).map(str::to_owned),
+            insecure: tls.insecure_skip_verify,
+            min_version: version(&tls.min_version, false)?,
+            max_version: version(&tls.max_version, true)?,
+        })
+    }
+}

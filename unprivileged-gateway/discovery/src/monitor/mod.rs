@@ -1,0 +1,190 @@
+//! ServiceMonitor and PodMonitor: objects of the cluster in, scrape jobs out.
+//!
+//! A seating plan that is redone after every change and yet mostly copied: [`Monitors::jobs`] looks at everything each time and works
+//! only for what is new. In this order:
+//!
+//! 1. A monitor that is the same object as last time keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
+//! 2. The selector is held against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
+//!    with the result that the generated rules would have had. No label is written for whatever fails here.
+//! 3. What is left are a few pointers for each target. If they are those of last time, so is the target; otherwise its meta labels are
+//!    written, the remaining rules run, and the result is remembered.
+//! 4. A job in which nothing changed is the same `Arc<Job>` as before, so that scrapers see at a glance that there is nothing to do.
+//!
+//! A changed pod thus costs the relabelling of its own targets, and a look at the others.
+//!
+//! Weakness: endpoints come in pieces (`EndpointSlice`, at most 100 by default), and one changed address makes its piece new.
+
+mod endpoint_settings;
+#[cfg(test)]
+pub(super) mod fixtures;
+mod object_cache;
+mod rules;
+mod select_targets;
+mod selector;
+pub mod spec;
+#[cfg(test)]
+mod tests;
+
+pub use object_cache::{Cluster, Named, Pieces, Shelf};
+pub use spec::{PodMonitor, ServiceMonitor};
+
+use crate::kubernetes_labels::{Identified, Memory};
+use crate::{Access, Job, Jobs, Preset, Settings};
+use config::Secret;
+use endpoint_settings::Form;
+use model::relabel::{BadRule, Rules};
+use rules::Step;
+use select_targets::Ports;
+use selector::Chosen;
+use spec::{Asked, Monitor, PodEndpoint, ServiceEndpoint};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Secrets and ConfigMaps. Asked at each round, so answers come from a cache; errors are for people.
+pub trait Secrets {
+    fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
+    fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
+    /// May a monitor have this file of our machine read? Whoever writes the monitor decides where its content is sent.
+    fn file(&self, path: &str) -> Result<PathBuf, String> {
+        Ok(PathBuf::from(path))
+    }
+}
+
+/// All monitors of a cluster, and what is remembered of them from one round to the next.
+#[derive(Debug)]
+pub struct Monitors {
+    usual: Settings,
+    services: BTreeMap<Arc<str>, Line<ServiceEndpoint>>,
+    pods: BTreeMap<Arc<str>, Line<PodEndpoint>>,
+}
+
+/// One endpoint of a monitor.
+#[derive(Debug)]
+struct Line<E> {
+    monitor: Arc<Monitor<E>>,
+    /// The error is why the endpoint is not served.
+    plan: Result<Plan, String>,
+    memory: Memory,
+    job: Option<Arc<Job>>,
+}
+
+/// What follows from the monitor alone.
+#[derive(Debug)]
+struct Plan {
+    asked: Asked,
+    chosen: Chosen,
+    ports: Ports,
+    settings: Arc<Settings>,
+    preset: Arc<Preset>,
+    rules: Rules,
+    notice: Option<String>,
+}
+
+/// An endpoint of either kind of monitor.
+trait Kind: Sized {
+    const NAME: &'static str;
+    type Found: Identified;
+    fn asked(&self) -> &Asked;
+    fn ports(&self) -> Result<Ports, String>;
+    /// All generated rules, in order.
+    fn steps(&self, monitor: &Monitor<Self>) -> Result<Vec<Step>, String>;
+    /// Whatever passes the steps that are known from the objects.
+    fn found(monitor: &Monitor<Self>, plan: &Plan, cluster: &Cluster) -> Vec<Self::Found>;
+}
+
+impl Monitors {
+    /// `usual` holds for whatever a monitor leaves open. Another configuration begins with new `Monitors`.
+    pub fn new(usual: Settings) -> Monitors {
+        Monitors { usual, services: BTreeMap::new(), pods: BTreeMap::new() }
+    }
+
+    /// The jobs of all monitors, by their ids: `serviceMonitor/NAMESPACE/NAME/INDEX`, `podMonitor/...`. An endpoint that cannot be used
+    /// is a job with a problem and no targets; its neighbours are not touched.
+    pub fn jobs(&mut self, cluster: &Cluster, secrets: &dyn Secrets) -> Jobs {
+        let mut jobs = Jobs::new();
+        round(&mut self.services, &cluster.service_monitors, &self.usual, cluster, secrets, &mut jobs);
+        round(&mut self.pods, &cluster.pod_monitors, &self.usual, cluster, secrets, &mut jobs);
+        jobs
+    }
+}
+
+fn round<E: Kind>(
+    lines: &mut BTreeMap<Arc<str>, Line<E>>,
+    monitors: &Shelf<Monitor<E>>,
+    usual: &Settings,
+    cluster: &Cluster,
+    secrets: &dyn Secrets,
+    jobs: &mut Jobs,
+) {
+    let mut before = std::mem::take(lines);
+    for monitor in monitors.iter() {
+        let key = &monitor.meta.key;
+        for (index, endpoint) in monitor.spec.endpoints.iter().enumerate() {
+            let id: Arc<str> = format!("{}/{}/{}/{index}", E::NAME, key.namespace, key.name).into();
+            let mut line = before.remove(&id).filter(|line| Arc::ptr_eq(&line.monitor, monitor)).unwrap_or_else(|| {
+                let plan = endpoint.as_ref().map_err(String::clone).and_then(|e| Plan::new(&id, monitor, e, usual));
+                Line { monitor: monitor.clone(), plan, memory: Memory::default(), job: None }
+            });
+            jobs.insert(id.clone(), line.job(&id, usual, cluster, secrets));
+            lines.insert(id, line);
+        }
+    }
+}
+
+impl<E: Kind> Line<E> {
+    /// The job of this round; the one of the last round if nothing changed.
+    fn job(&mut self, id: &Arc<str>, usual: &Settings, cluster: &Cluster, secrets: &dyn Secrets) -> Arc<Job> {
+        let job = self.work(id, cluster, secrets).unwrap_or_else(|why| {
+            self.memory.clear();
+            Job { problem: Some(why), ..Job::new(id, usual.clone(), Vec::new()) }
+        });
+        let job = self.job.take().filter(|before| before.is(&job)).unwrap_or_else(|| Arc::new(job));
+        self.job = Some(job.clone());
+        job
+    }
+
+    fn work(&mut self, id: &Arc<str>, cluster: &Cluster, secrets: &dyn Secrets) -> Result<Job, String> {
+        let Line { monitor, plan, memory, .. } = self;
+        let plan = plan.as_mut().map_err(|why| why.clone())?;
+        plan.show(endpoint_settings::access(&plan.asked, &monitor.meta.key.namespace, secrets)?);
+        let found = E::found(monitor, plan, cluster);
+        let collector = memory.round(found, &plan.preset, &plan.rules, plan.settings.keep_dropped);
+        Ok(Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) })
+    }
+}
+
+impl Plan {
+    fn new<E: Kind>(id: &str, monitor: &Monitor<E>, endpoint: &E, usual: &Settings) -> Result<Plan, String> {
+        let Form { settings, preset, notice } = endpoint_settings::form(id, &monitor.spec, endpoint.asked(), usual)?;
+        let chosen = Chosen::new(&monitor.spec.selector)?;
+        let unknown = endpoint.steps(monitor)?.into_iter().filter(|step| !step.known).map(|step| step.rule);
+        let rules: Vec<_> = unknown.collect();
+        let generated = rules.len() - endpoint.asked().relabelings.len();
+        let rules = Rules::new(&rules).map_err(|BadRule { at, why }| match at.checked_sub(generated) {
+            Some(at) => format!("`relabelings`: {}", BadRule { at, why }),
+            None => format!("`targetLabels` or `podTargetLabels`: {why}"),
+        })?;
+        Ok(Plan {
+            asked: endpoint.asked().clone(),
+            chosen,
+            ports: endpoint.ports()?,
+            settings: settings.into(),
+            preset: preset.into(),
+            rules,
+            notice,
+        })
+    }
+
+    /// Takes credentials that may have changed.
+    fn show(&mut self, access: Access) {
+        if access != *self.settings.access {
+            self.settings = Arc::new(Settings { access: access.into(), ..(*self.settings).clone() });
+        }
+    }
+
+    /// Whether a pod in this phase is looked at.
+    fn runs(&self, phase: &str) -> bool {
+        self.asked.filter_running == Some(false) || !matches!(phase, "Failed" | "Succeeded")
+    }
+}

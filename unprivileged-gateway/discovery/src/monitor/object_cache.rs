@@ -1,0 +1,125 @@
+//! What is known of the cluster, in the order in which monitors ask for it.
+//!
+//! A card index with one drawer a namespace: most monitors look into their own drawer only. The cards are shared, so that putting one in
+//! again that has not changed is seen at a glance (`Arc::ptr_eq`).
+
+use super::spec::{Monitor, PodMonitor, ServiceMonitor};
+use pods::object::{Endpoints, Key, Meta, Place, Pod, Service};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Something with a namespace and a name.
+pub trait Named {
+    fn meta(&self) -> &Meta;
+}
+
+macro_rules! named {
+    ($($kind:ty),*) => {
+        $(impl Named for $kind {
+            fn meta(&self) -> &Meta {
+                &self.meta
+            }
+        })*
+    };
+}
+
+named!(Pod, Service, Endpoints, Place);
+
+impl<E> Named for Monitor<E> {
+    fn meta(&self) -> &Meta {
+        &self.meta
+    }
+}
+
+/// Objects of one kind by namespace and name.
+#[derive(Clone, Debug)]
+pub struct Shelf<T>(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<T>>>);
+
+impl<T> Default for Shelf<T> {
+    fn default() -> Shelf<T> {
+        Shelf(BTreeMap::new())
+    }
+}
+
+impl<T: Named> Shelf<T> {
+    /// Puts an object in; an older one of the same name is returned.
+    pub fn put(&mut self, object: Arc<T>) -> Option<Arc<T>> {
+        let Key { namespace, name } = object.meta().key.clone();
+        self.0.entry(namespace).or_default().insert(name, object)
+    }
+
+    pub fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
+        let drawer = self.0.get_mut(&key.namespace)?;
+        let object = drawer.remove(&key.name);
+        if drawer.is_empty() {
+            self.0.remove(&key.namespace);
+        }
+        object
+    }
+
+    pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<T>> {
+        self.0.get(namespace)?.get(name)
+    }
+
+    /// Objects of one namespace in order of their names.
+    pub fn within(&self, namespace: &str) -> impl Iterator<Item = &Arc<T>> {
+        self.0.get(namespace).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// All objects, by namespace and name.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
+        self.0.values().flat_map(BTreeMap::values)
+    }
+
+    pub fn namespaces(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.0.keys()
+    }
+}
+
+/// Pieces of endpoints, also by the service that they belong to.
+#[derive(Clone, Debug, Default)]
+pub struct Pieces {
+    all: Shelf<Endpoints>,
+    /// Namespace and name of the service; then the piece's name.
+    by_service: BTreeMap<Key, BTreeMap<Arc<str>, Arc<Endpoints>>>,
+}
+
+impl Pieces {
+    pub fn put(&mut self, piece: Arc<Endpoints>) {
+        self.remove(&piece.meta.key);
+        self.by_service.entry(service_of(&piece)).or_default().insert(piece.meta.key.name.clone(), piece.clone());
+        self.all.put(piece);
+    }
+
+    pub fn remove(&mut self, key: &Key) {
+        let Some(piece) = self.all.remove(key) else { return };
+        let service = service_of(&piece);
+        if let Some(pieces) = self.by_service.get_mut(&service) {
+            pieces.remove(&key.name);
+            if pieces.is_empty() {
+                self.by_service.remove(&service);
+            }
+        }
+    }
+
+    /// In order of their names.
+    pub fn of(&self, service: &Key) -> impl Iterator<Item = &Arc<Endpoints>> {
+        self.by_service.get(service).into_iter().flat_map(BTreeMap::values)
+    }
+}
+
+fn service_of(piece: &Endpoints) -> Key {
+    Key { namespace: piece.meta.key.namespace.clone(), name: piece.service.clone() }
+}
+
+/// The caches of the Kubernetes watches, as far as targets are made of them.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    pub service_monitors: Shelf<ServiceMonitor>,
+    pub pod_monitors: Shelf<PodMonitor>,
+    pub services: Shelf<Service>,
+    pub endpoints: Pieces,
+    pub pods: Shelf<Pod>,
+    /// Without a namespace. Needed for monitors with `attachMetadata.node` only.
+    pub nodes: Shelf<Place>,
+}

@@ -1,0 +1,330 @@
+//! ServiceMonitor and PodMonitor (`monitoring.coreos.com/v1`) as far as they are read here.
+//!
+//! A form with more boxes than anybody fills in: unknown ones are skipped, and a box that is filled in wrongly spoils its own endpoint
+//! and no other. Names, meaning and defaults are those of the Prometheus operator's API reference.
+
+use pods::object::{Map, Meta};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+
+/// A ServiceMonitor or a PodMonitor.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Monitor<E> {
+    pub meta: Meta,
+    pub spec: Spec<E>,
+}
+
+pub type ServiceMonitor = Monitor<ServiceEndpoint>;
+pub type PodMonitor = Monitor<PodEndpoint>;
+
+impl<E: DeserializeOwned> Monitor<E> {
+    /// Reads `spec` as the API server sends it. What cannot be read stands in the list of endpoints with its reason.
+    pub fn new(meta: Meta, mut spec: Value) -> Monitor<E> {
+        remove_nulls(&mut spec);
+        let spec = serde_json::from_value(spec).unwrap_or_else(|e| Spec {
+            endpoints: vec![Err(format!("the monitor's spec cannot be read: {e}"))],
+            ..Spec::default()
+        });
+        Monitor { meta, spec }
+    }
+}
+
+/// To Kubernetes a null is as good as nothing.
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(map) => {
+            map.retain(|_, value| !value.is_null());
+            map.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(list) => list.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}
+
+/// What both kinds share; `E` is the kind's endpoint.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", bound = "E: DeserializeOwned")]
+pub struct Spec<E> {
+    /// Label of the service (or pod) whose value becomes `job`.
+    #[serde(default)]
+    pub job_label: Option<String>,
+    /// Labels of the service that every series carries.
+    #[serde(default)]
+    pub target_labels: Vec<String>,
+    /// Labels of the pod that every series carries.
+    #[serde(default)]
+    pub pod_target_labels: Vec<String>,
+    #[serde(default, alias = "podMetricsEndpoints", deserialize_with = "each")]
+    pub endpoints: Vec<Result<E, String>>,
+    #[serde(default)]
+    pub selector: Selector,
+    #[serde(default)]
+    pub namespace_selector: NamespaceSelector,
+    #[serde(default)]
+    pub sample_limit: Option<u64>,
+    #[serde(default)]
+    pub target_limit: Option<u64>,
+    #[serde(default)]
+    pub label_limit: Option<u64>,
+    #[serde(default)]
+    pub label_name_length_limit: Option<u64>,
+    #[serde(default)]
+    pub label_value_length_limit: Option<u64>,
+    /// Such as `50MB`; units are binary there.
+    #[serde(default)]
+    pub body_size_limit: Option<String>,
+    #[serde(default)]
+    pub native_histogram_bucket_limit: Option<u64>,
+    #[serde(default)]
+    pub scrape_classic_histograms: Option<bool>,
+    #[serde(default)]
+    pub keep_dropped_targets: Option<u64>,
+    #[serde(default)]
+    pub scrape_protocols: Vec<String>,
+    #[serde(default)]
+    pub fallback_scrape_protocol: Option<String>,
+    #[serde(default)]
+    pub attach_metadata: AttachMetadata,
+}
+
+impl<E> Default for Spec<E> {
+    fn default() -> Spec<E> {
+        Spec {
+            job_label: None,
+            target_labels: Vec::new(),
+            pod_target_labels: Vec::new(),
+            endpoints: Vec::new(),
+            selector: Selector::default(),
+            namespace_selector: NamespaceSelector::default(),
+            sample_limit: None,
+            target_limit: None,
+            label_limit: None,
+            label_name_length_limit: None,
+            label_value_length_limit: None,
+            body_size_limit: None,
+            native_histogram_bucket_limit: None,
+            scrape_classic_histograms: None,
+            keep_dropped_targets: None,
+            scrape_protocols: Vec::new(),
+            fallback_scrape_protocol: None,
+            attach_metadata: AttachMetadata::default(),
+        }
+    }
+}
+
+/// Reads every element on its own.
+fn each<'de, D: Deserializer<'de>, E: DeserializeOwned>(d: D) -> Result<Vec<Result<E, String>>, D::Error> {
+    let read = |one| serde_json::from_value(one).map_err(|e| format!("the endpoint cannot be read: {e}"));
+    Ok(Vec::<Value>::deserialize(d)?.into_iter().map(read).collect())
+}
+
+/// Which namespaces are looked through: all, those named, or (neither) the monitor's own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NamespaceSelector {
+    pub any: bool,
+    pub match_names: Vec<String>,
+}
+
+/// Kubernetes' label selector; all parts must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Selector {
+    pub match_labels: Map,
+    pub match_expressions: Vec<Requirement>,
+}
+
+/// One expression of a label selector.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Requirement {
+    pub key: String,
+    /// `In`, `NotIn`, `Exists`, `DoesNotExist`.
+    pub operator: String,
+    pub values: Vec<String>,
+}
+
+/// Which further objects lend their labels to relabelling.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct AttachMetadata {
+    /// `__meta_kubernetes_node_...` of the node that the pod runs on.
+    pub node: bool,
+}
+
+/// A name or a number.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(untagged)]
+pub enum Port {
+    Number(u16),
+    Name(String),
+}
+
+impl Port {
+    /// An empty name and the number 0 are as good as absent.
+    fn is_some(&self) -> bool {
+        !matches!(self, Port::Number(0)) && !matches!(self, Port::Name(name) if name.is_empty())
+    }
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Port::Number(number) => write!(f, "{number}"),
+            Port::Name(name) => f.write_str(name),
+        }
+    }
+}
+
+/// An endpoint of a ServiceMonitor: a port of the service, and how it is asked.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ServiceEndpoint {
+    /// Name of the service's port; wins over `target_port`.
+    pub port: Option<String>,
+    /// Name or number of the container's port.
+    pub target_port: Option<Port>,
+    #[serde(flatten)]
+    pub asked: Asked,
+}
+
+/// An endpoint of a PodMonitor: a port of the pod, and how it is asked.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PodEndpoint {
+    /// Name of the container's port; wins over the others.
+    pub port: Option<String>,
+    pub port_number: Option<u16>,
+    /// Name or number of the container's port; deprecated there.
+    pub target_port: Option<Port>,
+    #[serde(flatten)]
+    pub asked: Asked,
+}
+
+impl ServiceEndpoint {
+    /// The container's port that is meant, where the service's port is not named.
+    pub(super) fn container_port(&self) -> Option<Port> {
+        self.target_port.clone().filter(Port::is_some)
+    }
+}
+
+impl PodEndpoint {
+    /// The container's port that is meant; none: all.
+    pub(super) fn container_port(&self) -> Option<Port> {
+        let name = filled(&self.port).map(|name| Port::Name(name.to_owned()));
+        let number = || self.port_number.map(Port::Number).filter(Port::is_some);
+        name.or_else(number).or_else(|| self.target_port.clone().filter(Port::is_some))
+    }
+}
+
+/// The text, unless it is empty: to the operator that is as good as absent.
+pub(super) fn filled(text: &Option<String>) -> Option<&str> {
+    text.as_deref().filter(|text| !text.is_empty())
+}
+
+/// How an endpoint is asked, and what becomes of the answer.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Asked {
+    pub path: Option<String>,
+    /// `http` or `https`, in any case.
+    pub scheme: Option<String>,
+    pub params: BTreeMap<String, Vec<String>>,
+    pub interval: Option<String>,
+    pub scrape_timeout: Option<String>,
+    pub honor_labels: bool,
+    pub honor_timestamps: Option<bool>,
+    pub track_timestamps_staleness: Option<bool>,
+    pub relabelings: Vec<Relabeling>,
+    pub metric_relabelings: Vec<Relabeling>,
+    pub follow_redirects: Option<bool>,
+    /// Drop pods that have ended; default true.
+    pub filter_running: Option<bool>,
+    pub basic_auth: Option<BasicAuth>,
+    pub authorization: Option<Authorization>,
+    pub oauth2: Option<OAuth2>,
+    /// Wins over `bearer_token_secret`.
+    pub bearer_token_file: Option<String>,
+    pub bearer_token_secret: Option<KeySelector>,
+    pub tls_config: Option<TlsConfig>,
+    pub proxy_url: Option<String>,
+}
+
+/// A relabelling rule; what is absent has Prometheus' default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Relabeling {
+    pub source_labels: Vec<String>,
+    pub separator: Option<String>,
+    pub target_label: Option<String>,
+    pub regex: Option<String>,
+    pub modulus: Option<u64>,
+    /// An empty text is one: the label is removed.
+    pub replacement: Option<String>,
+    /// In any case: `HashMod` is `hashmod`.
+    pub action: Option<String>,
+}
+
+/// A key of a Secret or of a ConfigMap in the monitor's namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct KeySelector {
+    pub name: String,
+    pub key: String,
+    /// A missing one is as if it had not been asked for.
+    pub optional: Option<bool>,
+}
+
+/// One of the two.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SecretOrConfigMap {
+    pub secret: Option<KeySelector>,
+    pub config_map: Option<KeySelector>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct BasicAuth {
+    pub username: KeySelector,
+    pub password: KeySelector,
+}
+
+/// `Authorization: TYPE CREDENTIALS`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Authorization {
+    /// Default `Bearer`.
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+    pub credentials: Option<KeySelector>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct OAuth2 {
+    pub client_id: SecretOrConfigMap,
+    pub client_secret: KeySelector,
+    pub token_url: String,
+    pub scopes: Vec<String>,
+    pub endpoint_params: Map,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TlsConfig {
+    pub ca: SecretOrConfigMap,
+    pub ca_file: Option<String>,
+    pub cert: SecretOrConfigMap,
+    pub cert_file: Option<String>,
+    pub key_secret: Option<KeySelector>,
+    pub key_file: Option<String>,
+    pub server_name: Option<String>,
+    pub insecure_skip_verify: bool,
+    /// `TLS10` to `TLS13`.
+    pub min_version: Option<String>,
+    pub max_version: Option<String>,
+}

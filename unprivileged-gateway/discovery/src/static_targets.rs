@@ -1,0 +1,131 @@
+//! Targets that the configuration lists: addresses, and names that stand for several.
+//!
+//! An address book with two kinds of entries: some are the address itself, others say "whoever lives at ... now". The second kind is
+//! looked up every half minute; while DNS does not answer, those who lived there last are still visited. Weakness: an address that left
+//! DNS is asked for up to half a minute more.
+
+use crate::job_template::Order;
+use crate::{Board, Jobs};
+use config::Listed;
+use model::labels::Labels;
+use model::relabel::BadRule;
+use net::dns::Names;
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// How often names are looked up; Prometheus' `refresh_interval`.
+const REFRESH: Duration = Duration::from_secs(30);
+/// How long one name may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// `dns+NAME:PORT`
+const HOST: &str = "dns+";
+/// `dnssrv+NAME`
+const SERVICE: &str = "dnssrv+";
+
+/// The provider `static`.
+pub struct Fixed {
+    jobs: Vec<(Order, Vec<String>)>,
+    names: Names,
+    /// What a name stood for when it was last known.
+    known: HashMap<String, Vec<Labels>>,
+}
+
+impl Fixed {
+    /// Errors: a rule that `gateway check` refuses too.
+    pub fn new(jobs: &BTreeMap<String, Listed>, names: Names) -> Result<Fixed, BadRule> {
+        let order =
+            |(name, job): (&String, &Listed)| Ok((Order::new("static", name, &job.asked)?, job.targets.clone()));
+        Ok(Fixed { jobs: jobs.iter().map(order).collect::<Result<_, _>>()?, names, known: HashMap::new() })
+    }
+
+    /// Pins up the jobs, and again whenever a name stands for something else. Ends where no name needs looking up.
+    pub async fn run(mut self, board: Board, mut stop: watch::Receiver<bool>) {
+        let alive = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
+        loop {
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                jobs = self.look() => board.publish("static", jobs),
+            }
+            if !alive {
+                return;
+            }
+            tokio::select! {
+                _ = stop.wait_for(|stop| *stop) => return,
+                () = sleep(REFRESH) => {}
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Jobs {
+        let mut jobs = Jobs::new();
+        for (order, targets) in &mut self.jobs {
+            let (mut found, mut problem) = (Vec::new(), None);
+            for target in targets.iter() {
+                if !is_name(target) {
+                    found.push(Labels::new([("__address__", target.as_str())]));
+                    continue;
+                }
+                match timeout(PATIENCE, resolve(&self.names, target)).await {
+                    Ok(Ok(now)) => drop(self.known.insert(target.clone(), now)),
+                    Ok(Err(why)) => problem = Some(why),
+                    Err(_) => {
+                        problem = Some(format!("DNS gave no answer for {target} within {} s", PATIENCE.as_secs()))
+                    }
+                }
+                found.extend(self.known.get(target).into_iter().flatten().cloned());
+            }
+            jobs.insert(order.id(), order.fill(found, problem));
+        }
+        jobs
+    }
+}
+
+/// What a listed target stands for, given targets that were found elsewhere: itself, or whatever came of the same name.
+pub(super) fn known(target: &str, found: &[Labels]) -> Vec<Labels> {
+    if !is_name(target) {
+        return vec![Labels::new([("__address__", target)])];
+    }
+    let (name, port) = match target.strip_prefix(SERVICE) {
+        Some(name) => (name, None),
+        None => target
+            .strip_prefix(HOST)
+            .and_then(|rest| rest.rsplit_once(':'))
+            .map_or((target, None), |(host, port)| (host, Some(port))),
+    };
+    let fits = |labels: &&Labels| {
+        let ends = |port: &str| labels.get("__address__").rsplit_once(':').is_some_and(|(_, given)| given == port);
+        labels.get("__meta_dns_name") == name && port.is_none_or(ends)
+    };
+    found.iter().filter(fits).cloned().collect()
+}
+
+fn is_name(target: &str) -> bool {
+    target.starts_with(HOST) || target.starts_with(SERVICE)
+}
+
+async fn resolve(names: &Names, target: &str) -> Result<Vec<Labels>, String> {
+    if let Some(name) = target.strip_prefix(SERVICE) {
+        let services = names.services(name).await?;
+        let labels = services.iter().map(|(host, port)| {
+            Labels::new([
+                ("__address__", format!("{host}:{port}").as_str()),
+                ("__meta_dns_name", name),
+                ("__meta_dns_srv_record_target", host),
+                ("__meta_dns_srv_record_port", &port.to_string()),
+            ])
+        });
+        return Ok(labels.collect());
+    }
+    let host_and_port = target.strip_prefix(HOST).unwrap_or(target);
+    let parts = host_and_port.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or_else(|| format!("`{target}` has no port: write dns+NAME:PORT"))?;
+    let addresses = names.addresses(host).await?;
+    let labels = addresses.iter().map(|ip| {
+        Labels::new([("__address__", SocketAddr::new(*ip, port).to_string().as_str()), ("__meta_dns_name", host)])
+    });
+    Ok(labels.collect())
+}

@@ -1,0 +1,79 @@
+//! Pods, drawn from the labels that other collectors gave their targets: `meta.rs` backwards.
+//!
+//! Like drawing a house from the letters that came out of it: rooms that never wrote are missing. Enough is there to ask what an annotated pod
+//! would be asked for. Weakness: a label's name has lost the characters that it cannot hold; names that matter here are given back.
+
+use crate::monitor::Shelf;
+use model::labels::Labels;
+use pods::object::{Container, ContainerPort, Key, Meta, Pod};
+use std::collections::BTreeMap;
+
+const PREFIX: &str = "__meta_kubernetes_";
+
+/// Every pod that some target stands in, with the containers and ports that its targets name.
+pub(super) fn pods(found: &[Labels]) -> Shelf<Pod> {
+    let mut pods: BTreeMap<(&str, &str), Pod> = BTreeMap::new();
+    for labels in found {
+        let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
+        let (namespace, name) = (meta("namespace"), meta("pod_name"));
+        if !name.is_empty() {
+            let pod = pods.entry((namespace, name)).or_insert_with(|| drawn(labels, namespace, name));
+            add_container(pod, &meta);
+        }
+    }
+    let mut shelf = Shelf::default();
+    pods.into_values().for_each(|pod| drop(shelf.put(pod.into())));
+    shelf
+}
+
+fn drawn(labels: &Labels, namespace: &str, name: &str) -> Pod {
+    let below = |kind: &str| {
+        let prefix = format!("{PREFIX}pod_{kind}_");
+        let entry = |(name, value): (&str, &str)| Some((original(name.strip_prefix(&prefix)?), value.to_owned()));
+        labels.iter().filter_map(entry).collect()
+    };
+    let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
+    Pod {
+        meta: Meta {
+            key: Key { namespace: namespace.into(), name: name.into() },
+            uid: meta("pod_uid").to_owned(),
+            labels: below("label"),
+            annotations: below("annotation"),
+        },
+        node: meta("pod_node_name").into(),
+        ips: meta("pod_ip").parse().into_iter().collect(),
+        phase: meta("pod_phase").to_owned(),
+        ..Pod::default()
+    }
+}
+
+/// Names that are looked for as Kubernetes has them.
+fn original(name: &str) -> String {
+    match name.strip_prefix("prometheus_io_param_") {
+        Some(param) => format!("prometheus.io/param_{param}"),
+        None if name == "app_kubernetes_io_name" => "app.kubernetes.io/name".to_owned(),
+        None => name.to_owned(),
+    }
+}
+
+fn add_container<'a>(pod: &mut Pod, meta: &impl Fn(&str) -> &'a str) {
+    let name = meta("pod_container_name");
+    if name.is_empty() {
+        return;
+    }
+    let at = pod.containers.iter().position(|container| container.name == name).unwrap_or_else(|| {
+        let init = meta("pod_container_init") == "true";
+        pod.containers.push(Container { name: name.to_owned(), init, ..Container::default() });
+        pod.containers.len() - 1
+    });
+    if let Ok(number) = meta("pod_container_port_number").parse() {
+        let port = ContainerPort {
+            name: meta("pod_container_port_name").to_owned(),
+            number,
+            protocol: meta("pod_container_port_protocol").to_owned(),
+        };
+        if !pod.containers[at].ports.contains(&port) {
+            pod.containers[at].ports.push(port);
+        }
+    }
+}

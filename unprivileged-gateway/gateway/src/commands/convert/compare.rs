@@ -1,0 +1,306 @@
+//! Whom the old side asks and whom the new one would: the two lists side by side.
+//!
+//! Like a roll call after a move: every name of the old list is called out in the new rooms. Who answers under the same address has arrived, perhaps
+//! in other clothes (labels); who does not is a loss; faces that nobody called are named too.
+//!
+//! Weakness: a target is known by its URL. Where one URL is asked by several jobs, the pairs whose labels are most alike are taken for the same.
+
+use super::target_lists::{Asked, Saved};
+use config::{Scrape, secret_like};
+use discovery::{Target, dry_run};
+use model::labels::Labels;
+use model::relabel::BadRule;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::Arc;
+
+/// Most URLs that are named of one group.
+const NAMED_MAX: usize = 20;
+/// Longest value of a label that is shown. Unit: characters.
+const VALUE_CHARS_MAX: usize = 80;
+
+/// Targets that have something in common: how many, and the URLs of some.
+#[derive(Debug, Default)]
+struct Group {
+    count: usize,
+    urls: BTreeSet<String>,
+    /// A label's value before and after, of the first of them.
+    values: Option<(String, String)>,
+}
+
+/// What became of the targets of a saved list.
+#[derive(Debug, Default)]
+pub(super) struct Comparison {
+    /// Asked by both sides, with the same labels.
+    same: usize,
+    /// Asked by both sides, with others.
+    other: usize,
+    /// Found by monitors, on both sides.
+    monitored: usize,
+    /// By the old job, and what to do.
+    lost: BTreeMap<(String, &'static str), Group>,
+    /// By the new job.
+    new: BTreeMap<Arc<str>, Group>,
+    /// By what happens to a label, in words.
+    labels: BTreeMap<String, Group>,
+}
+
+impl Group {
+    fn add(&mut self, url: &str) {
+        self.count += 1;
+        if self.urls.len() < NAMED_MAX {
+            self.urls.insert(shown(url));
+        }
+    }
+
+    fn named(&self, most: usize) -> String {
+        let urls: Vec<String> = self.urls.iter().take(most).map(|url| format!("`{url}`")).collect();
+        let more = self.count.saturating_sub(urls.len());
+        if more > 0 { format!("{} and {more} more", urls.join(", ")) } else { urls.join(", ") }
+    }
+
+    fn example(&self) -> &str {
+        self.urls.first().map_or("", String::as_str)
+    }
+}
+
+/// A target of ours with the id of its job.
+type Ours<'a> = (&'a Arc<str>, &'a Arc<Target>);
+
+/// Plays the new configuration over what the old side knew. Errors: a rule that `gateway check` refuses too.
+pub(super) fn compare(scrape: &Scrape, saved: &Saved) -> Result<Comparison, BadRule> {
+    let jobs = dry_run::jobs(scrape, &saved.world(), &saved.cluster)?;
+    let mut ours: BTreeMap<String, Vec<Ours<'_>>> = BTreeMap::new();
+    for (id, job) in &jobs {
+        job.targets.iter().for_each(|target| ours.entry(target.url()).or_default().push((id, target)));
+    }
+    let mut out = Comparison::default();
+    for asked in &saved.asked {
+        if let Some(job) = in_the_house(asked, scrape) {
+            out.differ(asked, &Labels::new(asked.labels.iter().chain([("job", job)])));
+            continue;
+        }
+        if is_monitored(asked) && scrape.servicemonitors.is_some() && !saved.has_monitors() {
+            out.monitored += 1;
+            continue;
+        }
+        let candidates = ours.get_mut(&asked.url).filter(|candidates| !candidates.is_empty());
+        let Some(candidates) = candidates else {
+            out.lost.entry((asked.pool.clone(), cure(asked))).or_default().add(&asked.url);
+            continue;
+        };
+        let distance = |(_, (_, target)): &(usize, &Ours<'_>)| differences(&asked.labels, &target.labels).len();
+        let nearest = candidates.iter().enumerate().min_by_key(distance).map_or(0, |(at, _)| at);
+        let (_, target) = candidates.swap_remove(nearest);
+        out.differ(asked, &target.labels);
+    }
+    for (id, target) in ours.into_values().flatten() {
+        out.new.entry(id.clone()).or_default().add(&target.url());
+    }
+    Ok(out)
+}
+
+/// The job under which a gateway shows what Alloy's built-in exporters do.
+fn in_the_house(asked: &Asked, scrape: &Scrape) -> Option<&'static str> {
+    let exporter = |name: &str| asked.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
+    match () {
+        () if exporter("unix") && scrape.host.is_some() => Some("host"),
+        () if exporter("self") && scrape.own.is_some() => Some("bulkhead"),
+        () => None,
+    }
+}
+
+fn is_monitored(asked: &Asked) -> bool {
+    ["serviceMonitor/", "podMonitor/"].iter().any(|kind| asked.pool.starts_with(kind))
+}
+
+fn cure(asked: &Asked) -> &'static str {
+    let has = |name: &str| !asked.found.get(name).is_empty();
+    match () {
+        () if is_monitored(asked) => "see whether its monitor is still there, and `scrape.servicemonitors`",
+        () if has("__meta_kubernetes_service_name") => "write a ServiceMonitor for their service",
+        () if has("__meta_kubernetes_pod_name") => {
+            "annotate the pods with `prometheus.io/scrape: \"true\"`, or write a PodMonitor"
+        }
+        () if has("__meta_filepath") => "name their file below `scrape.files`",
+        () => "list them below `scrape.static`, or in a file for `scrape.files`",
+    }
+}
+
+/// Names whose values are not the same: name, before, after.
+fn differences<'a>(before: &'a Labels, after: &'a Labels) -> Vec<(&'a str, &'a str, &'a str)> {
+    let names: BTreeSet<&str> = before.iter().chain(after.iter()).map(|(name, _)| name).collect();
+    let values = names.into_iter().map(|name| (name, before.get(name), after.get(name)));
+    values.filter(|(_, before, after)| before != after).collect()
+}
+
+impl Comparison {
+    fn differ(&mut self, asked: &Asked, after: &Labels) {
+        let found = differences(&asked.labels, after);
+        *if found.is_empty() { &mut self.same } else { &mut self.other } += 1;
+        for (name, before, after) in found {
+            let what = match (name, before, after) {
+                // The same for a whole job, so it is worth being spelled out.
+                ("job", ..) => format!("`job` is `{after}` instead of `{before}`"),
+                (_, _, "") => format!("`{name}` is missing"),
+                (_, "", _) => format!("`{name}` is added"),
+                _ => format!("`{name}` has another value"),
+            };
+            let group = self.labels.entry(what).or_default();
+            group.add(&asked.url);
+            let both = !before.is_empty() && !after.is_empty() && name != "job" && !secret_like(name);
+            let short = |value: &str| clean(&value.chars().take(VALUE_CHARS_MAX).collect::<String>());
+            group.values = group.values.take().or_else(|| both.then(|| (short(before), short(after))));
+        }
+    }
+
+    /// One line for each job that loses targets, for a terminal.
+    pub(super) fn losses(&self) -> Vec<String> {
+        let line = |((pool, cure), group): (&(String, &str), &Group)| {
+            format!(
+                "targets of the job {pool} ({}), such as {}: nobody would ask them ({cure})",
+                group.count,
+                group.example()
+            )
+        };
+        self.lost.iter().map(line).map(|line| clean(&line)).collect()
+    }
+
+    /// The sum in one sentence.
+    pub(super) fn sum(&self) -> String {
+        let count = |groups: &mut dyn Iterator<Item = &Group>| groups.map(|group| group.count).sum::<usize>();
+        format!(
+            "asked as before: {}, with other labels: {}, through monitors: {}, lost: {}, new: {}",
+            self.same,
+            self.other,
+            self.monitored,
+            count(&mut self.lost.values()),
+            count(&mut self.new.values())
+        )
+    }
+
+    /// The section of the report.
+    pub(super) fn markdown(&self, names: &str) -> String {
+        let mut out =
+            format!("\n## Targets\n\nThe new file, played over the targets in {}: {}.\n", clean(names), self.sum());
+        if self.monitored > 0 {
+            out += "Targets of ServiceMonitors and PodMonitors are found by the same objects; to have them compared too, add what `kubectl get servicemonitors,podmonitors,services,endpointslices,pods,nodes -A -o json` prints.\n";
+        }
+        let mut part = |title: &str, lines: Vec<String>| {
+            if !lines.is_empty() {
+                let _ = write!(out, "\n### {title}\n\n{}", lines.concat());
+            }
+        };
+        let lost = |((pool, cure), group): (&(String, &str), &Group)| {
+            format!("- `{}` ({}): {}\n  *Do:* {cure}\n", clean(pool), group.count, group.named(NAMED_MAX))
+        };
+        part("Lost targets", self.lost.iter().map(lost).collect());
+        let labels = |(what, group): (&String, &Group)| {
+            let values =
+                group.values.as_ref().map(|(before, after)| format!(", such as `{after}` instead of `{before}`"));
+            format!("- {} ({}){}: {}\n", clean(what), group.count, values.unwrap_or_default(), group.named(3))
+        };
+        part("Other labels", self.labels.iter().map(labels).collect());
+        let new = |(id, group): (&Arc<str>, &Group)| {
+            format!("- `{}` ({}): {}\n", clean(id), group.count, group.named(NAMED_MAX))
+        };
+        part("New targets", self.new.iter().map(new).collect());
+        out
+    }
+}
+
+/// A URL without what may be a secret, and without signs that a terminal or Markdown obeys.
+fn shown(url: &str) -> String {
+    let (path, query) = url.split_once('?').unwrap_or((url, ""));
+    let harmless = |pair: &&str| !secret_like(pair.split('=').next().unwrap_or_default());
+    let query: Vec<&str> = query.split('&').filter(|pair| !pair.is_empty()).filter(harmless).collect();
+    clean(&if query.is_empty() { path.to_owned() } else { format!("{path}?{}", query.join("&")) })
+}
+
+fn clean(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::read_section;
+    use serde_json::{Value, json};
+
+    fn active(pool: &str, url: &str, labels: Value, found: Value) -> Value {
+        json!({"scrapePool": pool, "scrapeUrl": url, "labels": labels, "discoveredLabels": found})
+    }
+
+    #[test]
+    fn with_a_picture_of_the_cluster_monitors_are_played_too() {
+        let meta = |name: &str| json!({"namespace": "shop", "name": name, "labels": {"app": "web", "kubernetes.io/service-name": "web"}});
+        let object = |kind: &str, name: &str, more: Value| {
+            let mut object = json!({"kind": kind, "metadata": meta(name)});
+            more.as_object().into_iter().flatten().for_each(|(key, value)| object[key] = value.clone());
+            object
+        };
+        let monitor =
+            json!({"spec": {"selector": {"matchLabels": {"app": "web"}}, "endpoints": [{"port": "metrics"}]}});
+        let slice = json!({"addressType": "IPv4", "ports": [{"name": "metrics", "port": 9090}], "endpoints": [{"addresses": ["10.0.0.1"]}]});
+        let picture = json!({"kind": "List", "items": [
+            object("ServiceMonitor", "m", monitor), object("Service", "web", json!({})), object("EndpointSlice", "web-x", slice),
+            object("Secret", "s", json!({})),
+        ]});
+        let labels = json!({"job": "web", "instance": "10.0.0.1:9090", "namespace": "shop", "service": "web", "endpoint": "metrics"});
+        let asked = [
+            active("serviceMonitor/shop/m/0", "http://10.0.0.1:9090/metrics", labels, json!({})),
+            active("serviceMonitor/shop/m/0", "http://10.0.0.2:9090/metrics", json!({"job": "web"}), json!({})),
+        ];
+        let mut all = Saved::default();
+        all.read(&format!("{picture}{}", json!({"activeTargets": asked}))).expect("both are known");
+        let scrape = Scrape { servicemonitors: Some(Default::default()), ..Scrape::default() };
+        let result = compare(&scrape, &all).expect("no rules");
+        assert_eq!(
+            result.sum(),
+            "asked as before: 1, with other labels: 0, through monitors: 0, lost: 1, new: 0",
+            "{}",
+            result.markdown("x")
+        );
+    }
+
+    #[test]
+    fn every_target_is_kept_changed_lost_or_new() {
+        let pod = |name: &str, port: &str, asks: &str| {
+            json!({
+                "__address__": format!("10.0.0.1:{port}"), "__meta_kubernetes_namespace": "shop", "__meta_kubernetes_pod_name": name,
+                "__meta_kubernetes_pod_ip": "10.0.0.1", "__meta_kubernetes_pod_container_port_number": port,
+                "__meta_kubernetes_pod_container_name": "app", "__meta_kubernetes_pod_annotation_prometheus_io_scrape": asks, "job": "pods",
+            })
+        };
+        let named = |job: &str, instance: &str| json!({"job": job, "instance": instance});
+        let saved = json!({"status": "success", "data": {
+            "activeTargets": [
+                active("node", "http://n:9100/metrics", named("node", "n:9100"), json!({"__address__": "n:9100", "job": "node"})),
+                active("node", "http://gone/metrics?token=hunter2", named("node", "gone"), json!({"__address__": "gone"})),
+                active("pods", "http://10.0.0.1:80/metrics", json!({"job": "pods", "instance": "10.0.0.1:80", "namespace": "shop", "zone": "z", "pod": "a", "container": "app"}), pod("a", "80", "true")),
+                active("pods", "http://10.0.0.1:81/metrics", named("pods", "10.0.0.1:81"), pod("b", "81", "false")),
+                active("serviceMonitor/shop/web/0", "http://w/metrics", named("web", "w"), json!({})),
+                active("x", "http://alloy.internal:12345/api/v0/component/prometheus.exporter.unix.h/metrics", named("integrations/unix", "n"), json!({})),
+            ],
+            "droppedTargets": [{"discoveredLabels": pod("c", "82", "true")}],
+        }});
+        let text = "scrape: { host: {}, servicemonitors: {}, annotated_pods: {}, static: { node: { targets: [ 'n:9100' ] } } }\n";
+        let scrape = read_section::<Scrape>("x", text, &["scrape"], &|_| None).unwrap_or_else(|e| panic!("{e}"));
+        let mut all = Saved::default();
+        all.read(&saved.to_string()).expect("Prometheus' form");
+        let result = compare(&scrape, &all).expect("no rules");
+        assert_eq!(result.sum(), "asked as before: 1, with other labels: 2, through monitors: 1, lost: 2, new: 1");
+        let report = result.markdown("saved.json");
+        let wanted = [
+            "- `node` (1): `http://gone:80/metrics`\n  *Do:* list them below `scrape.static`",
+            "- `pods` (1): `http://10.0.0.1:81/metrics`\n  *Do:* annotate the pods",
+            "- `job` is `host` instead of `integrations/unix` (1): `http://alloy.internal",
+            "- `job` is `prometheus.scrape.annotated_pods` instead of `pods` (1): `http://10.0.0.1:80/metrics`",
+            "- `zone` is missing (1): `http://10.0.0.1:80/metrics`",
+            "- `annotated_pods` (1): `http://10.0.0.1:82/metrics`",
+        ];
+        wanted.iter().for_each(|line| assert!(report.contains(line), "{line}\n{report}"));
+        assert!(!format!("{report}{:?}", result.losses()).contains("hunter2"));
+        assert_eq!(result.losses().len(), 2);
+    }
+}

@@ -1,0 +1,219 @@
+//! `gateway convert`: another collector's files into ours.
+//!
+//! The desk in front of the translator (`convert`): it fetches the files, hands them over, and files what comes back: `gateway.yaml` to standard output or a
+//! file, the report to another, losses to standard error. What could not be carried over is the exit code's business too.
+//!
+//! With a list of targets that the old side saved, the new file is played over it, and the report says who would be asked no more.
+
+mod compare;
+#[cfg(test)]
+mod stage_tests;
+mod target_lists;
+
+use crate::cli::Exit;
+use compare::{Comparison, compare};
+use config::{Scrape, read_section, text_file};
+use convert::{INPUT_BYTES_MAX, Input, Whose};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use target_lists::Saved;
+
+/// What to convert, and where to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Errand {
+    pub from: Whose,
+    /// Files, or folders whose files of that kind are read in name order.
+    pub files: Vec<PathBuf>,
+    /// None: standard output.
+    pub output: Option<PathBuf>,
+    pub report: Option<PathBuf>,
+    /// What Prometheus or Alloy answered for its targets.
+    pub targets: Vec<PathBuf>,
+}
+
+/// Largest list of targets; ten thousand with all their labels are about a quarter of this. Unit: bytes.
+const TARGETS_BYTES_MAX: u64 = 256 << 20;
+
+/// Where `scrape` stands in `gateway.yaml`, and in values of the chart.
+const SCRAPE: [&str; 3] = ["scrape", "gateway.config.scrape", "collector.config.scrape"];
+
+/// Runs the verb; the configuration goes to `out` unless a file is named, everything else to `err`.
+pub fn run(errand: &Errand, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let inputs = match errand.files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>() {
+        Ok(inputs) => inputs.into_iter().flatten().collect(),
+        Err(why) => {
+            writeln!(err, "error: {why}")?;
+            return Ok(Exit::Config);
+        }
+    };
+    let mut converted = match convert::convert_in(&std::env::current_dir().unwrap_or_default(), errand.from, inputs) {
+        Ok(converted) => converted,
+        Err(unreadable) => {
+            write!(err, "{unreadable}")?;
+            return Ok(Exit::Config);
+        }
+    };
+    let targets = match roll_call(&errand.targets, &converted.yaml) {
+        Ok(targets) => targets,
+        Err(why) => {
+            writeln!(err, "error: {}", why.trim_end())?;
+            return Ok(Exit::Config);
+        }
+    };
+    if let Some((names, targets)) = &targets {
+        converted.report += &targets.markdown(names);
+        converted.losses.extend(targets.losses().into_iter().map(|loss| format!("{names}: {loss}")));
+    }
+    for (path, text) in [(&errand.output, &converted.yaml), (&errand.report, &converted.report)] {
+        if let Some(path) = path
+            && let Err(e) = std::fs::write(path, text)
+        {
+            writeln!(err, "error: cannot write {}: {e}", path.display())?;
+            return Ok(Exit::Failed);
+        }
+    }
+    if errand.output.is_none() {
+        out.write_all(converted.yaml.as_bytes())?;
+    }
+    converted.losses.iter().try_for_each(|loss| writeln!(err, "lost: {loss}"))?;
+    if let Some((_, targets)) = &targets {
+        writeln!(err, "targets: {}", targets.sum())?;
+    }
+    if errand.report.is_none() {
+        writeln!(err, "`--report FILE` says what became of each part, and which files to write")?;
+    }
+    Ok(if converted.losses.is_empty() { Exit::Fine } else { Exit::Losses })
+}
+
+/// Plays the new configuration over the saved targets, if there are any. Gives the files' names with the result.
+fn roll_call(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison)>, String> {
+    if files.is_empty() {
+        return Ok(None);
+    }
+    let (mut saved, mut names) = (Saved::default(), Vec::new());
+    for path in files {
+        let name = path.display().to_string();
+        let text = text_file::read(path, TARGETS_BYTES_MAX).map_err(|e| format!("cannot read {name}: {e}"))?;
+        saved.read(&text).map_err(|why| format!("{name}: {why}"))?;
+        names.push(name);
+    }
+    if saved.asked.is_empty() {
+        return Err(format!(
+            "{}: nobody is asked there; add what Prometheus or Alloy says of its targets",
+            names.join(", ")
+        ));
+    }
+    let variable = |name: &str| std::env::var(name).ok();
+    let scrape: Scrape = read_section("the converted file", yaml, &SCRAPE, &variable).map_err(|findings| {
+        format!(
+            "the targets cannot be compared; set the variables that the file names, as the gateway will have them\n{}",
+            findings.render()
+        )
+    })?;
+    let comparison = compare(&scrape, &saved).map_err(|bad| format!("a rule of the old file cannot be used: {bad}"))?;
+    Ok(Some((names.join(", "), comparison)))
+}
+
+/// The texts behind a path.
+fn read(path: &Path) -> Result<Vec<Input>, String> {
+    let cannot = |e: io::Error| format!("cannot read {}: {e}", path.display());
+    if !path.is_dir() {
+        let read = text_file::read(path, INPUT_BYTES_MAX as u64);
+        return read.map(|text| vec![Input { name: path.display().to_string(), text }]).map_err(cannot);
+    }
+    let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(cannot)?;
+    let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "alloy"));
+    files.sort();
+    if files.is_empty() {
+        return Err(format!("the folder {} holds no *.alloy file", path.display()));
+    }
+    files
+        .iter()
+        .map(|file| read(file))
+        .collect::<Result<Vec<_>, _>>()
+        .map(|inputs| inputs.into_iter().flatten().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn converted(files: &[(&str, &str)], named: &str) -> (Exit, String, String, String) {
+        let folder = tempfile::tempdir().expect("a folder for the test");
+        for (name, text) in files {
+            std::fs::write(folder.path().join(name), text).expect("the file is written");
+        }
+        let report = folder.path().join("report.md");
+        let errand = Errand {
+            from: Whose::Alloy,
+            files: vec![folder.path().join(named)],
+            output: None,
+            report: Some(report.clone()),
+            targets: files
+                .iter()
+                .filter(|(name, _)| name.ends_with(".json"))
+                .map(|(name, _)| folder.path().join(name))
+                .collect(),
+        };
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let exit = run(&errand, &mut out, &mut err).expect("memory takes every answer");
+        let text = |bytes| String::from_utf8(bytes).expect("answers are text");
+        (exit, text(out), text(err), std::fs::read_to_string(report).unwrap_or_default())
+    }
+
+    const DOOR: &str =
+        "otelcol.receiver.otlp \"in\" {\n  grpc { }\n  output { traces = [otelcol.exporter.otlp.out.input] }\n}\n";
+    const OUT: &str = "otelcol.exporter.otlp \"out\" {\n  client { endpoint = \"http://127.0.0.1:9\" }\n}\n";
+
+    #[test]
+    fn a_folder_is_one_configuration_and_losses_have_a_code_of_their_own() {
+        let (exit, yaml, err, report) = converted(&[("a.alloy", DOOR), ("b.alloy", OUT), ("c.txt", "}")], "");
+        assert_eq!((exit, err.as_str()), (Exit::Fine, ""));
+        assert!(
+            yaml.contains("grpc: \"0.0.0.0:4317\"") && report.contains("otelcol.exporter.otlp.out"),
+            "{yaml}{report}"
+        );
+        let lossy = format!("{DOOR}{OUT}faro.receiver \"web\" {{ }}\n");
+        let (exit, _, err, _) = converted(&[("a.alloy", &lossy)], "a.alloy");
+        assert_eq!(exit, Exit::Losses);
+        assert!(err.starts_with("lost: ") && err.contains("a.alloy:8: faro.receiver.web"), "{err}");
+    }
+
+    #[test]
+    fn a_target_that_nobody_would_ask_any_more_is_a_loss() {
+        let scrape = "prometheus.scrape \"s\" {\n  targets = [{ __address__ = \"a:1\" }]\n  forward_to = [prometheus.remote_write.p.receiver]\n}\n\
+            prometheus.remote_write \"p\" {\n  endpoint {\n    url = \"http://p/w\"\n  }\n}\n";
+        let saved = |address: &str| {
+            format!(
+                r#"{{"data": {{"activeTargets": [{{"scrapePool": "s", "scrapeUrl": "http://{address}/metrics", "discoveredLabels": {{"__address__": "{address}"}},
+                "labels": {{"instance": "{address}", "job": "prometheus.scrape.s"}}}}]}}}}"#
+            )
+        };
+        let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("a:1"))], "a.alloy");
+        assert_eq!(
+            (exit, err.as_str()),
+            (Exit::Fine, "targets: asked as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n")
+        );
+        assert!(report.contains("## Targets"), "{report}");
+        let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("b:1"))], "a.alloy");
+        assert_eq!(exit, Exit::Losses);
+        assert!(
+            err.starts_with("lost: ") && err.contains("http://b:1/metrics") && report.contains("### New targets"),
+            "{err}{report}"
+        );
+        let (exit, out, err, _) = converted(&[("a.alloy", scrape), ("t.json", "{}")], "a.alloy");
+        assert_eq!((exit, out.as_str()), (Exit::Config, ""));
+        assert!(err.contains("t.json: no targets are listed there"), "{err}");
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_said_and_nothing_is_written() {
+        let (exit, out, err, report) = converted(&[("a.alloy", "x = [\n")], "a.alloy");
+        assert_eq!((exit, out.as_str(), report.as_str()), (Exit::Config, "", ""));
+        assert!(err.contains("a.alloy:2:1") || err.contains("a.alloy:1:"), "{err}");
+        let (exit, _, err, _) = converted(&[], "");
+        assert_eq!(exit, Exit::Config);
+        assert!(err.contains("holds no *.alloy file"), "{err}");
+    }
+}

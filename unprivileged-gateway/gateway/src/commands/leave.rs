@@ -1,0 +1,38 @@
+//! `gateway leave`: asks the running gateway to hand over what it holds and end, and waits until it has.
+
+use crate::cli::Exit;
+use crate::commands::client::{Client, Trouble};
+use config::Config;
+use peers::leave::GRACE;
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+/// How long the gateway may take to say yes; and, after [`GRACE`], to be gone.
+const PATIENCE: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Ends with 0 when the gateway is gone, with 1 if it refuses or stays, with 69 if there is none.
+pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let asked = Client::new(config).and_then(|client| client.order("leave", PATIENCE).map(|_| client.address()));
+    let address = match asked {
+        Ok(address) => address,
+        Err(trouble) => {
+            writeln!(err, "error: the gateway was not told to leave: {trouble}")?;
+            return Ok(if matches!(trouble, Trouble::Unreachable { .. }) { Exit::Unavailable } else { Exit::Failed });
+        }
+    };
+    writeln!(out, "the gateway at {address} hands over what it holds, and ends")?;
+    out.flush()?;
+    let end = Instant::now() + GRACE + PATIENCE;
+    // It closes this port first, and its log last; what was said above is all a script needs meanwhile.
+    while TcpStream::connect_timeout(&address, LOOK_EVERY).is_ok() {
+        if Instant::now() >= end {
+            writeln!(err, "error: it still answers after {} s; its own log says why", (GRACE + PATIENCE).as_secs())?;
+            return Ok(Exit::Failed);
+        }
+        // Between two looks: a port that closes tells nobody.
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(Exit::Fine)
+}

@@ -1,0 +1,16 @@
+//! TODO
+
+pub mod client;
+pub mod cluster;
+pub mod convert;
+pub mod demo;
+pub mod leave;
+pub mod log_level;
+pub mod preflight;
+pub mod relabel;
+pub mod support;
+pub mod targets;
+pub mod test;
+pub mod text;
+pub mod top;
+pub mod wal;

@@ -1,0 +1,203 @@
+//! `gateway relabel`: what a list of rules makes of a label set, rule by rule.
+//!
+//! A train line with a stop after every rule: one gets off, looks at the labels, and sees which rule it was that put them so, or dropped
+//! them. The rules are read and applied by the very code that relabels targets and series.
+//!
+//! Weakness: what surrounds the rules there (labels set beforehand, `__` labels removed at the end) is not played here; give the labels
+//! that a target has, as `/api/v1/targets` lists them.
+
+use crate::cli::{Exit, Format};
+use config::{Findings, read_rules};
+use model::labels::{Editor, Labels};
+use model::relabel::{Rule, Rules};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::Path;
+
+/// Largest file of rules, in bytes.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Runs the verb; the answer goes to `out`, mistakes to `err`.
+pub fn run(path: &Path, labels: &Labels, format: Format, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let name = path.display().to_string();
+    let text = match read(path) {
+        Ok(text) => text,
+        Err(e) => {
+            writeln!(err, "error: cannot read {name}: {e}")?;
+            return Ok(Exit::Config);
+        }
+    };
+    match read_rules(&name, &text) {
+        Ok((rules, compiled)) => {
+            let steps = steps(&compiled, labels);
+            match format {
+                Format::Json => writeln!(out, "{:#}", as_json(&rules, labels, &steps))?,
+                Format::Text => as_text(&rules, labels, &steps, out)?,
+            }
+            Ok(Exit::Fine)
+        }
+        Err(findings) => refuse(&findings, format, out, err),
+    }
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    config::text_file::read(path, FILE_BYTES_MAX)
+}
+
+fn refuse(findings: &Findings, format: Format, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    match format {
+        Format::Json => writeln!(out, "{:#}", findings.json())?,
+        Format::Text => write!(err, "{}", findings.render())?,
+    }
+    Ok(Exit::Config)
+}
+
+/// The labels after each rule; the last one is none if a rule dropped them.
+fn steps(rules: &Rules, labels: &Labels) -> Vec<Option<Labels>> {
+    let mut editor: Editor = labels.edit();
+    let mut steps = Vec::new();
+    for at in 0..rules.len() {
+        let kept = rules.step(at, &mut editor);
+        steps.push(kept.then(|| editor.finish()));
+        if !kept {
+            break;
+        }
+    }
+    steps
+}
+
+fn as_json(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>]) -> Value {
+    let map = |labels: &Labels| {
+        Value::from_iter(
+            labels.iter().map(|(name, value)| (name.to_owned(), Value::from(value))).collect::<BTreeMap<_, _>>(),
+        )
+    };
+    let one = |((at, rule), after): ((usize, &Rule), &Option<Labels>)| json!({"rule": at + 1, "action": rule.action.name(), "labels": after.as_ref().map(map)});
+    let result = steps.last().map_or(Some(labels), Option::as_ref);
+    json!({
+        "labels": map(labels),
+        "steps": rules.iter().enumerate().zip(steps).map(one).collect::<Vec<_>>(),
+        "result": result.map(map),
+    })
+}
+
+fn as_text(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>], out: &mut dyn Write) -> io::Result<()> {
+    writeln!(out, "{labels}")?;
+    let mut before = labels;
+    for ((at, rule), after) in rules.iter().enumerate().zip(steps) {
+        writeln!(out, "\nrule {}: {}", at + 1, described(rule))?;
+        let Some(after) = after else {
+            writeln!(out, "  dropped\n\nresult: dropped by rule {}", at + 1)?;
+            return Ok(());
+        };
+        let changes = changes(before, after);
+        match changes.is_empty() {
+            true => writeln!(out, "  no change")?,
+            false => changes.iter().try_for_each(|change| writeln!(out, "  {change}"))?,
+        }
+        before = after;
+    }
+    writeln!(out, "\nresult: {before}")
+}
+
+/// The rule in one line, defaults left out: `replace source_labels=[a, b] target_label=c`.
+fn described(rule: &Rule) -> String {
+    let usual = Rule::default();
+    let mut text = rule.action.name().to_owned();
+    if !rule.source_labels.is_empty() {
+        text += &format!(" source_labels=[{}]", rule.source_labels.join(", "));
+    }
+    let texts = [
+        ("separator", &rule.separator, &usual.separator),
+        ("regex", &rule.regex, &usual.regex),
+        ("target_label", &rule.target_label, &usual.target_label),
+        ("replacement", &rule.replacement, &usual.replacement),
+    ];
+    for (key, value, _) in texts.into_iter().filter(|(_, value, usual)| value != usual) {
+        text += &format!(" {key}={value:?}");
+    }
+    if rule.modulus > 0 {
+        text += &format!(" modulus={}", rule.modulus);
+    }
+    text
+}
+
+/// One line for each label that is new, another or gone.
+fn changes(before: &Labels, after: &Labels) -> Vec<String> {
+    let one = |name: &str, value: &str| {
+        let text = Labels::new([(name, value)]).to_string();
+        text.trim_start_matches('{').trim_end_matches('}').to_owned()
+    };
+    let mut lines = Vec::new();
+    for (name, value) in before.iter().filter(|(name, _)| after.get(name).is_empty()) {
+        lines.push(format!("- {}", one(name, value)));
+    }
+    for (name, value) in after.iter().filter(|(name, value)| before.get(name) != *value) {
+        let sign = if before.get(name).is_empty() { '+' } else { '~' };
+        lines.push(format!("{sign} {}", one(name, value)));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn played(rules: &str, labels: &str, format: Format) -> (Exit, String, String) {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("rules.yaml");
+        std::fs::write(&path, rules).expect("the file is written");
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let labels = labels.parse().expect("the labels are sound");
+        let exit = run(&path, &labels, format, &mut out, &mut err).expect("memory takes every answer");
+        let text = |bytes| String::from_utf8(bytes).expect("answers are text");
+        (exit, text(out), text(err).replace(&format!("{}/", folder.path().display()), ""))
+    }
+
+    const RULES: &str = "- source_labels: [__meta_port]\n  regex: (.+)\n  replacement: ${1}/x\n  target_label: port\n\
+        - { action: labeldrop, regex: tmp }\n- { source_labels: [env], regex: test, action: drop }\n- { target_label: job, replacement: '' }\n";
+
+    #[test]
+    fn each_rule_shows_what_it_changed() {
+        let (exit, out, err) = played(RULES, r#"{__meta_port="80", tmp="x", job="a"}"#, Format::Text);
+        let wanted = r#"{__meta_port="80", job="a", tmp="x"}
+
+rule 1: replace source_labels=[__meta_port] regex="(.+)" target_label="port" replacement="${1}/x"
+  + port="80/x"
+
+rule 2: labeldrop regex="tmp"
+  - tmp="x"
+
+rule 3: drop source_labels=[env] regex="test"
+  no change
+
+rule 4: replace target_label="job" replacement=""
+  - job="a"
+
+result: {__meta_port="80", port="80/x"}
+"#;
+        assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Fine, wanted, ""));
+    }
+
+    #[test]
+    fn a_dropped_set_names_its_rule_and_scripts_get_json() {
+        let (_, out, _) = played(RULES, r#"env="test""#, Format::Text);
+        assert!(out.ends_with("  dropped\n\nresult: dropped by rule 3\n"), "{out}");
+        let (_, out, _) = played(RULES, r#"env="test""#, Format::Json);
+        let json: Value = serde_json::from_str(&out).expect("it is JSON");
+        assert_eq!((&json["result"], &json["steps"][2]["action"]), (&Value::Null, &Value::from("drop")));
+        assert_eq!(json["steps"].as_array().map(Vec::len), Some(3));
+    }
+
+    #[test]
+    fn mistakes_are_shown_where_they_stand() {
+        let (exit, _, err) = played("- target_label: a\n- { regex: 'a**', target_label: b }\n", "", Format::Text);
+        assert_eq!(exit, Exit::Config);
+        assert!(err.contains("rules.yaml:2:3") && err.contains("repeats a repetition"), "{err}");
+        let (_, _, err) = played("- sorce_labels: [a]\n", "", Format::Text);
+        assert!(err.contains("did you mean `source_labels`?"), "{err}");
+        let (_, _, err) = played("relabel_configs: []\n", "", Format::Text);
+        assert!(err.contains("this is no list of relabelling rules"), "{err}");
+    }
+}

@@ -1,0 +1,163 @@
+//! `gateway support`: everything that somebody who helps will ask for, in one file, and nothing that he may not see.
+//!
+//! A patient's folder for the next doctor: the running gateway is asked page by page ([`PAGES`]), the folder's first sheet lists what lies
+//! in it, and every sheet is held against the list of known secrets before it goes in. Weakness: log lines and labels of other people's
+//! records are not in it, but names of hosts, pods and files are; read it before you send it on.
+
+use crate::cli::Exit;
+use crate::commands::client::{Client, Trouble};
+use config::{Loaded, MASK, Secret};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::Value;
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Counting a large log takes a while.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A shorter text stands in many words; masking it would spoil the whole and say what it is.
+const SECRET_CHARS_MIN: usize = 4;
+
+/// Name in the archive, path below the page's address, what it is.
+const PAGES: [(&str, &str, &str); 9] = [
+    ("status.json", "/api/v1/status", "signals, destinations, storage, memory, the last refused configuration"),
+    ("targets.json", "/api/v1/targets", "what is scraped, and how it went"),
+    ("metrics.txt", "/metrics", "every counter"),
+    ("wal.json", "/api/v1/wal/stats", "segments and cursors of the log"),
+    ("quarantine.json", "/api/v1/wal/quarantine", "what backends refused for good: reasons, no payloads"),
+    ("cluster.json", "/api/v0/web/cluster", "members and their shares"),
+    ("probe.json", "/api/v1/probe", "what the probe says of itself"),
+    ("history.json", "/api/v1/history", "the curves of the overview"),
+    ("log.txt", "/api/v1/log", "the newest lines that the gateway wrote"),
+];
+
+/// One sheet.
+struct Sheet {
+    name: &'static str,
+    about: &'static str,
+    text: String,
+}
+
+/// Writes the archive and lists what is in it. Without a running gateway it holds what the files say, and ends with 69.
+pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let client = Client::new(&loaded.config);
+    let ask = |path: &str| client.as_ref().map_err(Trouble::to_string)?.page(path, PATIENCE).map_err(|e| e.to_string());
+    let mut sheets = vec![
+        Sheet { name: "about.txt", about: "versions and this machine", text: about() },
+        Sheet {
+            name: "config.yaml",
+            about: "the configuration as the files say it, secrets masked",
+            text: loaded.yaml(),
+        },
+        Sheet { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
+    ];
+    let mut silent = None;
+    for (name, path, about) in PAGES {
+        let text = match ask(path) {
+            Ok(text) => readable(name, text),
+            Err(why) => {
+                let text = format!("{path} was not answered: {why}\n");
+                silent.get_or_insert(why);
+                text
+            }
+        };
+        sheets.push(Sheet { name, about, text });
+    }
+    let secrets = secrets(loaded);
+    sheets.iter_mut().for_each(|sheet| sheet.text = masked(std::mem::take(&mut sheet.text), &secrets));
+
+    let path = output.map_or_else(|| PathBuf::from(format!("bulkhead-support-{}.tar.gz", stamp())), Path::to_owned);
+    if let Err(e) = write(&path, &sheets) {
+        writeln!(err, "error: {} cannot be written: {e}; name another file with -o", path.display())?;
+        return Ok(Exit::Failed);
+    }
+    writeln!(out, "{} holds:", path.display())?;
+    for Sheet { name, about, text } in &sheets {
+        writeln!(out, "  {name:18} {:>9} bytes  {about}", text.len())?;
+    }
+    writeln!(
+        out,
+        "Secrets of the configuration are masked; names of hosts, pods and files are not. Read it before you send it on."
+    )?;
+    match silent {
+        None => Ok(Exit::Fine),
+        Some(why) => {
+            writeln!(err, "error: the running gateway did not answer everything, so something is missing: {why}")?;
+            Ok(Exit::Unavailable)
+        }
+    }
+}
+
+/// JSON with line ends, the log as lines.
+fn readable(name: &str, text: String) -> String {
+    match serde_json::from_str::<Value>(&text) {
+        Ok(value) if name == "log.txt" => value["lines"].as_str().unwrap_or_default().to_owned(),
+        Ok(value) => format!("{value:#}\n"),
+        Err(_) => text,
+    }
+}
+
+fn secrets(loaded: &Loaded) -> Vec<Secret> {
+    let token = std::fs::read_to_string(loaded.config.storage.path.join(admin::TOKEN_FILE));
+    let mut all = loaded.config.secrets();
+    all.extend(token.map(|token| Secret::new(token.trim())));
+    all.retain(|secret| secret.expose().chars().count() >= SECRET_CHARS_MIN);
+    // The longest first: one secret may begin with another.
+    all.sort_by_key(|secret| std::cmp::Reverse(secret.expose().len()));
+    all
+}
+
+fn masked(text: String, secrets: &[Secret]) -> String {
+    secrets.iter().fold(text, |text, secret| {
+        // Inside JSON it is written with escapes.
+        let escaped = Value::from(secret.expose()).to_string();
+        text.replace(secret.expose(), MASK).replace(escaped.trim_matches('"'), MASK)
+    })
+}
+
+fn about() -> String {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
+    let system = read("/etc/os-release");
+    let system =
+        system.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("unknown").trim_matches('"');
+    let processors = std::thread::available_parallelism().map_or(0, usize::from);
+    format!(
+        "gateway {}\nsystem {system}\nkernel {}\nprocessors {processors}\nmade {}\n",
+        env!("CARGO_PKG_VERSION"),
+        read("/proc/sys/kernel/osrelease"),
+        stamp()
+    )
+}
+
+fn stamp() -> String {
+    jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
+}
+
+/// For nobody but who asked for it.
+fn write(path: &Path, sheets: &[Sheet]) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+    for Sheet { name, text, .. } in sheets {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(telemetry::now_ns() / 1_000_000_000);
+        archive.append_data(&mut header, format!("bulkhead-support/{name}"), text.as_bytes())?;
+    }
+    archive.into_inner()?.finish()?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_masked_as_it_is_and_as_json_writes_it() {
+        let secrets = [Secret::new("pass\"word\\1"), Secret::new("pass")];
+        let text = format!("a pass\"word\\1 b {} c pass", Value::from("pass\"word\\1"));
+        assert_eq!(masked(text, &secrets), "a (secret) b \"(secret)\" c (secret)");
+    }
+}

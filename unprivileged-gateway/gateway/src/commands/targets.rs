@@ -1,0 +1,66 @@
+//! `gateway targets`: what the running gateway scrapes, at a terminal.
+
+use crate::cli::{Exit, Format, ShownTargets};
+use crate::commands::client::{Client, Trouble};
+use crate::commands::text::{Side, each, escape, number, table, words};
+use config::Config;
+use serde_json::Value;
+use std::io::{self, Write};
+use std::time::Duration;
+
+/// A list of ten thousand targets is some megabytes.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Widest column for an error. Unit: characters.
+const ERROR_CHARS: usize = 120;
+
+/// Prints the jobs, then the targets. Ends with 1 if a target is down or a job has a problem, so that a script can ask.
+pub fn verb(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let health = shown.health.as_deref().unwrap_or_default();
+    let search = shown.search.as_deref().map(escape).unwrap_or_default();
+    let path = format!("targets?state=active&health={health}&search={search}");
+    let answer = match Client::new(config).and_then(|client| client.api(&path, PATIENCE)) {
+        Ok(answer) => answer,
+        Err(trouble) => {
+            writeln!(err, "error: no running gateway could be asked: {trouble}")?;
+            return Ok(if matches!(trouble, Trouble::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
+        }
+    };
+    let data = &answer["data"];
+    match shown.format {
+        Format::Json => writeln!(out, "{data:#}")?,
+        Format::Text => text(data, out)?,
+    }
+    let ill = each(&data["jobs"]).any(|job| number(&job["down"]) > 0 || !job["problem"].is_null());
+    Ok(if ill { Exit::Failed } else { Exit::Fine })
+}
+
+fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
+    if each(&data["jobs"]).next().is_none() {
+        return writeln!(out, "nothing is scraped: name targets below scrape.static or scrape.files");
+    }
+    let jobs: Vec<Vec<String>> = each(&data["jobs"])
+        .map(|job| {
+            let count = |key: &str| number(&job[key]).to_string();
+            let problem = if job["problem"].is_null() { String::new() } else { words(&job["problem"], ERROR_CHARS) };
+            vec![words(&job["id"], 80), count("up"), count("down"), count("unknown"), count("dropped"), problem]
+        })
+        .collect();
+    let (left, right) = (Side::Left, Side::Right);
+    let heads =
+        [("JOB", left), ("UP", right), ("DOWN", right), ("NOT YET", right), ("DROPPED", right), ("PROBLEM", left)];
+    table(&heads, &jobs, out)?;
+    writeln!(out)?;
+    let targets: Vec<Vec<String>> = each(&data["activeTargets"])
+        .map(|target| {
+            let took = target["lastScrapeDuration"].as_f64().unwrap_or_default();
+            let said = |key: &str| !matches!(target[key].as_str(), Some("") | None);
+            let last = match (said("lastError"), said("lastSkipped")) {
+                (true, _) => words(&target["lastError"], ERROR_CHARS),
+                (_, true) => format!("left out: {}", words(&target["lastSkipped"], ERROR_CHARS)),
+                _ => format!("{:.0} ms", took * 1000.0),
+            };
+            vec![words(&target["health"], 8), words(&target["scrapeUrl"], 200), words(&target["scrapePool"], 80), last]
+        })
+        .collect();
+    table(&[("STATE", left), ("TARGET", left), ("JOB", left), ("LAST", left)], &targets, out)
+}

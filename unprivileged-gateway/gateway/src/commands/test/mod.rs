@@ -1,0 +1,226 @@
+//! `gateway test`: whether the rules of a configuration do what their author meant.
+//!
+//! A driving school on the real streets: the questions come from a file ([`test_file`]), the answers from the very code that relabels targets and
+//! processes records in the running gateway ([`runner`]), and whoever fails is told at which corner ([`runner::road`]).
+//!
+//! Weakness: what other gateways, applications or the cluster would add to a record is known only if the file says it.
+
+mod runner;
+mod test_file;
+
+use crate::cli::{self, Exit, Format};
+use config::{Config, Findings, Paper, Request, Surroundings};
+use runner::{Outcome, Stand, Stop, road};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use test_file::{BY_ANY, Case, Sheet, Wanted, mistakes};
+
+/// Largest file of tests, in bytes.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Something that was expected and is otherwise.
+struct Difference {
+    what: String,
+    wanted: String,
+    found: String,
+}
+
+/// A case that was played.
+struct Played<'a> {
+    file: &'a str,
+    line: usize,
+    case: &'a Case,
+    differences: Vec<Difference>,
+    /// Told of a failure only.
+    road: Vec<Stop>,
+}
+
+/// Runs the verb; the answer goes to `out`, mistakes to `err`.
+pub fn run(
+    request: &Request,
+    files: &[PathBuf],
+    format: Format,
+    surroundings: &dyn Surroundings,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> io::Result<Exit> {
+    if request.files.is_empty() {
+        writeln!(err, "error: it is not said which configuration is tested; name it with -c FILE")?;
+        return Ok(Exit::Usage);
+    }
+    let loaded = match config::load(request, surroundings) {
+        Ok(loaded) => loaded,
+        Err(findings) if format == Format::Text => return cli::refuse(&findings, err),
+        Err(findings) => return refuse(&[findings], format, out, err),
+    };
+    let (mut papers, mut refused) = (Vec::new(), Vec::new());
+    for path in files {
+        match read(path, &loaded.config) {
+            Ok(Ok(paper)) => papers.push((path.display().to_string(), paper)),
+            Ok(Err(findings)) => refused.push(findings),
+            Err(e) => {
+                writeln!(err, "error: cannot read {}: {e}", path.display())?;
+                return Ok(Exit::Config);
+            }
+        }
+    }
+    if !refused.is_empty() {
+        return refuse(&refused, format, out, err);
+    }
+    let played =
+        match papers.iter().map(|(file, paper)| play(&loaded.config, file, paper)).collect::<Result<Vec<_>, _>>() {
+            Ok(played) => played.into_iter().flatten().collect::<Vec<_>>(),
+            Err(why) => {
+                writeln!(err, "error: {why}")?;
+                return Ok(Exit::Config);
+            }
+        };
+    match format {
+        Format::Json => writeln!(out, "{:#}", as_json(&played))?,
+        Format::Text => as_text(&played, out)?,
+    }
+    let holds = played.iter().all(|played| played.differences.is_empty());
+    Ok(if holds { Exit::Fine } else { Exit::Failed })
+}
+
+fn read(path: &Path, config: &Config) -> io::Result<Result<Paper<Sheet>, Findings>> {
+    let text = config::text_file::read(path, FILE_BYTES_MAX)?;
+    let paper = Paper::<Sheet>::read(&path.display().to_string(), &text, "tests");
+    Ok(paper.and_then(|paper| match mistakes(&paper.value, config) {
+        mistakes if mistakes.is_empty() => Ok(paper),
+        mistakes => Err(paper.refuse(mistakes)),
+    }))
+}
+
+fn refuse(refused: &[Findings], format: Format, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    match format {
+        Format::Text => refused.iter().try_for_each(|findings| write!(err, "{}", findings.render()))?,
+        Format::Json => {
+            let one = |findings: &Findings| findings.json()["findings"].as_array().cloned().unwrap_or_default();
+            let errors: usize = refused.iter().map(Findings::errors).sum();
+            let all: Vec<Value> = refused.iter().flat_map(one).collect();
+            writeln!(out, "{:#}", json!({ "ok": false, "errors": errors, "findings": all }))?;
+        }
+    }
+    Ok(Exit::Config)
+}
+
+/// Errors: a key of `process` that cannot be read, as a sentence.
+fn play<'a>(config: &Config, file: &'a str, paper: &'a Paper<Sheet>) -> Result<Vec<Played<'a>>, String> {
+    let mut stands = BTreeMap::new();
+    let mut all = Vec::new();
+    for (at, case) in paper.value.tests.iter().enumerate() {
+        let stand = match stands.entry(case.sample) {
+            std::collections::btree_map::Entry::Occupied(held) => held.into_mut(),
+            std::collections::btree_map::Entry::Vacant(free) => free.insert(Stand::new(config, case.sample)?),
+        };
+        let differences = compare(case, &stand.play(case));
+        let road = if differences.is_empty() { Vec::new() } else { road(config, case)? };
+        all.push(Played { file, line: paper.line(&format!("tests.{at}")), case, differences, road });
+    }
+    Ok(all)
+}
+
+fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
+    let expected = &case.expect;
+    let fate = |wanted: &str, found: &str| {
+        vec![Difference { what: "it".to_owned(), wanted: wanted.to_owned(), found: found.to_owned() }]
+    };
+    let wanted = match expected.dropped.as_deref() {
+        None => "kept".to_owned(),
+        Some(BY_ANY) => "dropped".to_owned(),
+        Some(stage) => format!("dropped by `{stage}`"),
+    };
+    let seen = match (outcome, expected.dropped.as_deref()) {
+        (Outcome::Unusable(why), _) => return fate(&wanted, &format!("of no use: {why}")),
+        (Outcome::Dropped(by), Some(stage)) if stage == BY_ANY || stage == by => return Vec::new(),
+        (Outcome::Dropped(by), _) => return fate(&wanted, &format!("dropped by `{by}`")),
+        (Outcome::Kept(_), Some(_)) => return fate(&wanted, "kept"),
+        (Outcome::Kept(seen), None) => seen,
+    };
+    let mut differences = Vec::new();
+    let mut one = |what: &str, wanted: &Wanted, found: &str| {
+        if !wanted.holds(found) {
+            let found = if found.is_empty() { "not there".to_owned() } else { format!("{found:?}") };
+            differences.push(Difference { what: what.to_owned(), wanted: wanted.shown(), found });
+        }
+    };
+    expected.line.iter().for_each(|wanted| one("line", wanted, &seen.text));
+    expected.name.iter().for_each(|wanted| one("name", wanted, &seen.text));
+    let found = |name: &str| seen.named.get(name).map_or("", String::as_str);
+    let named = expected.labels.as_ref().or(expected.attributes.as_ref());
+    named.into_iter().flatten().for_each(|(name, wanted)| one(name, wanted, found(name)));
+    if let Some(named) = named.filter(|_| expected.exact.unwrap_or(expected.labels.is_some())) {
+        let nothing = Wanted::Text(String::new());
+        seen.named.keys().filter(|name| !named.contains_key(*name)).for_each(|name| one(name, &nothing, found(name)));
+    }
+    differences
+}
+
+/// What a stop did to what was there before it.
+fn did(before: &Outcome, now: &Outcome) -> String {
+    match (before, now) {
+        (_, Outcome::Dropped(_)) => "dropped it".to_owned(),
+        (_, Outcome::Unusable(why)) => format!("made it of no use: {why}"),
+        (Outcome::Kept(before), Outcome::Kept(now)) => {
+            let names = before.named.keys().chain(now.named.keys().filter(|name| !before.named.contains_key(*name)));
+            let changed = names.filter(|name| before.named.get(*name) != now.named.get(*name)).map(String::as_str);
+            let text = (before.text != now.text).then_some("its text");
+            format!("changed {}", text.into_iter().chain(changed).collect::<Vec<_>>().join(", "))
+        }
+        (_, Outcome::Kept(_)) => "made it usable".to_owned(),
+    }
+}
+
+impl Played<'_> {
+    fn steps(&self) -> impl Iterator<Item = (&str, String)> {
+        let stops = self.road.iter().zip(self.road.iter().skip(1));
+        stops.map(|(before, now)| (now.rule.as_str(), did(&before.outcome, &now.outcome)))
+    }
+}
+
+fn as_json(all: &[Played<'_>]) -> Value {
+    let difference = |one: &Difference| json!({ "what": one.what, "expected": one.wanted, "found": one.found });
+    let one = |played: &Played<'_>| {
+        json!({
+            "name": played.case.name,
+            "file": played.file,
+            "line": played.line,
+            "ok": played.differences.is_empty(),
+            "differences": played.differences.iter().map(difference).collect::<Vec<_>>(),
+            "road": played.steps().map(|(rule, did)| json!({ "rule": rule, "did": did })).collect::<Vec<_>>(),
+        })
+    };
+    let failed = all.iter().filter(|played| !played.differences.is_empty()).count();
+    json!({ "ok": failed == 0, "failed": failed, "tests": all.iter().map(one).collect::<Vec<_>>() })
+}
+
+fn as_text(all: &[Played<'_>], out: &mut dyn Write) -> io::Result<()> {
+    let mut text = String::new();
+    let failures: Vec<_> = all.iter().filter(|played| !played.differences.is_empty()).collect();
+    for played in &failures {
+        text += &format!("{}:{}: {}\n", played.file, played.line, played.case.name);
+        for Difference { what, wanted, found } in &played.differences {
+            text += &format!("  - {what}: {wanted}\n  + {what}: {found}\n");
+        }
+        let mut steps = played.steps().peekable();
+        if steps.peek().is_none() {
+            text += "  no rule changed it\n";
+        }
+        steps.for_each(|(rule, did)| text += &format!("  {rule} {did}\n"));
+        text += "\n";
+    }
+    let tests = |count: usize| format!("{count} test{}", if count == 1 { "" } else { "s" });
+    text += &match failures.len() {
+        0 => format!("{} passed\n", tests(all.len())),
+        failed => format!("{failed} of {} failed\n", tests(all.len())),
+    };
+    // A name may hold anything; a terminal must not obey it.
+    let plain: String = text.chars().map(|c| if c.is_control() && c != '\n' { '\u{fffd}' } else { c }).collect();
+    out.write_all(plain.as_bytes())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! What can be started anew alone, and what of the configuration it may see.
+//!
+//! Each cook gets a copy of the page with his dishes and no other. So the question "must he begin anew?" is answered by comparing pages, and
+//! nobody can depend on a line that the comparison forgets. Weakness: who adds a reader of the configuration must give it its lines in
+//! [`Part::slice`], or it finds defaults there.
+
+use config::{Config, Logs, OutTls, Profiles, Scrape};
+use model::signal::Signal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::PathBuf;
+use store::destinations_of;
+
+/// One thing at work.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    /// A destination by kind and name, with all its signals.
+    Send(&'static str, String),
+    Journal,
+    /// The gateway's side of the door.
+    Probe,
+    /// Metrics of the host and of the gateway itself.
+    House,
+    /// Targets that the configuration lists.
+    Listed,
+    /// Targets that stand in files.
+    Files,
+    /// Programs that offer profiles, as listed.
+    Programs,
+    /// The watches of the Kubernetes API.
+    Kubernetes,
+    /// The loop that asks scrape targets. It remembers their series, so it never begins anew.
+    Scrapes,
+    /// The same for profiles.
+    Pulls,
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Part::Send(kind, name) => return write!(f, "send.{kind}.{name}"),
+            Part::Journal => "logs.journal",
+            Part::Probe => "logs and profiles of the probe",
+            Part::House => "scrape.self and scrape.host",
+            Part::Listed => "scrape.static",
+            Part::Files => "scrape.files",
+            Part::Programs => "profiles.pull",
+            Part::Kubernetes => "discovery in Kubernetes",
+            Part::Scrapes => "scraping",
+            Part::Pulls => "fetching profiles",
+        })
+    }
+}
+
+impl Part {
+    /// Everything that `config` sets to work.
+    pub(super) fn wanted(config: &Config) -> BTreeSet<Part> {
+        let takes = |signal| !destinations_of(config, signal).is_empty();
+        let mut parts: BTreeSet<Part> =
+            config.send.all().map(|(kind, name, _)| Part::Send(kind, name.clone())).collect();
+        parts.insert(Part::Kubernetes);
+        let mut add = |part, wanted: bool| {
+            if wanted {
+                parts.insert(part);
+            }
+        };
+        if let Some(scrape) = config.scrape.as_ref().filter(|_| takes(Signal::Metrics)) {
+            add(Part::House, scrape.own.is_some() || scrape.host.is_some());
+            add(Part::Listed, !scrape.listed.is_empty());
+            add(Part::Files, !scrape.files.is_empty());
+            add(Part::Scrapes, true);
+        }
+        let pulls = config.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some()) && takes(Signal::Profiles);
+        add(Part::Programs, pulls);
+        add(Part::Pulls, pulls);
+        let journal = config.logs.as_ref().is_some_and(|logs| logs.journal.is_some());
+        add(Part::Journal, journal && takes(Signal::Logs));
+        add(Part::Probe, config.probe.is_some());
+        parts
+    }
+
+    /// True: once at work, it stays.
+    pub(super) fn stays(&self) -> bool {
+        matches!(self, Part::Scrapes | Part::Pulls)
+    }
+
+    /// The lines of the configuration that are this part's own.
+    pub(super) fn slice(&self, all: &Config) -> Config {
+        let mut own = Config { node: all.node.clone(), storage: all.storage.clone(), ..Config::default() };
+        let (scrape, profiles) = (all.scrape.clone().unwrap_or_default(), all.profiles.clone().unwrap_or_default());
+        // Lines of files get their labels where they are sent.
+        let files = || all.logs.clone().map(|logs| Logs { journal: None, ..logs });
+        match self {
+            Part::Send(kind, name) => {
+                let (from, to) = (&all.send, &mut own.send);
+                match *kind {
+                    "loki" => to.loki = only(&from.loki, name),
+                    "otlp" => to.otlp = only(&from.otlp, name),
+                    "pyroscope" => to.pyroscope = only(&from.pyroscope, name),
+                    "remote_write" => to.remote_write = only(&from.remote_write, name),
+                    _ => to.edge = only(&from.edge, name),
+                }
+                let lines = !to.loki.is_empty() || to.otlp.values().any(|to| to.signals.contains(&Signal::Logs));
+                own.logs = files().filter(|_| lines);
+            }
+            Part::Journal => {
+                let journal = all.logs.as_ref().and_then(|logs| logs.journal.clone());
+                own.logs = Some(Logs { journal, ..Logs::default() });
+            }
+            Part::Probe => {
+                own.probe = all.probe.clone();
+                own.logs = files();
+                own.profiles = Some(Profiles { cpu: profiles.cpu, ..Profiles::default() });
+            }
+            Part::House => own.scrape = Some(Scrape { own: scrape.own, host: scrape.host, ..Scrape::default() }),
+            Part::Listed => own.scrape = Some(Scrape { listed: scrape.listed, ..Scrape::default() }),
+            Part::Files => own.scrape = Some(Scrape { files: scrape.files, ..Scrape::default() }),
+            Part::Programs => own.profiles = Some(Profiles { pull: profiles.pull, ..Profiles::default() }),
+            Part::Kubernetes => {
+                own.kubernetes = all.kubernetes.clone();
+                let Scrape { servicemonitors, annotated_pods, .. } = scrape;
+                own.scrape = Some(Scrape { servicemonitors, annotated_pods, ..Scrape::default() });
+                own.profiles = Some(Profiles { pull: profiles.pull, ..Profiles::default() });
+            }
+            Part::Scrapes | Part::Pulls => {}
+        }
+        own
+    }
+}
+
+fn only<T: Clone>(all: &BTreeMap<String, T>, name: &str) -> BTreeMap<String, T> {
+    all.get_key_value(name).map(|(name, one)| (name.clone(), one.clone())).into_iter().collect()
+}
+
+/// Files of certificates that a destination reads once, when it is set up: when they change, it begins anew.
+pub(super) fn certificates(slice: &Config) -> Vec<PathBuf> {
+    let files = |tls: &OutTls| match tls {
+        OutTls::Off => Vec::new(),
+        OutTls::On(tls) => [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect(),
+    };
+    slice.send.all().filter_map(|(_, _, common)| common.tls.as_ref()).flat_map(files).collect()
+}

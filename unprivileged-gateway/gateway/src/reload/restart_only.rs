@@ -1,0 +1,74 @@
+//! What only a restart can change, and what the running gateway does with it meanwhile.
+//!
+//! The walls of the house: whoever draws a plan with other walls gets the new furniture at once, the old walls, and a list of them.
+//! Weakness: what is left as it was may not fit what is new; where that would be unsafe, both are left ([`keep`]).
+
+use config::Config;
+
+/// The new configuration with the old walls, and the keys that wait for a restart.
+pub(super) fn keep(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
+    let mut waiting = Vec::new();
+    let mut hold = |key, same: bool| {
+        if !same {
+            waiting.push(key);
+        }
+        !same
+    };
+    hold("node.name", old.node == new.node);
+    hold("storage.path", old.storage.path == new.storage.path);
+    hold("storage.max", old.storage.max == new.storage.max);
+    hold("storage.commit_window", old.storage.commit_window == new.storage.commit_window);
+    hold("storage.retain", old.storage.retain == new.storage.retain);
+    let budget = hold("memory.budget", old.memory == new.memory);
+    // Another address or certificate with the old credentials, or the other way round, would let in the wrong people or nobody.
+    let door = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
+    if hold("http.listen or http.tls", door) {
+        new.http = old.http.clone();
+    }
+    hold("probe", old.probe == new.probe);
+    hold("kubernetes", old.kubernetes == new.kubernetes);
+    hold("receive.edge", old.receive.edge == new.receive.edge);
+    hold("cluster", old.cluster == new.cluster);
+    hold("local_view", old.local_view == new.local_view);
+    if let (true, Some(doors)) = (budget, &mut new.receive.otlp) {
+        // A request larger than half the budget could starve for ever.
+        doors.max_request = doors.max_request.min(old.memory.budget / 2);
+    }
+    let Config { node, storage, memory, probe, kubernetes, cluster, local_view, .. } = old.clone();
+    new.receive.edge = old.receive.edge.clone();
+    (Config { node, storage, memory, probe, kubernetes, cluster, local_view, ..new }, waiting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{Auth, Loki, Otlp};
+
+    #[test]
+    fn walls_stay_and_are_named_and_everything_else_is_new() {
+        let old = Config::default();
+        let mut asked = old.clone();
+        asked.storage.max *= 2;
+        asked.http.hosts = vec!["telemetry.example".into()];
+        let loki = Loki { url: "http://loki:3100".into(), ..serde_json::from_str(r#"{"url":"x"}"#).unwrap() };
+        asked.send.loki.insert("logs".into(), loki);
+        let (new, waiting) = keep(&old, asked.clone());
+        assert_eq!(waiting, ["storage.max"]);
+        assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &asked.http.hosts));
+        assert_eq!(new.send, asked.send);
+        assert_eq!(keep(&new, new.clone()), (new, Vec::new()));
+    }
+
+    #[test]
+    fn credentials_wait_for_the_door_they_belong_to_and_requests_for_their_budget() {
+        let old = Config::default();
+        let mut asked = old.clone();
+        (asked.http.listen, asked.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
+        asked.memory.budget *= 4;
+        asked.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
+        let (new, waiting) = keep(&old, asked);
+        assert_eq!(waiting, ["memory.budget", "http.listen or http.tls"]);
+        assert_eq!(new.http, old.http);
+        assert_eq!(new.receive.otlp.unwrap().max_request, old.memory.budget / 2);
+    }
+}

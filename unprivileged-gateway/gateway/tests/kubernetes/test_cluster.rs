@@ -1,0 +1,230 @@
+//! A cluster to play in: the test API, or the real one that `BULKHEAD_KUBECONFIG` names; a namespace of our own; and a gateway's discovery.
+
+use config::{AnnotatedPods, Config, Kubernetes, Monitors, Scrape};
+use discovery::kubernetes::{self, Outlets, Pace};
+use discovery::{Job, Target};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Api, Client};
+use loadgen::kube::{self as fake, generate};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Longer than anything here takes, even on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Who applies the objects, for the real server.
+const MANAGER: &str = "bulkhead-scenes";
+
+pub(crate) struct Stage {
+    client: Client,
+    /// None: a real server.
+    pub(crate) fake: Option<fake::Api>,
+    pub(crate) namespace: String,
+    pub(crate) outlets: Outlets,
+    _discovery: JoinSet<()>,
+}
+
+/// What the scene needs before the gateway looks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Definitions {
+    Installed,
+    /// Only the test API can be without them.
+    Missing,
+}
+
+impl Stage {
+    /// None: the scene needs the test API, and a real one is named.
+    pub(crate) async fn open(scene: &str, definitions: Definitions) -> Option<Stage> {
+        static SCENES: AtomicU32 = AtomicU32::new(0);
+        let kubeconfig = std::env::var_os("BULKHEAD_KUBECONFIG").map(PathBuf::from);
+        if kubeconfig.is_some() && definitions == Definitions::Missing {
+            println!(
+                "SKIP {scene}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG names a real one"
+            );
+            return None;
+        }
+        let (client, fake, kubernetes) = match kubeconfig {
+            Some(path) => {
+                let file = Kubeconfig::read_from(&path).expect("BULKHEAD_KUBECONFIG");
+                let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
+                let client = Client::try_from(config.expect("a usable kubeconfig")).expect("a client");
+                (client, None, Kubernetes { kubeconfig: Some(path), ..Kubernetes::default() })
+            }
+            None => {
+                let api = fake::Api::start(fake::Options::default()).await.expect("a free port");
+                let config = kube::Config::new(api.url().parse().expect("our own URL"));
+                let kubernetes = Kubernetes { api: api.url(), ..Kubernetes::default() };
+                (Client::try_from(config).expect("a client"), Some(api), kubernetes)
+            }
+        };
+        let number = SCENES.fetch_add(1, Relaxed);
+        let namespace = format!("bulkhead-{}-{number}", std::process::id());
+        let outlets = Outlets::default();
+        let mut stage = Stage { client, fake, namespace, outlets, _discovery: JoinSet::new() };
+        if definitions == Definitions::Installed {
+            stage.install().await;
+        }
+        let namespace = stage.namespace.clone();
+        stage.put(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace } })).await;
+        let monitors = Monitors { interval: Duration::from_secs(15), ..Monitors::default() };
+        let scrape = Scrape {
+            servicemonitors: Some(monitors),
+            annotated_pods: Some(AnnotatedPods::default()),
+            ..Scrape::default()
+        };
+        let config = Config { kubernetes: Some(kubernetes), scrape: Some(scrape), ..Config::default() };
+        let fed = stage.outlets.clone();
+        stage._discovery.spawn(async move { kubernetes::run(&config, fed, hurried()).await });
+        Some(stage)
+    }
+
+    /// The definitions of ServiceMonitor and PodMonitor.
+    pub(crate) async fn install(&self) {
+        for kind in ["ServiceMonitor", "PodMonitor"] {
+            let definition = generate::definition(kind);
+            let name = definition["metadata"]["name"].as_str().expect("a name").to_owned();
+            if self.api(&definition).get_opt(&name).await.expect("an answer").is_none() {
+                self.put(definition).await;
+            }
+        }
+    }
+
+    fn api(&self, object: &Value) -> Api<DynamicObject> {
+        let (api_version, kind) =
+            (object["apiVersion"].as_str().expect("a version"), object["kind"].as_str().expect("a kind"));
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        match kind {
+            "Namespace" | "Node" | "CustomResourceDefinition" => Api::all_with(self.client.clone(), &resource),
+            _ => {
+                let namespace = object["metadata"]["namespace"].as_str().unwrap_or(&self.namespace);
+                Api::namespaced_with(self.client.clone(), namespace, &resource)
+            }
+        }
+    }
+
+    /// Creates or replaces an object, in the scene's own namespace unless it names one; its status, too.
+    pub(crate) async fn put(&self, object: Value) {
+        let (api, name) = (self.api(&object), object["metadata"]["name"].as_str().expect("a name").to_owned());
+        let params = PatchParams::apply(MANAGER).force();
+        api.patch(&name, &params, &Patch::Apply(&object)).await.unwrap_or_else(|e| panic!("{object}: {e}"));
+        if !object["status"].is_null() {
+            let patched = api.patch_status(&name, &params, &Patch::Apply(&object)).await;
+            patched.unwrap_or_else(|e| panic!("the status of {object}: {e}"));
+        }
+    }
+
+    pub(crate) async fn put_yaml(&self, text: &str) {
+        for object in fake::documents(text).expect("our own YAML") {
+            self.put(object).await;
+        }
+    }
+
+    pub(crate) async fn delete(&self, api_version: &str, kind: &str, name: &str) {
+        let api = self.api(&json!({ "apiVersion": api_version, "kind": kind }));
+        api.delete(name, &DeleteParams::default().grace_period(0)).await.expect("it was there");
+    }
+
+    /// A service with a slice and one running pod for each address.
+    pub(crate) async fn app(&self, name: &str, labels: Value, addresses: &[&str]) {
+        let mut endpoints = Vec::new();
+        for (at, ip) in addresses.iter().enumerate() {
+            let pod = format!("{name}-{at}");
+            self.put(json!({
+                "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "labels": { "app": name } },
+                "spec": { "nodeName": "scene", "containers": [{
+                    "name": "main", "image": "scene",
+                    "ports": [{ "name": "web", "containerPort": 8080 }, { "name": "metrics", "containerPort": 9090 }],
+                }] },
+                "status": { "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }] },
+            }))
+            .await;
+            let target = json!({ "kind": "Pod", "namespace": self.namespace, "name": pod });
+            endpoints.push(json!({ "addresses": [ip], "conditions": { "ready": true }, "targetRef": target }));
+        }
+        let ports = [("web", 8080), ("metrics", 9090)];
+        self.put(json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": { "name": name, "labels": labels },
+            "spec": { "clusterIP": "None", "ports": ports.map(|(name, port)| json!({ "name": name, "port": port })) },
+        }))
+        .await;
+        self.put(json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": { "name": format!("{name}-slice"), "labels": { "kubernetes.io/service-name": name } },
+            "ports": ports.map(|(name, port)| json!({ "name": name, "port": port, "protocol": "TCP" })), "endpoints": endpoints,
+        }))
+        .await;
+    }
+
+    /// A ServiceMonitor; `spec` in YAML or JSON.
+    pub(crate) async fn monitor(&self, name: &str, spec: &str) {
+        let head = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\n";
+        self.put_yaml(&format!("{head}metadata: {{ name: {name} }}\nspec: {spec}\n")).await;
+    }
+
+    /// The job of an endpoint of a monitor in our namespace.
+    pub(crate) fn job(&self, monitor: &str, index: usize) -> Option<Arc<Job>> {
+        let id = format!("serviceMonitor/{}/{monitor}/{index}", self.namespace);
+        self.outlets.board.jobs().get(id.as_str()).cloned()
+    }
+
+    /// Waits until the board satisfies `found`.
+    pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&Stage) -> Option<T>) -> T {
+        let mut changes = self.outlets.board.changes();
+        let waiting = async {
+            loop {
+                if let Some(found) = found(self) {
+                    return found;
+                }
+                changes.changed().await.expect("the board lives");
+            }
+        };
+        match tokio::time::timeout(PATIENCE, waiting).await {
+            Ok(found) => found,
+            Err(_) => panic!(
+                "waited in vain until {what}:\n{:#?}\n{:#?}",
+                self.outlets.status.look(),
+                self.outlets.board.jobs()
+            ),
+        }
+    }
+
+    /// Waits until a monitor's endpoint has exactly these addresses as targets.
+    pub(crate) async fn until_targets(&self, monitor: &str, index: usize, addresses: &[&str]) -> Arc<Job> {
+        let what = format!("{monitor}/{index} has the targets {addresses:?}");
+        self.until(&what, |stage| stage.job(monitor, index).filter(|job| addresses_of(&job.targets) == addresses)).await
+    }
+
+    /// Takes away what a real server would keep.
+    pub(crate) async fn close(self) {
+        if self.fake.is_none() {
+            self.delete("v1", "Namespace", &self.namespace).await;
+        }
+    }
+}
+
+pub(crate) fn addresses_of(targets: &[Arc<Target>]) -> Vec<&str> {
+    let mut addresses: Vec<&str> = targets.iter().map(|target| &*target.address).collect();
+    addresses.sort_unstable();
+    addresses
+}
+
+fn hurried() -> Pace {
+    let ms = Duration::from_millis;
+    Pace {
+        error: ms(5),
+        error_max: ms(50),
+        absent: ms(10),
+        absent_max: ms(50),
+        watches: ms(20),
+        secrets: ms(50),
+        settle: ms(20),
+        settle_max: ms(200),
+        ..Pace::default()
+    }
+}

@@ -1,0 +1,206 @@
+//! Parses and prints sizes, durations and addresses.
+//!
+//! A value is a whole number and a unit, for durations also several in a row (`1h30m`). A bare number and a fraction are refused, so a
+//! printed value is exact.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+/// Unit names in the order in which they are printed; the first that divides a value wins.
+const SIZES: [(&str, u64); 8] = [
+    ("TiB", 1 << 40),
+    ("GiB", 1 << 30),
+    ("MiB", 1 << 20),
+    ("KiB", 1 << 10),
+    ("GB", 1_000_000_000),
+    ("MB", 1_000_000),
+    ("kB", 1_000),
+    ("B", 1),
+];
+
+/// Duration units in nanoseconds, largest first.
+const DURATIONS: [(&str, u64); 7] = [
+    ("d", 86_400_000_000_000),
+    ("h", 3_600_000_000_000),
+    ("m", 60_000_000_000),
+    ("s", 1_000_000_000),
+    ("ms", 1_000_000),
+    ("us", 1_000),
+    ("ns", 1),
+];
+
+fn split_number(text: &str) -> Result<(u64, &str), NotAQuantity> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    if digits == 0 {
+        return Err(NotAQuantity::Malformed);
+    }
+    let number = text[..digits].parse().map_err(|_| NotAQuantity::TooLarge)?;
+    Ok((number, &text[digits..]))
+}
+
+/// Why a text is not a quantity; each variant becomes one sentence in a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotAQuantity {
+    /// A bare number: the unit is missing.
+    NoUnit,
+    /// Not of the form number-unit at all, or an unknown unit.
+    Malformed,
+    /// More than 64 bits hold.
+    TooLarge,
+}
+
+/// Reads `8GiB`, `500MB`, `0B`. Unit of the result: bytes. Binary and decimal units are both exact and never mixed up.
+pub fn parse_size(text: &str) -> Result<u64, NotAQuantity> {
+    let (number, unit) = split_number(text)?;
+    if unit.is_empty() {
+        return Err(NotAQuantity::NoUnit);
+    }
+    let factor = SIZES.iter().find(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?.1;
+    number.checked_mul(factor).ok_or(NotAQuantity::TooLarge)
+}
+
+/// Reads `5ms`, `15m`, `1h30m`, `0s`. Units: `d h m s ms us ns`, each at most once and from large to small.
+pub fn parse_duration(text: &str) -> Result<Duration, NotAQuantity> {
+    let mut rest = text;
+    let mut total: u64 = 0;
+    let mut smallest_allowed = 0;
+    loop {
+        let (number, tail) = split_number(rest)?;
+        let letters = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
+        let (unit, next) = tail.split_at(letters);
+        if unit.is_empty() {
+            return Err(if next.is_empty() { NotAQuantity::NoUnit } else { NotAQuantity::Malformed });
+        }
+        let place = DURATIONS.iter().position(|(name, _)| *name == unit).ok_or(NotAQuantity::Malformed)?;
+        if place < smallest_allowed {
+            return Err(NotAQuantity::Malformed);
+        }
+        smallest_allowed = place + 1;
+        total = number
+            .checked_mul(DURATIONS[place].1)
+            .and_then(|part| total.checked_add(part))
+            .ok_or(NotAQuantity::TooLarge)?;
+        if next.is_empty() {
+            return Ok(Duration::from_nanos(total));
+        }
+        rest = next;
+    }
+}
+
+/// Reads `127.0.0.1:4317`, `[::1]:4317` or `localhost:4317` (which means 127.0.0.1: a listener binds one address).
+pub fn parse_address(text: &str) -> Option<SocketAddr> {
+    if let Some(port) = text.strip_prefix("localhost:") {
+        return port.parse().ok().map(|port| SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
+    }
+    text.parse().ok()
+}
+
+/// What `8Gi`, `8 gb` or `8G` was probably meant to be.
+pub fn near_size(text: &str) -> Option<String> {
+    let (number, unit) = split_number(text).ok()?;
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "k" | "ki" | "kib" => "KiB",
+        "m" | "mi" | "mib" => "MiB",
+        "g" | "gi" | "gib" => "GiB",
+        "t" | "ti" | "tib" => "TiB",
+        "kb" => "kB",
+        "mb" => "MB",
+        "gb" => "GB",
+        "b" | "byte" | "bytes" => "B",
+        _ => return None,
+    };
+    Some(format!("{number}{unit}"))
+}
+
+/// What `5 s`, `5sec` or `5min` was probably meant to be.
+pub fn near_duration(text: &str) -> Option<String> {
+    let (number, unit) = split_number(text).ok()?;
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "s" | "sec" | "secs" | "second" | "seconds" => "s",
+        "m" | "min" | "mins" | "minute" | "minutes" => "m",
+        "h" | "hr" | "hour" | "hours" => "h",
+        "d" | "day" | "days" => "d",
+        "ms" | "msec" | "millis" | "milliseconds" => "ms",
+        "us" | "\u{b5}s" | "\u{3bc}s" => "us",
+        _ => return None,
+    };
+    Some(format!("{number}{unit}"))
+}
+
+/// What `:4317`, `4317` or `tcp://127.0.0.1:4317` was probably meant to be. A missing host is loopback: the safe guess.
+pub fn near_address(text: &str) -> Option<String> {
+    let bare = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
+    let guess = match bare.strip_prefix(':').unwrap_or(bare) {
+        port if port.parse::<u16>().is_ok() => format!("127.0.0.1:{port}"),
+        other => other.to_owned(),
+    };
+    (guess != text).then_some(guess).filter(|guess| parse_address(guess).is_some())
+}
+
+/// The shortest exact form: 67108864 is `64MiB`, 5000 is `5kB`, 0 is `0B`.
+pub fn print_size(bytes: u64) -> String {
+    let (unit, factor) = match bytes {
+        0 => ("B", 1),
+        _ => *SIZES.iter().find(|(_, factor)| bytes.is_multiple_of(*factor)).unwrap_or(&("B", 1)),
+    };
+    format!("{}{unit}", bytes / factor)
+}
+
+/// `90s` is `1m30s`; zero is `0s`.
+pub fn print_duration(duration: Duration) -> String {
+    let mut rest = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+    let mut text = String::new();
+    for (unit, factor) in DURATIONS {
+        if rest >= factor {
+            text.push_str(&format!("{}{unit}", rest / factor));
+            rest %= factor;
+        }
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_without_its_unit_is_refused() {
+        assert_eq!(parse_size("16"), Err(NotAQuantity::NoUnit));
+        assert_eq!(parse_duration("15"), Err(NotAQuantity::NoUnit));
+        assert_eq!(parse_duration("1h30"), Err(NotAQuantity::NoUnit));
+    }
+
+    #[test]
+    fn malformed_and_huge_quantities_are_told_apart() {
+        for text in ["", "MiB", "-1MiB", "1.5GiB", "8 GiB", "8gib", "8Gi", "1MiB2KiB"] {
+            assert_eq!(parse_size(text), Err(NotAQuantity::Malformed), "{text}");
+        }
+        for text in ["", "s", "-5s", "1.5h", "5 s", "5min", "5m5m", "5s1h"] {
+            assert_eq!(parse_duration(text), Err(NotAQuantity::Malformed), "{text}");
+        }
+        assert_eq!(parse_size("99999999999TiB"), Err(NotAQuantity::TooLarge));
+        assert_eq!(parse_duration("99999999999d"), Err(NotAQuantity::TooLarge));
+    }
+
+    #[test]
+    fn what_is_printed_reads_back_as_the_same_value() {
+        for bytes in [0, 1, 999, 1000, 1024, 64 << 20, 8 << 30, 5_000_000, u64::MAX] {
+            assert_eq!(parse_size(&print_size(bytes)), Ok(bytes));
+        }
+        for nanos in [0, 1, 1_000, 5_000_000, 90_000_000_000, 86_400_000_000_001, u64::MAX] {
+            let duration = Duration::from_nanos(nanos);
+            assert_eq!(parse_duration(&print_duration(duration)), Ok(duration));
+        }
+        assert_eq!(print_size(64 << 20), "64MiB");
+        assert_eq!(print_duration(Duration::from_secs(90)), "1m30s");
+    }
+
+    #[test]
+    fn an_address_needs_both_halves() {
+        assert_eq!(parse_address("localhost:4317"), "127.0.0.1:4317".parse().ok());
+        assert!(parse_address("[::1]:4317").is_some());
+        for text in ["4317", ":4317", "127.0.0.1", "host:4317", "127.0.0.1:99999"] {
+            assert_eq!(parse_address(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! One scrape in progress.
+//!
+//! The inspector's walk through the train: [`Round::guess`] says who should sit in the next seat, [`Round::find`] looks a face up once
+//! somebody sits elsewhere, [`Round::learn`] takes a newcomer's papers, [`Round::open`] stamps a ticket or says why not. At the end
+//! [`Round::finish`] writes down who is missing and puts the list in the new order of seats; [`Round::give_up`] tears the page out.
+//!
+//! As long as everybody sits where he sat, there is no table of faces: [`Loose`] is made at the first surprise and lives until the end
+//! of the walk.
+
+mod finish;
+mod lines;
+mod proto;
+
+use super::labels::{Form, resolve};
+use super::series_cache::{End, Walk};
+use super::{Failure, Format, How, Memory, Stamp, Sums};
+use crate::labels::Labels;
+use crate::series::{put_exemplar, put_label, put_sample};
+use crate::wire;
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasherDefault, Hasher};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Samples further ahead of the scrape are dropped, as Prometheus does. Unit: milliseconds.
+pub const AHEAD_MAX_MS: i64 = 10 * 60 * 1000;
+/// The series of a scrape may take so many times the size of its body, or [`OUT_BYTES_MIN`]: each carries the labels of its target.
+const GROWTH_MAX: usize = 6;
+const OUT_BYTES_MIN: usize = 60 << 20;
+/// What is said of every scrape, beside what the target says.
+pub const REPORT: [&str; 5] = [
+    "up",
+    "scrape_duration_seconds",
+    "scrape_samples_scraped",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_series_added",
+];
+/// An exemplar's names and values together; longer ones are left out, as OpenMetrics has it. Unit: characters.
+const EXEMPLAR_CHARS_MAX: usize = 128;
+
+/// Marks of a card. The series has a value in the log and needs a staleness marker when it is gone; and had so before this record.
+const LIVE: u8 = 1;
+const WAS_LIVE: u8 = 2;
+/// A rule drops it.
+const DROPPED: u8 = 4;
+/// Another series of the same body has the same labels after relabelling, and comes first.
+const TWIN: u8 = 8;
+/// Its samples are native histograms, of whole numbers or of fractions.
+const NATIVE: u8 = 16;
+const FRACTIONS: u8 = 32;
+
+/// The mark before the last record.
+pub(super) fn before(mark: u8) -> u8 {
+    (mark & !LIVE) | (mark & WAS_LIVE) >> 1
+}
+
+/// The mark once the last record is safe.
+pub(super) fn settled(mark: u8) -> u8 {
+    (mark & !WAS_LIVE) | (mark & LIVE) << 1
+}
+
+/// What only some targets need to remember of a series.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extra {
+    /// Time of the last sample, Unix milliseconds.
+    at_ms: i64,
+    /// Of the last exemplar: its time, or a negative hash if it had none.
+    exemplar: i64,
+}
+
+impl Default for Extra {
+    fn default() -> Extra {
+        Extra { at_ms: i64::MIN, exemplar: i64::MIN }
+    }
+}
+
+/// Keys are hashes already.
+#[derive(Default)]
+struct Same(u64);
+
+impl Hasher for Same {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = xxh3_64(bytes);
+    }
+    fn write_u64(&mut self, key: u64) {
+        self.0 = key;
+    }
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+type ByHash = BuildHasherDefault<Same>;
+
+/// The table of faces.
+struct Loose {
+    places: HashMap<u64, u32, ByHash>,
+    /// Of each card: it was in this body.
+    seen: Vec<bool>,
+    /// Cards in the order of this body.
+    order: Vec<u32>,
+    /// Hashes of the label sets that this record has.
+    written: HashSet<u64, ByHash>,
+    /// Marks as they were.
+    marks: Vec<u8>,
+    /// What the card at the right end says.
+    last: Vec<u8>,
+}
+
+/// A series in the record whose samples are still to be written; [`Round::close`] ends it.
+struct Opened {
+    message: usize,
+    at_ms: i64,
+}
+
+pub(super) struct Round<'a> {
+    memory: &'a mut Memory,
+    how: &'a How,
+    target: &'a Labels,
+    form: Form,
+    stamp: Stamp,
+    out: &'a mut Vec<u8>,
+    /// Where this record begins in `out`, and the shelf ended.
+    begin: usize,
+    out_max: usize,
+    end: End,
+    extra: Vec<Extra>,
+    walk: Walk,
+    /// The card that should come next.
+    next: usize,
+    loose: Option<Loose>,
+    /// Samples that rules and order let through.
+    passed: u64,
+    /// The clock went back: nothing of this scrape can be written.
+    late: bool,
+    sums: Sums,
+    /// A sample of this scrape: its value lies at [`SAMPLE_VALUE`].
+    sample: Vec<u8>,
+    /// Labels of an exemplar.
+    scratch: Vec<u8>,
+}
+
+/// Where the value begins in an encoded sample.
+const SAMPLE_VALUE: usize = 3;
+
+impl<'a> Round<'a> {
+    pub(super) fn new(
+        memory: &'a mut Memory,
+        how: &'a How,
+        target: &'a Labels,
+        stamp: Stamp,
+        out: &'a mut Vec<u8>,
+    ) -> Round<'a> {
+        let mut sample = Vec::with_capacity(24);
+        put_sample(&mut sample, stamp.at_ms, 0.0);
+        Round {
+            how,
+            target,
+            form: Form::new(target),
+            stamp,
+            begin: out.len(),
+            out_max: OUT_BYTES_MIN,
+            out,
+            end: memory.shelf.end(),
+            extra: memory.extra.clone(),
+            walk: Walk::default(),
+            next: 0,
+            loose: None,
+            passed: 0,
+            late: memory.last_ms.is_some_and(|last| stamp.at_ms <= last),
+            sums: Sums::default(),
+            sample,
+            scratch: Vec::new(),
+            memory,
+        }
+    }
+
+    pub(super) fn body(&mut self, body: &[u8], format: Format) -> Result<(), Failure> {
+        self.out_max = OUT_BYTES_MIN.max(body.len().saturating_mul(GROWTH_MAX));
+        let limit = self.how.limits.body;
+        if limit > 0 && body.len() as u64 > limit {
+            let text = format!("the body has {} bytes, the limit is {limit}", body.len());
+            return Err(Failure { reason: "body_limit", text });
+        }
+        match format {
+            Format::Text => self.text(body, false),
+            Format::OpenMetrics => self.text(body, true),
+            Format::Protobuf => self.protobuf(body),
+        }
+    }
+
+    /// Length and key of the series that should come next, if it was text.
+    #[inline]
+    fn guess(&self) -> Option<(usize, u64)> {
+        let length = *self.memory.shelf.lengths.get(self.next)?;
+        let seen = self.loose.as_ref().is_some_and(|loose| loose.seen[self.next]);
+        (length > 0 && !seen).then(|| (usize::from(length), self.memory.shelf.keys[self.next]))
+    }
+
+    /// The card of a series, if there is one.
+    fn find(&mut self, key: u64) -> Option<usize> {
+        if self.memory.shelf.keys.get(self.next) == Some(&key)
+            && self.loose.as_ref().is_none_or(|loose| !loose.seen[self.next])
+        {
+            return Some(self.next);
+        }
+        self.loosen().places.get(&key).map(|place| *place as usize)
+    }
+
+    /// The table of faces; made if there is none yet.
+    fn loosen(&mut self) -> &mut Loose {
+        self.loose.get_or_insert_with(|| {
+            let (shelf, next) = (&self.memory.shelf, self.next);
+            let mut walk = Walk::default();
+            let mut written: HashSet<u64, ByHash> = REPORT.iter().map(|name| xxh3_64(&self.form.named(name))).collect();
+            for card in (0..next).filter(|card| shelf.marks[*card] & (DROPPED | TWIN) == 0) {
+                shelf.read(&mut walk, card);
+                written.insert(xxh3_64(&walk.labels));
+            }
+            if let Some(last) = shelf.len().checked_sub(1) {
+                shelf.read(&mut walk, last);
+            }
+            Loose {
+                places: shelf.keys.iter().zip(0..).map(|(key, card)| (*key, card)).collect(),
+                seen: (0..shelf.len()).map(|card| card < next).collect(),
+                order: (0..next as u32).collect(),
+                written,
+                marks: shelf.marks.clone(),
+                last: walk.labels,
+            }
+        })
+    }
+
+    /// A card for a series that was never seen. `length`: of its text; 0: it has none. Errors: the whole scrape fails.
+    fn learn<'b>(
+        &mut self,
+        key: u64,
+        length: usize,
+        scraped: impl Iterator<Item = (Cow<'b, str>, Cow<'b, str>)>,
+    ) -> Result<usize, Failure> {
+        let labels = resolve(self.how, self.target, scraped)?;
+        self.loosen();
+        let card = self.memory.shelf.len();
+        let Some(loose) = &mut self.loose else { return Ok(card) };
+        let mark = if labels.is_some() { 0 } else { DROPPED };
+        // A dropped one says what its neighbour says, which costs two bytes.
+        let labels = labels.unwrap_or_else(|| loose.last.clone());
+        let length = u16::try_from(length).unwrap_or_default();
+        self.memory.shelf.push(key, length, mark, &labels, &mut loose.last);
+        if !self.memory.extra.is_empty() {
+            self.memory.extra.push(Extra::default());
+        }
+        loose.places.insert(key, card as u32);
+        loose.seen.push(false);
+        Ok(card)
+    }
+
+    /// Writes the labels of a series that has a sample at `at_ms`, or now. None: the sample is left out, and counted if that is wrong.
+    #[inline]
+    fn open(&mut self, card: usize, at_ms: Option<i64>) -> Option<Opened> {
+        let at_ms = at_ms.filter(|_| self.how.honor_timestamps);
+        self.sums.scraped += 1;
+        self.next = card + 1;
+        self.memory.shelf.read(&mut self.walk, card);
+        let again = self.loose.is_some() && self.notice(card);
+        let mark = self.memory.shelf.marks[card];
+        if mark & DROPPED != 0 {
+            return None;
+        }
+        self.sums.kept += 1;
+        if mark & TWIN != 0 || (again && at_ms.is_none()) {
+            self.sums.duplicates += 1;
+            return None;
+        }
+        let when = at_ms.unwrap_or(self.stamp.at_ms);
+        if self.late {
+            self.sums.out_of_order += 1;
+            return None;
+        }
+        if (at_ms.is_some() || !self.memory.extra.is_empty()) && !self.in_time(card, when) {
+            return None;
+        }
+        let live = at_ms.is_none() || self.how.track_timestamps_staleness;
+        self.memory.shelf.marks[card] = if live { mark | LIVE } else { mark & !LIVE };
+        self.passed += 1;
+        self.sums.added += u32::from(card >= self.end.cards && !again);
+        let limit = self.how.limits.samples;
+        if (limit > 0 && self.passed > limit) || self.out.len() - self.begin > self.out_max {
+            return None;
+        }
+        self.sums.items += 1;
+        let message = wire::open(self.out, 1);
+        self.form.write(self.out, &self.walk.labels);
+        Some(Opened { message, at_ms: when })
+    }
+
+    fn close(&mut self, opened: Opened) {
+        wire::close(self.out, opened.message);
+    }
+
+    /// Where nobody sits in his seat: ticks a card off. True: it was ticked off already.
+    fn notice(&mut self, card: usize) -> bool {
+        let Some(loose) = &mut self.loose else { return false };
+        if std::mem::replace(&mut loose.seen[card], true) {
+            return true;
+        }
+        loose.order.push(card as u32);
+        let mark = &mut self.memory.shelf.marks[card];
+        if *mark & DROPPED == 0 {
+            let first = loose.written.insert(xxh3_64(&self.walk.labels));
+            *mark = if first { *mark & !TWIN } else { *mark | TWIN };
+        }
+        false
+    }
+
+    /// Is this newer than what was written of the series, and not of the future?
+    fn in_time(&mut self, card: usize, when: i64) -> bool {
+        if when > self.stamp.at_ms.saturating_add(AHEAD_MAX_MS) {
+            self.sums.too_far_ahead += 1;
+            return false;
+        }
+        let before = &mut self.extra(card).at_ms;
+        if when > *before {
+            *before = when;
+            return true;
+        }
+        // The same time again is the same sample again: a target that counts less often than it is asked.
+        self.sums.out_of_order += u32::from(when < *before);
+        false
+    }
+
+    fn extra(&mut self, card: usize) -> &mut Extra {
+        if self.memory.extra.is_empty() {
+            self.memory.extra.resize(self.memory.shelf.len(), Extra::default());
+        }
+        &mut self.memory.extra[card]
+    }
+
+    #[inline]
+    fn value(&mut self, at_ms: i64, value: f64) {
+        if at_ms != self.stamp.at_ms {
+            return put_sample(self.out, at_ms, value);
+        }
+        self.sample[SAMPLE_VALUE..SAMPLE_VALUE + size_of::<f64>()].copy_from_slice(&value.to_le_bytes());
+        self.out.extend_from_slice(&self.sample);
+    }
+
+    /// Adds an exemplar to the open series, unless the last scrape had it. `at_ms`: its own time; `when`: its sample's.
+    fn exemplar<'b>(
+        &mut self,
+        card: usize,
+        labels: impl Iterator<Item = (Cow<'b, str>, Cow<'b, str>)>,
+        value: f64,
+        at_ms: Option<i64>,
+        when: i64,
+    ) {
+        self.scratch.clear();
+        let mut chars = 0;
+        for (name, text) in labels {
+            chars += name.chars().count() + text.chars().count();
+            put_label(&mut self.scratch, &name, &text);
+        }
+        if chars > EXEMPLAR_CHARS_MAX {
+            return;
+        }
+        let hash = xxh3_64_with_seed(&self.scratch, value.to_bits());
+        let id = at_ms.unwrap_or(-1 - (hash >> 1) as i64);
+        let before = &mut self.extra(card).exemplar;
+        if id == *before || (at_ms.is_some() && id < *before) {
+            return;
+        }
+        *before = id;
+        self.sums.exemplars += 1;
+        put_exemplar(self.out, &self.scratch, at_ms.unwrap_or(when), value);
+    }
+}

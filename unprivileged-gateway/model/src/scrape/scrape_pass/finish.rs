@@ -1,0 +1,154 @@
+//! The end of a scrape: who is missing, what is said of the scrape itself, and the shelf in its new order.
+
+use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, Round, before};
+use crate::scrape::series_cache::{Shelf, Walk};
+use crate::scrape::{Failure, Sums};
+use crate::series::{Count, Histogram, STALE, Type, put_family};
+use crate::wire;
+use std::collections::HashSet;
+use xxhash_rust::xxh3::xxh3_64;
+
+impl Round<'_> {
+    /// Ends what is missing, writes the report and puts the shelf in the order of this body. Errors: the whole scrape fails.
+    pub(in crate::scrape) fn finish(&mut self) -> Result<Sums, Failure> {
+        let limit = self.how.limits.samples;
+        if limit > 0 && self.passed > limit {
+            let text = format!("{} samples are left after relabelling, the limit is {limit}", self.passed);
+            return Err(Failure { reason: "sample_limit", text });
+        }
+        if self.out.len() - self.begin > self.out_max {
+            let most = self.out_max >> 20;
+            let text = format!(
+                "the series of this scrape take more than {most} MiB with their labels: drop some by relabelling"
+            );
+            return Err(Failure { reason: "record_limit", text });
+        }
+        if self.late {
+            let sums = Sums { items: 0, ..self.sums };
+            self.give_up();
+            return Ok(sums);
+        }
+        match self.loose.take() {
+            None => {
+                let cards = self.memory.shelf.len();
+                (self.next..cards).for_each(|card| self.end_card(card, None));
+                self.memory.gone = cards - self.next;
+            }
+            Some(mut loose) => {
+                let gone: Vec<u32> = (0..).zip(&loose.seen).filter(|(_, seen)| !**seen).map(|(card, _)| card).collect();
+                gone.iter().for_each(|card| self.end_card(*card as usize, Some(&loose.written)));
+                self.memory.gone = gone.len();
+                loose.order.extend(gone);
+                self.arrange(&loose.order);
+            }
+        }
+        self.report(true, [self.sums.scraped, self.sums.kept, self.sums.added]);
+        Ok(self.sums)
+    }
+
+    /// Puts the cards in this order.
+    fn arrange(&mut self, order: &[u32]) {
+        let memory = &mut *self.memory;
+        if order.iter().zip(0..).all(|(card, at)| *card == at) {
+            memory.shelf.shrink();
+            return;
+        }
+        let (mut new, mut last, mut walk) = (Shelf::default(), Vec::new(), Walk::default());
+        for card in order.iter().map(|card| *card as usize) {
+            memory.shelf.read(&mut walk, card);
+            let (key, length) = (memory.shelf.keys[card], memory.shelf.lengths[card]);
+            new.push(key, length, memory.shelf.marks[card], &walk.labels, &mut last);
+        }
+        new.shrink();
+        memory.shelf = new;
+        if !memory.extra.is_empty() {
+            memory.extra = order.iter().map(|card| memory.extra[*card as usize]).collect();
+        }
+    }
+
+    /// Markers for all series.
+    pub(in crate::scrape) fn end_series(&mut self) {
+        if !self.late {
+            (0..self.memory.shelf.len()).for_each(|card| self.end_card(card, None));
+        }
+    }
+
+    /// A staleness marker, if the series had a value. `written`: label sets that this record has under another card.
+    fn end_card(&mut self, card: usize, written: Option<&HashSet<u64, ByHash>>) {
+        let mark = self.memory.shelf.marks[card];
+        if mark & LIVE == 0 {
+            return;
+        }
+        self.memory.shelf.marks[card] = mark & !LIVE;
+        self.memory.shelf.read(&mut self.walk, card);
+        let at_ms = self.stamp.at_ms;
+        if written.is_some_and(|written| written.contains(&xxh3_64(&self.walk.labels))) {
+            return;
+        }
+        if let Some(extra) = self.memory.extra.get_mut(card) {
+            if extra.at_ms >= at_ms {
+                return;
+            }
+            extra.at_ms = at_ms;
+        }
+        let message = wire::open(self.out, 1);
+        self.form.write(self.out, &self.walk.labels);
+        let stale = f64::from_bits(STALE);
+        if mark & NATIVE != 0 {
+            let count = if mark & FRACTIONS != 0 { Count::Float(0.0) } else { Count::Whole(0) };
+            Histogram { at_ms, count, zero_count: count, sum: stale, ..Histogram::default() }.put(self.out, 4);
+        } else {
+            self.value(at_ms, stale);
+        }
+        wire::close(self.out, message);
+        self.sums.items += 1;
+    }
+
+    /// The series that are said of every scrape.
+    pub(in crate::scrape) fn report(&mut self, up: bool, [scraped, kept, added]: [u32; 3]) {
+        let seconds = self.stamp.duration.as_secs_f64();
+        let values = [f64::from(u8::from(up)), seconds, scraped.into(), kept.into(), added.into()];
+        self.write_report(values);
+        self.memory.reported.0 |= !self.late;
+    }
+
+    pub(in crate::scrape) fn end_report(&mut self) {
+        if self.memory.reported.0 {
+            self.write_report([f64::from_bits(STALE); REPORT.len()]);
+        }
+        self.memory.reported.0 = false;
+    }
+
+    fn write_report(&mut self, values: [f64; REPORT.len()]) {
+        if self.late {
+            return;
+        }
+        for (name, value) in REPORT.into_iter().zip(values) {
+            put_family(self.out, name, Type::Gauge, "", "");
+            let message = wire::open(self.out, 1);
+            let labels = self.form.named(name);
+            self.form.write(self.out, &labels);
+            self.value(self.stamp.at_ms, value);
+            wire::close(self.out, message);
+            self.sums.items += 1;
+        }
+        self.memory.last_ms = Some(self.stamp.at_ms);
+    }
+
+    pub(in crate::scrape) fn sums(&self) -> Sums {
+        self.sums
+    }
+
+    /// Takes back what this round wrote and remembered; gives what it had counted.
+    pub(in crate::scrape) fn give_up(&mut self) -> Sums {
+        self.out.truncate(self.begin);
+        let shelf = &mut self.memory.shelf;
+        if let Some(loose) = self.loose.take() {
+            shelf.marks = loose.marks;
+        }
+        shelf.truncate(self.end);
+        shelf.marks.iter_mut().for_each(|mark| *mark = before(*mark));
+        self.memory.extra = std::mem::take(&mut self.extra);
+        self.sums
+    }
+}

@@ -1,0 +1,253 @@
+//! Tokens by client credentials (OAuth 2.0, RFC 6749, section 4.4).
+//!
+//! A day ticket: bought at the counter with who we are and our secret, shown at every door, bought again a little before it ends or when a
+//! door says it is no good. [`Tickets`] keeps one for everybody who asks and lets one go to the counter at a time. Weakness: a server
+//! that revokes a token early is noticed by the first refusal, which costs one request.
+
+use crate::client_tls::ClientTlsError;
+use crate::http::{builder, chain};
+use config::{ClientTls, Secret, SecretSource};
+use model::base64;
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// Time before its end at which a token is fetched anew.
+const EARLY: Duration = Duration::from_secs(10);
+/// How long the counter may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of an answer that are read; tokens are some kilobytes at most.
+const ANSWER_MAX: usize = 64 << 10;
+
+/// Tokens of one client. Share it: a second one would fetch a second token.
+pub struct Tickets {
+    client: reqwest::Client,
+    who: OAuth2,
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    token: Option<(Secret, Option<Instant>)>,
+    /// The server wants our secret in the body of the request instead of a header.
+    in_body: bool,
+}
+
+/// What a token's server answers.
+#[derive(serde::Deserialize)]
+struct Answer {
+    access_token: String,
+    #[serde(default)]
+    expires_in: Option<serde_json::Value>,
+}
+
+impl From<&config::OAuth2> for OAuth2 {
+    fn from(written: &config::OAuth2) -> OAuth2 {
+        OAuth2 {
+            client_id: config::SecretSource::Inline(Secret::new(written.client_id.clone())),
+            client_secret: written.client_secret.clone(),
+            token_url: written.token_url.clone(),
+            scopes: written.scopes.clone(),
+            endpoint_params: written.endpoint_params.clone().into_iter().collect(),
+        }
+    }
+}
+
+impl Tickets {
+    /// Errors: certificates that cannot be used. Nothing is fetched yet.
+    pub fn new(who: OAuth2, tls: &ClientTls) -> Result<Tickets, ClientTlsError> {
+        let client = builder(&who.token_url, tls)?
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(TIMEOUT)
+            .build()
+            .map_err(|e| ClientTlsError::Other(e.to_string()))?;
+        Ok(Tickets { client, who, held: Mutex::default() })
+    }
+
+    /// A token that is good now. Errors: a sentence that names the server and what it said; never the secret.
+    pub async fn token(&self) -> Result<Secret, String> {
+        let mut held = self.held.lock().await;
+        if let Some((token, ends)) = &held.token
+            && ends.is_none_or(|ends| Instant::now() + EARLY < ends)
+        {
+            return Ok(token.clone());
+        }
+        held.token = None;
+        let asked = Instant::now();
+        let answer = match self.ask(held.in_body).await {
+            // Servers differ in where they look for the secret, and do not say which way is theirs.
+            Err((true, _)) => {
+                let other = self.ask(!held.in_body).await.map_err(|(_, why)| why)?;
+                held.in_body = !held.in_body;
+                other
+            }
+            other => other.map_err(|(_, why)| why)?,
+        };
+        let seconds = answer.expires_in.as_ref().and_then(|v| v.as_u64().or_else(|| v.as_str()?.parse().ok()));
+        let ends = seconds.and_then(|s| asked.checked_add(Duration::from_secs(s)));
+        let token = Secret::new(answer.access_token);
+        held.token = Some((token.clone(), ends));
+        Ok(token)
+    }
+
+    /// A door did not take this token: the next one who asks gets another.
+    pub async fn refused(&self, token: &Secret) {
+        let mut held = self.held.lock().await;
+        if held.token.as_ref().is_some_and(|(known, _)| known == token) {
+            held.token = None;
+        }
+    }
+
+    /// Errors: whether the other way may help, and a sentence.
+    async fn ask(&self, in_body: bool) -> Result<Answer, (bool, String)> {
+        let url = &self.who.token_url;
+        let read = |source: &config::SecretSource| source.read().map_err(|e| (false, e.to_string()));
+        let (id, secret) = (read(&self.who.client_id)?, read(&self.who.client_secret)?);
+        let mut form = "grant_type=client_credentials".to_owned();
+        let scopes = self.who.scopes.join(" ");
+        if !scopes.is_empty() {
+            field(&mut form, "scope", &scopes);
+        }
+        self.who.endpoint_params.iter().for_each(|(name, value)| field(&mut form, name, value));
+        let mut request = self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
+        if in_body {
+            field(&mut form, "client_id", id.expose());
+            field(&mut form, "client_secret", secret.expose());
+        } else {
+            let pair = format!("{}:{}", escaped(id.expose()), escaped(secret.expose()));
+            request = request.header("authorization", format!("Basic {}", base64::encode(pair.as_bytes())));
+        }
+        let failed = |e: &dyn std::error::Error| (false, format!("no token from {url}: {}", chain(e)));
+        let mut response = request.body(form).send().await.map_err(|e| failed(&e))?;
+        let status = response.status();
+        let mut body = Vec::new();
+        while let Some(piece) = response.chunk().await.map_err(|e| failed(&e))? {
+            if body.len() + piece.len() > ANSWER_MAX {
+                return Err((false, format!("no token from {url}: the answer is longer than {ANSWER_MAX} bytes")));
+            }
+            body.extend_from_slice(&piece);
+        }
+        if !status.is_success() {
+            let text = crate::http::one_line(&body);
+            return Err((status.is_client_error(), format!("no token from {url}: HTTP {status}: {text}")));
+        }
+        serde_json::from_slice(&body)
+            .map_err(|_| (false, format!("no token from {url}: the answer holds no access_token")))
+    }
+}
+
+fn field(form: &mut String, name: &str, value: &str) {
+    let _ = write!(form, "&{}={}", escaped(name), escaped(value));
+}
+
+/// `application/x-www-form-urlencoded`.
+fn escaped(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'*' => out.push(char::from(byte)),
+            b' ' => out.push('+'),
+            _ => drop(write!(out, "%{byte:02X}")),
+        }
+    }
+    out
+}
+
+/// OAuth 2.0 with client credentials (RFC 6749, section 4.4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OAuth2 {
+    pub client_id: SecretSource,
+    pub client_secret: SecretSource,
+    pub token_url: String,
+    pub scopes: Vec<String>,
+    pub endpoint_params: Vec<(String, String)>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::SecretSource;
+    use std::sync::{Arc, Mutex as Shared};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    /// A counter that answers each request with the next of `answers` (status and body) and keeps what was asked.
+    async fn counter(answers: Vec<(u16, String)>) -> (String, Arc<Shared<Vec<String>>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let url = format!("http://{}/token", listener.local_addr().expect("bound"));
+        let asked = Arc::new(Shared::new(Vec::new()));
+        let kept = asked.clone();
+        tokio::spawn(async move {
+            for (status, body) in answers {
+                let (mut socket, _) = listener.accept().await.expect("a caller");
+                let mut request = String::new();
+                let mut piece = [0; 4096];
+                while !request.contains("grant_type=") {
+                    let n = socket.read(&mut piece).await.expect("a request");
+                    request.push_str(&String::from_utf8_lossy(&piece[..n]));
+                }
+                kept.lock().expect("no panic").push(request);
+                let head =
+                    format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+                socket.write_all(format!("{head}{body}").as_bytes()).await.expect("an answer");
+            }
+        });
+        (url, asked)
+    }
+
+    fn who(token_url: String) -> crate::oauth2::OAuth2 {
+        let secret = |text: &str| SecretSource::Inline(Secret::new(text));
+        crate::oauth2::OAuth2 {
+            client_id: secret("me & co"),
+            client_secret: secret("hunter2"),
+            token_url,
+            scopes: vec!["write".into(), "read".into()],
+            endpoint_params: vec![("audience".into(), "mimir".into())],
+        }
+    }
+
+    fn tickets(token_url: String) -> Tickets {
+        Tickets::new(who(token_url), &ClientTls::default()).expect("plain text needs no certificates")
+    }
+
+    fn token(name: &str, seconds: u32) -> (u16, String) {
+        (200, format!(r#"{{"access_token":"{name}","token_type":"Bearer","expires_in":{seconds}}}"#))
+    }
+
+    #[tokio::test]
+    async fn a_token_is_kept_until_it_is_refused_or_near_its_end() {
+        let (url, asked) = counter(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
+        let tickets = tickets(url);
+        let get = async || tickets.token().await.map(|token| token.expose().to_owned());
+        assert_eq!((get().await, get().await), (Ok("a".into()), Ok("a".into())));
+        tickets.refused(&Secret::new("another")).await;
+        assert_eq!(get().await, Ok("a".into()));
+        tickets.refused(&Secret::new("a")).await;
+        assert_eq!(get().await, Ok("b".into()));
+        assert_eq!(get().await, Ok("c".into()), "5 s are less than what we keep clear of");
+        let asked = asked.lock().expect("no panic");
+        assert_eq!(asked.len(), 3);
+        let basic = base64::encode(b"me+%26+co:hunter2");
+        assert!(asked[0].contains(&format!("Basic {basic}")), "{}", asked[0]);
+        assert!(asked[0].ends_with("grant_type=client_credentials&scope=write+read&audience=mimir"), "{}", asked[0]);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_wants_the_secret_in_the_body_gets_it_there_from_then_on() {
+        let refusal = (401, r#"{"error":"invalid_client"}"#.to_owned());
+        let (url, asked) = counter(vec![refusal, token("a", 1), token("b", 3600)]).await;
+        let tickets = tickets(url);
+        assert_eq!(tickets.token().await, Ok(Secret::new("a")));
+        assert_eq!(tickets.token().await, Ok(Secret::new("b")));
+        let asked = asked.lock().expect("no panic");
+        assert!(asked[1..].iter().all(|r| r.contains("client_secret=hunter2") && !r.contains("Basic")), "{asked:?}");
+    }
+
+    #[tokio::test]
+    async fn what_the_server_says_is_passed_on_without_the_secret() {
+        let refusal = (403, "go away".to_owned());
+        let (url, _) = counter(vec![refusal.clone(), refusal]).await;
+        let why = tickets(url).token().await.expect_err("it was refused");
+        assert!(why.contains("go away") && !why.contains("hunter2"), "{why}");
+    }
+}

@@ -1,0 +1,70 @@
+//! HTTPS between members, where the page's port wants it.
+//!
+//! A letter with a seal goes into any envelope. What members say is sealed with the cluster's key, inside and both ways, so whose certificate
+//! the other side shows is not asked: members know each other by addresses, which change, and certificates seldom name those. Where the port
+//! asks its callers for a certificate (`http.tls.client_ca_file`), a member shows the one that it serves, read again when its files change.
+//!
+//! Weakness: who can put himself in between learns how much is said, and when.
+
+use config::ServerTls;
+use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, Stamp, TlsError, identity};
+use rustls::client::ResolvesClientCert;
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, SignatureScheme};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+/// What a member shows.
+#[derive(Debug)]
+struct Own {
+    files: ServerTls,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    key: Arc<CertifiedKey>,
+    seen: [Option<Stamp>; 2],
+    looked: Instant,
+}
+
+/// Errors: our own certificate cannot be used.
+pub(super) fn client(files: &ServerTls) -> Result<ClientConfig, TlsError> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let seen = stamps(files);
+    let state = State { key: Arc::new(identity(files)?), seen, looked: Instant::now() };
+    let own = Own { files: files.clone(), state: Mutex::new(state) };
+    let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|source| TlsError::pair(files, source))?;
+    let mut config = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        .with_client_cert_resolver(Arc::new(own));
+    config.alpn_protocols = vec![ALPN_HTTP1.to_vec()];
+    Ok(config)
+}
+
+fn stamps(files: &ServerTls) -> [Option<Stamp>; 2] {
+    [&files.cert_file, &files.key_file].map(|path| Stamp::of(path))
+}
+
+impl ResolvesClientCert for Own {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.looked.elapsed() >= CHECK_EVERY {
+            state.looked = Instant::now();
+            let now = stamps(&self.files);
+            // Who serves the files says what is wrong with them; until it is cured the old ones do.
+            if state.seen != now
+                && let Ok(key) = identity(&self.files)
+            {
+                (state.key, state.seen) = (Arc::new(key), now);
+            }
+        }
+        Some(state.key.clone())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,207 @@
+//! The loop that keeps a member going: what came in goes to the node, what the node wants done is done.
+//!
+//! A secretary for somebody who thinks but has no hands: she reads out the post, writes what is dictated, wakes him when he asked to be woken,
+//! and looks up addresses while he knows nobody. Decisions are his (crate `cluster`), except one: whether he takes part at all. Weakness: she
+//! does one thing at a time; only calls and look-ups go on beside.
+
+use super::seeds::Seeds;
+use super::transport::{self, Wire};
+use super::watchdog::Watchdog;
+use super::{Cluster, Membership, lock};
+use ::cluster::{Do, PACKET_BYTES_MAX, State};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// Time between two looks at `cluster.join`: while nobody is known, while somebody is missing, and otherwise.
+const LOOK_ALONE: Duration = Duration::from_secs(3);
+const LOOK_MISSING: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_secs(60);
+/// Most strangers that one look asks; those that answer know the others.
+const ASKED_MAX: usize = 8;
+/// How often the watchdog looks.
+const WATCH: Duration = Duration::from_secs(1);
+/// Time for the word that this member ends, before it says goodbye; and for its goodbyes, which are repeated.
+const TERMINATING: Duration = Duration::from_millis(200);
+const GOODBYE: Duration = Duration::from_millis(300);
+
+/// What [`Cluster::open`] has made ready.
+pub struct Engine {
+    cluster: Cluster,
+    wire: Arc<Wire>,
+    listener: Option<TcpListener>,
+    seeds: Seeds,
+    /// Our own address, as the others know it.
+    addr: SocketAddr,
+    calls: JoinSet<(SocketAddr, Result<Vec<u8>, String>)>,
+    looks: JoinSet<BTreeSet<SocketAddr>>,
+    next_look: Instant,
+    /// Somebody was asked, or there is nobody to ask: from then on this member knows whether it is alone.
+    introduced: bool,
+    asked: bool,
+    watchdog: Watchdog,
+    next_watch: Instant,
+    state: State,
+}
+
+impl Engine {
+    pub(super) fn new(
+        cluster: Cluster,
+        wire: Wire,
+        listener: Option<TcpListener>,
+        seeds: Seeds,
+        addr: SocketAddr,
+    ) -> Engine {
+        let now = Instant::now();
+        Engine {
+            cluster,
+            wire: Arc::new(wire),
+            listener,
+            addr,
+            calls: JoinSet::new(),
+            looks: JoinSet::new(),
+            next_look: now,
+            introduced: seeds.is_empty(),
+            asked: false,
+            seeds,
+            watchdog: Watchdog::default(),
+            next_watch: now,
+            state: State::Viewer,
+        }
+    }
+
+    /// Until `stopped` says true; then this member says goodbye, which takes half a second.
+    pub async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+        let cluster = self.cluster.clone();
+        let Some(membership) = &cluster.0.membership else { return };
+        tracing::info!("cluster: this member is {} at {}", cluster.0.me, self.addr);
+        let mut door = JoinSet::new();
+        if let Some(listener) = self.listener.take() {
+            door.spawn(transport::answer(listener, cluster.clone()));
+        }
+        let mut buffer = [0; PACKET_BYTES_MAX + 1];
+        while !*stopped.borrow_and_update() {
+            self.carry_out(membership);
+            self.take_stand(membership);
+            tokio::select! {
+                // A sender that is gone says the same as true.
+                changed = stopped.changed() => if changed.is_err() { break },
+                () = self.step(membership, &mut buffer) => {}
+            }
+        }
+        self.end(membership, &mut buffer).await;
+    }
+
+    /// Waits for one thing and deals with it.
+    async fn step(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
+        let (node, origin) = (&membership.node, membership.origin);
+        let wake = origin + lock(node).wake();
+        tokio::select! {
+            () = membership.rang.notified() => {}
+            () = sleep_until(wake) => lock(node).tick(origin.elapsed()),
+            (length, from) = self.wire.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
+            Some(Ok((to, answer))) = self.calls.join_next(), if !self.calls.is_empty() => {
+                if let Err(why) = &answer {
+                    tracing::debug!("cluster: {to} was asked in vain: {why}");
+                }
+                lock(node).exchanged(origin.elapsed(), to, answer.as_deref().map_err(Clone::clone));
+                membership.heard.send_modify(|count| *count += 1);
+            }
+            Some(Ok(found)) = self.looks.join_next(), if !self.looks.is_empty() => self.meet(membership, found),
+            () = sleep_until(self.next_look), if self.looks.is_empty() && !self.seeds.is_empty() => {
+                self.looks.spawn(self.seeds.clone().find(self.wire.bound().port()));
+            }
+            () = sleep_until(self.next_watch) => self.next_watch = Instant::now() + WATCH,
+        }
+    }
+
+    fn carry_out(&mut self, membership: &Membership) {
+        let mut changed = false;
+        loop {
+            let todo = lock(&membership.node).poll();
+            match todo {
+                Some(Do::Send { to, bytes }) => {
+                    if !self.wire.send(to, bytes) {
+                        membership.unsent.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
+                Some(Do::Exchange { to, request }) => {
+                    let wire = self.wire.clone();
+                    self.calls.spawn(async move { (to, wire.exchange(to, request).await) });
+                }
+                Some(Do::Changed) => changed = true,
+                None => break,
+            }
+        }
+        membership.calls.store(self.calls.len(), Ordering::Relaxed);
+        if changed {
+            self.cluster.refresh();
+            if self.is_alone() {
+                self.next_look = self.next_look.min(Instant::now() + LOOK_ALONE);
+            }
+        }
+    }
+
+    fn is_alone(&self) -> bool {
+        self.cluster.0.table.load().members.len() < 2
+    }
+
+    /// Whoever is behind `cluster.join` and no member is asked.
+    fn meet(&mut self, membership: &Membership, found: BTreeSet<SocketAddr>) {
+        let table = self.cluster.0.table.load();
+        let others: BTreeSet<SocketAddr> = found.into_iter().filter(|at| *at != self.addr).collect();
+        let known = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
+        let mut strangers: Vec<SocketAddr> = others.iter().filter(|at| !known(at)).copied().collect();
+        *lock(&membership.expected) = others;
+        let pace = match strangers.is_empty() {
+            _ if table.members.len() < 2 => LOOK_ALONE,
+            true => LOOK,
+            false => LOOK_MISSING,
+        };
+        self.next_look = Instant::now() + pace;
+        self.asked = true;
+        if !strangers.is_empty() {
+            fastrand::shuffle(&mut strangers);
+            strangers.truncate(ASKED_MAX);
+            lock(&membership.node).join(membership.origin.elapsed(), &strangers);
+        }
+    }
+
+    /// Participant while the configuration is served, the others know of us, and the scrape loop keeps up.
+    fn take_stand(&mut self, membership: &Membership) {
+        self.introduced |= !self.is_alone() || (self.asked && self.calls.is_empty());
+        let behind = lock(&self.cluster.0.rounds).iter().any(|(_, is_behind)| is_behind(Instant::now()));
+        let unfit = self.watchdog.look(Instant::now(), behind);
+        let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;
+        self.enter(membership, if fit { State::Participant } else { State::Viewer });
+    }
+
+    fn enter(&mut self, membership: &Membership, state: State) {
+        if self.state != state {
+            self.state = state;
+            lock(&membership.node).set_state(membership.origin.elapsed(), state);
+            self.carry_out(membership);
+        }
+    }
+
+    async fn end(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
+        self.enter(membership, State::Terminating);
+        self.go_on(membership, buffer, TERMINATING).await;
+        lock(&membership.node).leave(membership.origin.elapsed());
+        self.go_on(membership, buffer, GOODBYE).await;
+    }
+
+    async fn go_on(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1], time: Duration) {
+        let end = Instant::now() + time;
+        self.carry_out(membership);
+        while timeout_at(end, self.step(membership, buffer)).await.is_ok() {
+            self.carry_out(membership);
+        }
+    }
+}

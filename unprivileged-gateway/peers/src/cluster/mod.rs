@@ -1,0 +1,360 @@
+//! Gateways that share their targets out among each other.
+//!
+//! Neighbours who water each other's gardens. Everybody has the same list of gardens and the same rule for who does which, so that nobody
+//! gives orders; all that has to be known is who is at home this week. That is gossip, and the crate `cluster` knows how it is done without
+//! a network: here are the doors and the postman ([`transport`]), the address book ([`seeds`]), the one who keeps it going ([`engine`]), and the
+//! table of who is at home ([`Cluster`]), at which the scraper looks before each garden.
+//!
+//! Weakness: for some seconds after somebody vanished his gardens stay dry, and for a moment after news two may come to one.
+
+mod address;
+mod certificate;
+mod engine;
+mod events;
+mod seeds;
+mod status;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod watchdog;
+
+pub use engine::Engine;
+pub use status::{Opinion, Owners, Peer, Shown};
+pub use transport::{EXCHANGE_PATH, PACKET_PATH};
+
+use crate::leave::Orphans;
+use ::cluster::{Card, Member, Name, Node, Refused, Ring, Secret, Settings, State};
+use arc_swap::ArcSwap;
+use config::{Config, SecretError, Transport};
+use discovery::job::IsBehind;
+use discovery::{Board, Owner};
+use events::Chronicle;
+use net::bind::BindError;
+use net::tls::TlsError;
+use prometheus_client::metrics::histogram::Histogram;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+/// A mistake of somebody's configuration is said again after this time, as long as it lasts.
+const NAG: Duration = Duration::from_secs(60);
+
+/// Why this gateway does not join a cluster. The process ends.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    #[error("cluster.key_file: {0}")]
+    Key(#[from] SecretError),
+    #[error("cluster.key_file: the key is shorter than {min} bytes; `openssl rand -hex 32` makes a good one")]
+    ShortKey { min: usize },
+    #[error("http.tls, which members use between them (cluster.transport: http): {0}")]
+    Tls(#[from] TlsError),
+    #[error("cluster.advertise: {0}; write the address under which the others reach this machine")]
+    Address(String),
+    #[error("the cluster cannot be joined: {0}")]
+    Other(String),
+}
+
+/// Who is in the cluster, and which targets are ours. Cheap to clone.
+#[derive(Clone)]
+pub struct Cluster(Arc<Inner>);
+
+struct Inner {
+    me: Name,
+    /// None: a gateway by itself.
+    membership: Option<Membership>,
+    table: ArcSwap<Table>,
+    changes: watch::Sender<u64>,
+    chronicle: Mutex<Chronicle>,
+    /// What is shared out, and who goes round.
+    rounds: Mutex<Vec<(Board, IsBehind)>>,
+    /// None: a gateway by itself.
+    orphans: Option<Orphans>,
+}
+
+/// What members that leave find here.
+pub struct Estate {
+    /// UDP port of the entrance for them; 0: there is none.
+    pub port: u16,
+    pub orphans: Orphans,
+}
+
+/// What only a gateway with a `cluster` section has.
+struct Membership {
+    config: config::Cluster,
+    node: Mutex<Node>,
+    /// Somebody else than the engine has spoken to the node: there may be something to do.
+    rang: Notify,
+    /// Counts answers of exchanges, for whoever waits for one.
+    heard: watch::Sender<u64>,
+    origin: Instant,
+    /// The configuration is served: from now on this member may own something.
+    serving: AtomicBool,
+    /// Addresses behind `cluster.join`, without our own, as of the last look.
+    expected: Mutex<BTreeSet<SocketAddr>>,
+    /// Exchanges of ours under way.
+    calls: AtomicUsize,
+    /// Datagrams that could not be sent.
+    unsent: AtomicU64,
+    updates: Histogram,
+    nagged: Mutex<BTreeMap<&'static str, Instant>>,
+}
+
+/// Who is there, and what follows from it.
+#[derive(Clone, Debug, Default)]
+struct Table {
+    members: Vec<Member>,
+    ring: Arc<Ring>,
+    idle: Option<Idle>,
+}
+
+/// Why this member takes no clustered target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Idle {
+    /// Starting, ending, or put out by its own watchdog.
+    Apart,
+    /// Fewer members than `cluster.wait_for_size`.
+    Waiting { there: usize },
+    /// An older member bears the same name.
+    Conflict(SocketAddr),
+}
+
+impl Table {
+    fn of(members: Vec<Member>, conflict: Option<SocketAddr>, size: u32, before: &Table) -> Table {
+        let at_work = members.iter().filter(|member| member.card.state == State::Participant);
+        let names: Vec<Name> = at_work.map(|member| member.card.name.clone()).collect();
+        let same = before.ring.participants() == names;
+        let ring = if same { before.ring.clone() } else { Arc::new(Ring::new(names)) };
+        let apart = members.iter().any(|member| member.is_self && member.card.state != State::Participant);
+        let there = members.iter().filter(|member| member.card.state != State::Terminating).count();
+        let idle = match conflict {
+            Some(other) => Some(Idle::Conflict(other)),
+            None if there < size as usize => Some(Idle::Waiting { there }),
+            None => apart.then_some(Idle::Apart),
+        };
+        Table { members, ring, idle }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic inside ends the engine, not the page: what is left is shown as it was.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Cluster {
+    /// A gateway by itself: it owns every target. `http`: where its page is.
+    pub fn alone(name: &str, http: SocketAddr) -> Cluster {
+        let state = State::Participant;
+        let card = Card { name: name.into(), addr: http, http, hand_over: 0, state, incarnation: 0, config_hash: 0 };
+        let myself = Member { card, is_self: true, rtt: None, since: Duration::ZERO };
+        Cluster::new(name.into(), None, Table::of(vec![myself], None, 0, &Table::default()), None)
+    }
+
+    fn new(me: Name, membership: Option<Membership>, table: Table, orphans: Option<Orphans>) -> Cluster {
+        Cluster(Arc::new(Inner {
+            me,
+            membership,
+            table: ArcSwap::from_pointee(table),
+            changes: watch::Sender::new(0),
+            chronicle: Mutex::default(),
+            rounds: Mutex::default(),
+            orphans,
+        }))
+    }
+
+    /// Takes the port of the cluster, if there is one; [`Engine::run`] then does the talking. `http`: where the page is served.
+    /// Must run inside a tokio runtime.
+    pub fn open(
+        config: &Config,
+        http: SocketAddr,
+        estate: Option<Estate>,
+    ) -> Result<(Cluster, Option<Engine>), OpenError> {
+        let name = &config.node.name;
+        let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else {
+            return Ok((Cluster::alone(name, http), None));
+        };
+        let key = match &cluster.key_file {
+            Some(file) => {
+                let text = config::Secret::read_key(file)?;
+                let short = || OpenError::ShortKey { min: ::cluster::KEY_BYTES_MIN };
+                Some(Secret::new(text.expose().as_bytes()).ok_or_else(short)?)
+            }
+            None => None,
+        };
+        let seeds = seeds::Seeds::new(&cluster.join);
+        let (wire, listener) = transport::Wire::open(cluster, http, config.http.tls.as_ref())?;
+        let addr = address::advertised(cluster, wire.bound(), &seeds.addresses())?;
+        let card = Card {
+            name: name.as_str().into(),
+            addr,
+            http: SocketAddr::new(if http.ip().is_unspecified() { addr.ip() } else { http.ip() }, http.port()),
+            hand_over: estate.as_ref().map_or(0, |estate| estate.port),
+            state: State::Viewer,
+            incarnation: telemetry::unix_ms(),
+            config_hash: shared_out(config),
+        };
+        let settings = Settings { name: cluster.name.clone(), key, ..Settings::default() };
+        let node = Node::new(settings, card.clone(), randomness()?, Duration::ZERO);
+        let table = Table::of(node.members(), None, cluster.wait_for_size, &Table::default());
+        let membership = Membership {
+            config: cluster.clone(),
+            node: Mutex::new(node),
+            rang: Notify::new(),
+            heard: watch::Sender::new(0),
+            origin: Instant::now(),
+            serving: AtomicBool::new(false),
+            expected: Mutex::default(),
+            calls: AtomicUsize::new(0),
+            unsent: AtomicU64::new(0),
+            updates: Histogram::new([0.0001, 0.001, 0.01, 0.1, 1.0]),
+            nagged: Mutex::default(),
+        };
+        let cluster = Cluster::new(card.name, Some(membership), table, estate.map(|estate| estate.orphans));
+        let engine = Engine::new(cluster.clone(), wire, listener, seeds, addr);
+        Ok((cluster, Some(engine)))
+    }
+
+    /// A gateway without a cluster.
+    pub fn is_alone(&self) -> bool {
+        self.0.membership.is_none()
+    }
+
+    /// The configuration is served: this member may take its share.
+    pub fn take_part(&self) {
+        if let Some(membership) = &self.0.membership {
+            membership.serving.store(true, Ordering::SeqCst);
+            membership.rang.notify_one();
+        }
+    }
+
+    /// Which life of this member the others know; 0: a gateway by itself.
+    pub fn incarnation(&self) -> u64 {
+        let table = self.0.table.load();
+        table.members.iter().find(|member| member.is_self).map_or(0, |member| member.card.incarnation)
+    }
+
+    /// Other members that take over what somebody leaves behind: those at work first, in an order that each leaver has for itself.
+    pub fn heirs(&self) -> Vec<(String, SocketAddr)> {
+        let table = self.0.table.load();
+        let takes =
+            |member: &&Member| !member.is_self && member.card.hand_over != 0 && member.card.state != State::Terminating;
+        let mut all: Vec<&Card> = table.members.iter().filter(takes).map(|member| &member.card).collect();
+        let lot = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
+        all.sort_by_cached_key(|card| (card.state != State::Participant, lot(&card.name)));
+        all.iter().map(|card| (card.name.to_string(), SocketAddr::new(card.addr.ip(), card.hand_over))).collect()
+    }
+
+    /// True if peers may knock at the HTTP port.
+    fn over_http(&self) -> bool {
+        self.0.membership.as_ref().is_some_and(|membership| membership.config.transport == Transport::Http)
+    }
+
+    /// A datagram that came as the body of a POST. None: not here.
+    pub fn posted_packet(&self, from: SocketAddr, bytes: &[u8]) -> Option<()> {
+        self.over_http().then(|| self.packet(from, bytes))
+    }
+
+    /// A request of the stream side that came as the body of a POST. None: not here, or not for us.
+    pub fn posted_exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
+        if self.over_http() { self.exchange(from, request) } else { None }
+    }
+
+    fn packet(&self, from: SocketAddr, bytes: &[u8]) {
+        let Some(membership) = &self.0.membership else { return };
+        if let Err(why) = lock(&membership.node).packet(membership.origin.elapsed(), from, bytes) {
+            membership.refused(from, why);
+        }
+        membership.rang.notify_one();
+    }
+
+    /// None: refused, and the other side is told nothing.
+    fn exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
+        let membership = self.0.membership.as_ref()?;
+        let answer = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
+        membership.rang.notify_one();
+        answer.map_err(|why| membership.refused(from, why)).ok()
+    }
+
+    /// Reads the node's members again, after it said that they have changed.
+    fn refresh(&self) {
+        let Some(membership) = &self.0.membership else { return };
+        let begun = Instant::now();
+        let (members, conflict) = {
+            let node = lock(&membership.node);
+            (node.members(), node.conflict())
+        };
+        let before = self.0.table.load_full();
+        let table = Table::of(members, conflict, membership.config.wait_for_size, &before);
+        if let Some(orphans) = &self.0.orphans {
+            table.members.iter().for_each(|member| orphans.is_back(&member.card.name, member.card.incarnation));
+        }
+        lock(&self.0.chronicle).compare(&before.members, &table.members, telemetry::unix_ms());
+        if let Some(Idle::Conflict(other)) = &table.idle
+            && before.idle != table.idle
+        {
+            let me = &self.0.me;
+            tracing::error!(
+                "{other} is called {me} too, and was first: this gateway asks no clustered target; give each its own `node.name`"
+            );
+        }
+        let moved = !Arc::ptr_eq(&before.ring, &table.ring) || before.idle.is_some() != table.idle.is_some();
+        self.0.table.store(Arc::new(table));
+        if moved {
+            self.0.changes.send_modify(|count| *count += 1);
+        }
+        membership.updates.observe(begun.elapsed().as_secs_f64());
+    }
+}
+
+impl Owner for Cluster {
+    fn watch(&self, targets: Board, is_behind: IsBehind) {
+        lock(&self.0.rounds).push((targets, is_behind));
+    }
+
+    fn owns(&self, key: u64) -> bool {
+        let table = self.0.table.load();
+        table.idle.is_none() && table.ring.owner(key) == Some(&*self.0.me)
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes.subscribe()
+    }
+}
+
+impl Membership {
+    /// Somebody's mistake is said, but not with each packet.
+    fn refused(&self, from: SocketAddr, why: Refused) {
+        let mistake = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
+        let now = Instant::now();
+        let mut nagged = lock(&self.nagged);
+        if mistake && nagged.get(why.reason()).is_none_or(|last| now - *last >= NAG) {
+            nagged.insert(why.reason(), now);
+            tracing::warn!("gossip of {} is refused: {why}", from.ip());
+        } else {
+            tracing::debug!("gossip of {} is refused: {why}", from.ip());
+        }
+    }
+}
+
+/// Tells two members apart that do not share the same work out: a target that only one of them knows may be asked by nobody.
+fn shared_out(config: &Config) -> u64 {
+    let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
+    let text = serde_json::to_vec(&(&config.scrape, pull)).unwrap_or_default();
+    xxhash_rust::xxh3::xxh3_64(&text)
+}
+
+/// The system's own generator: session numbers must not be guessed.
+fn randomness() -> Result<impl FnMut() -> u64 + Send + 'static, OpenError> {
+    let source = rustls::crypto::ring::default_provider().secure_random;
+    source.fill(&mut [0; 8]).map_err(|_| OpenError::Other("the system gives no random numbers".to_owned()))?;
+    Ok(move || {
+        let mut bytes = [0; 8];
+        source.fill(&mut bytes).expect("the system's generator worked at the start, and never stops");
+        u64::from_le_bytes(bytes)
+    })
+}

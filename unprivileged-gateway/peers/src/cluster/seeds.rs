@@ -1,0 +1,72 @@
+//! The address book: who is asked for the others.
+//!
+//! Names are looked up anew each time, because a headless service answers with whoever lives now. Weakness: a name that DNS does not know yet
+//! and a name that is misspelt look the same; both are asked again.
+
+use config::{Seed, SeedKind};
+use net::dns::Names;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// For all names together.
+const LOOKUP_MAX: Duration = Duration::from_secs(5);
+/// Addresses that one look may bring; a name with more is not that of a cluster.
+const FOUND_MAX: usize = 1024;
+
+/// The lines of `cluster.join`. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Seeds {
+    lines: Arc<[Seed]>,
+    names: Names,
+}
+
+impl Seeds {
+    /// `gateway check` has refused what cannot be understood.
+    pub(super) fn new(join: &[String]) -> Seeds {
+        Seeds { lines: join.iter().filter_map(|line| Seed::parse(line).ok()).collect(), names: Names::forgetful() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    /// Those that are written as addresses.
+    pub(super) fn addresses(&self) -> Vec<IpAddr> {
+        self.lines.iter().filter_map(|seed| seed.host.parse().ok()).collect()
+    }
+
+    /// Everybody who can be asked now. `port`: where none is written and DNS names none.
+    pub(super) async fn find(self, port: u16) -> BTreeSet<SocketAddr> {
+        let mut found = BTreeSet::new();
+        let all = async {
+            for seed in self.lines.iter() {
+                match self.one(seed, port).await {
+                    Ok(addresses) => found.extend(addresses),
+                    Err(why) => tracing::debug!("cluster.join: {why}"),
+                }
+            }
+        };
+        if timeout(LOOKUP_MAX, all).await.is_err() {
+            tracing::debug!("cluster.join: DNS did not answer within {} s", LOOKUP_MAX.as_secs());
+        }
+        found.into_iter().take(FOUND_MAX).collect()
+    }
+
+    async fn one(&self, seed: &Seed, port: u16) -> Result<Vec<SocketAddr>, String> {
+        let with = |port: u16| move |ip: IpAddr| SocketAddr::new(ip, port);
+        if seed.kind != SeedKind::Services {
+            let found = self.names.addresses(&seed.host).await;
+            if found.is_ok() || seed.kind == SeedKind::Addresses {
+                return Ok(found?.into_iter().map(with(seed.port.unwrap_or(port))).collect());
+            }
+        }
+        let mut found = Vec::new();
+        for (host, named) in self.names.services(&seed.host).await? {
+            found.extend(self.names.addresses(&host).await?.into_iter().map(with(seed.port.unwrap_or(named))));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,303 @@
+//! What can be seen of the cluster: on the page, in `/api/v0/web/*`, in `/metrics` and at `/-/ready`.
+//!
+//! The guest list on the door, and a walk round the table to hear whether everybody sees the same faces. All is computed from the table of
+//! members and the board of targets at the moment somebody looks. Weakness: with ten thousands of targets that is some milliseconds a look.
+
+use super::events::Event;
+use super::{Cluster, Idle, Membership, lock};
+use crate::leave::Orphans;
+use ::cluster::{Member, Name, State};
+use discovery::{Job, Target};
+use model::labels::Labels;
+use serde::Serialize;
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use telemetry::cluster::{Look, Orphan};
+use tokio::time::{Instant, timeout_at};
+
+/// How long the others may take to say whom they see.
+const COMPARE_MAX: Duration = Duration::from_millis(2500);
+/// Targets that one question for an owner lists.
+const MATCHES_MAX: usize = 100;
+
+/// One member, as Alloy's API has it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Peer {
+    pub name: Name,
+    pub addr: SocketAddr,
+    #[serde(rename = "isSelf")]
+    pub is_self: bool,
+    pub state: &'static str,
+}
+
+/// One member, and all that is known of it.
+#[derive(Clone, Debug, Serialize)]
+pub struct Row {
+    #[serde(flatten)]
+    pub peer: Peer,
+    /// Of the page.
+    pub http: SocketAddr,
+    pub rtt_ms: Option<f64>,
+    pub incarnation: u64,
+    /// Clustered targets that are its own, of those that this node knows.
+    pub owned_targets: usize,
+    /// Of the ring, 0 to 1.
+    pub share: f64,
+    /// False: it is configured to scrape something else than this node.
+    pub same_work: bool,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Marks {
+    pub tokens: usize,
+    /// 16 hex digits; equal where the participants are.
+    pub version_hash: String,
+}
+
+/// `/api/v0/web/cluster`.
+#[derive(Clone, Debug, Serialize)]
+pub struct Shown {
+    pub peers: Vec<Row>,
+    pub ring: Marks,
+    #[serde(rename = "self")]
+    pub me: Name,
+    /// Clustered targets that this node knows.
+    pub targets: usize,
+    /// False: a gateway by itself.
+    pub enabled: bool,
+    /// `cluster.name`.
+    pub name: String,
+    /// What is not as it should be, as a sentence.
+    pub notice: Option<String>,
+    /// The newest first.
+    pub events: Vec<Event>,
+    /// Logs that members have left behind, as far as this one was told.
+    pub orphans: Vec<Orphan>,
+}
+
+/// What one member sees, beside what this one sees.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Opinion {
+    pub of: Name,
+    /// False: it did not answer in time; the lists are empty then.
+    pub answered: bool,
+    /// Members that this node has and it has not.
+    pub misses: Vec<Name>,
+    /// Members that it has and this node has not.
+    pub adds: Vec<Name>,
+    /// Members whose state it sees otherwise: name, its word, ours.
+    pub differs: Vec<(Name, &'static str, &'static str)>,
+}
+
+/// Who asks the targets with some labels.
+#[derive(Clone, Debug, Serialize)]
+pub struct Owners {
+    pub matches: Vec<Match>,
+    /// Shown or not.
+    pub total: usize,
+    /// Where nothing matches: who would own a target whose labels, `__address__` included, are exactly these.
+    pub would: Option<Name>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Match {
+    /// None: every member asks it, or nobody does now.
+    pub owner: Option<Name>,
+    pub clustered: bool,
+    pub job: Arc<str>,
+    pub url: String,
+    pub labels: String,
+}
+
+fn peer(member: &Member) -> Peer {
+    let card = &member.card;
+    Peer { name: card.name.clone(), addr: card.addr, is_self: member.is_self, state: card.state.word() }
+}
+
+impl Cluster {
+    /// None: a gateway by itself.
+    pub fn look(&self) -> Option<Look> {
+        let membership = self.0.membership.as_ref()?;
+        let table = self.0.table.load();
+        let count = |state| table.members.iter().filter(|member| member.card.state == state).count() as u64;
+        let counters = lock(&membership.node).counters().clone();
+        let state = table.members.iter().find(|member| member.is_self).map_or(State::Viewer, |me| me.card.state);
+        Some(Look {
+            name: membership.config.name.clone(),
+            state,
+            members: [State::Viewer, State::Participant, State::Terminating].map(|state| (state, count(state))),
+            counters,
+            unsent: membership.unsent.load(Ordering::Relaxed),
+            streams: membership.calls.load(Ordering::Relaxed) as u64,
+            updates: membership.updates.clone(),
+            observers: lock(&self.0.rounds).len() as u64,
+            size_wanted: membership.config.wait_for_size.into(),
+            at_work: table.idle.is_none(),
+            orphans: self.orphans(),
+        })
+    }
+
+    pub fn peers(&self) -> Vec<Peer> {
+        self.members().iter().map(peer).collect()
+    }
+
+    /// With the times to each as of now.
+    fn members(&self) -> Vec<Member> {
+        match &self.0.membership {
+            Some(membership) => lock(&membership.node).members(),
+            None => self.0.table.load().members.clone(),
+        }
+    }
+
+    /// Looks at every target that is known: call it where waiting is allowed.
+    pub fn shown(&self) -> Shown {
+        let table = self.0.table.load_full();
+        let (members, ring) = (self.members(), &*table.ring);
+        let (mut owned, mut targets) = (HashMap::<&str, usize>::new(), 0);
+        self.each_target(|job, target| {
+            if job.settings.clustered {
+                targets += 1;
+                if let Some(owner) = ring.owner(target.key) {
+                    *owned.entry(owner).or_default() += 1;
+                }
+            }
+        });
+        let work = members.iter().find(|member| member.is_self).map(|me| me.card.config_hash);
+        let row = |member: &Member| Row {
+            peer: peer(member),
+            http: member.card.http,
+            rtt_ms: member.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
+            incarnation: member.card.incarnation,
+            owned_targets: owned.get(&*member.card.name).copied().unwrap_or_default(),
+            share: ring.share(&member.card.name),
+            same_work: Some(member.card.config_hash) == work,
+        };
+        Shown {
+            peers: members.iter().map(row).collect(),
+            ring: Marks { tokens: ring.tokens(), version_hash: format!("{:016x}", ring.version_hash()) },
+            me: self.0.me.clone(),
+            targets,
+            enabled: self.0.membership.is_some(),
+            name: self.0.membership.as_ref().map(|membership| membership.config.name.clone()).unwrap_or_default(),
+            notice: self.notice(),
+            events: lock(&self.0.chronicle).events(),
+            orphans: self.orphans(),
+        }
+    }
+
+    fn orphans(&self) -> Vec<Orphan> {
+        self.0.orphans.as_ref().map(Orphans::all).unwrap_or_default()
+    }
+
+    fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
+        let boards: Vec<_> = lock(&self.0.rounds).iter().map(|(board, _)| board.clone()).collect();
+        for job in boards.iter().flat_map(|board| board.jobs().into_values()) {
+            job.targets.iter().for_each(|target| look(&job, target));
+        }
+    }
+
+    /// What stands between this member and its work, or makes it doubtful. It is ready all the same: OTLP is never shared out.
+    pub fn notice(&self) -> Option<String> {
+        let membership = self.0.membership.as_ref()?;
+        let table = self.0.table.load();
+        let there = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
+        let absent = lock(&membership.expected).iter().filter(|at| !there(at)).count();
+        match &table.idle {
+            Some(Idle::Conflict(other)) => Some(format!(
+                "{other} is called {} too: this gateway asks no clustered target; give each its own node.name",
+                self.0.me
+            )),
+            Some(Idle::Waiting { there }) => Some(format!(
+                "{there} of {} members are there: clustered targets wait (cluster.wait_for_size)",
+                membership.config.wait_for_size
+            )),
+            _ if table.members.len() < 2 && absent > 0 => {
+                Some(format!("alone in the cluster, but {absent} more expected (cluster.join)"))
+            }
+            Some(Idle::Apart) => Some("this member takes no clustered targets at the moment".to_owned()),
+            None if absent > 0 => Some(format!(
+                "{absent} of the addresses behind cluster.join did not answer: if a gateway runs there, the network between is cut, \
+                 and both sides ask every target"
+            )),
+            None => self.orphans().first().map(|one| {
+                format!(
+                    "{} left {} records on its volume when it was taken away: they go out when a member of that name starts there again",
+                    one.node, one.records
+                )
+            }),
+        }
+    }
+
+    /// Who asks the targets that carry these labels (and may carry more).
+    pub fn owners(&self, labels: &Labels) -> Owners {
+        let table = self.0.table.load_full();
+        let owner = |key| table.ring.owner(key).map(Name::from);
+        let (mut matches, mut total) = (Vec::new(), 0);
+        self.each_target(|job, target| {
+            let has = |(name, value): (&str, &str)| match name {
+                "__address__" => *target.address == *value,
+                _ => target.labels.get(name) == value,
+            };
+            if !labels.is_empty() && labels.iter().all(has) {
+                total += 1;
+                if matches.len() < MATCHES_MAX {
+                    let clustered = job.settings.clustered;
+                    let (url, labels) = (target.url(), target.labels.to_string());
+                    let owner = if clustered { owner(target.key) } else { None };
+                    matches.push(Match { owner, clustered, job: job.id.clone(), url, labels });
+                }
+            }
+        });
+        let would = if total == 0 { owner(labels.hash_of(|name| !name.starts_with("__meta_"))) } else { None };
+        Owners { matches, total, would }
+    }
+
+    /// Asks every member at once whom it sees. Takes as long as the slowest, at most [`COMPARE_MAX`].
+    pub async fn compare(&self) -> Vec<Opinion> {
+        let Some(membership) = &self.0.membership else { return Vec::new() };
+        let mut heard = membership.heard.subscribe();
+        let (asked, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
+        lock(&membership.node).ask(asked);
+        membership.rang.notify_one();
+        loop {
+            let opinions = self.opinions(membership, asked);
+            let all = opinions.iter().all(|opinion| opinion.answered);
+            if all || !matches!(timeout_at(end, heard.changed()).await, Ok(Ok(()))) {
+                return opinions;
+            }
+        }
+    }
+
+    fn opinions(&self, membership: &Membership, asked: Duration) -> Vec<Opinion> {
+        let (members, views) = {
+            let node = lock(&membership.node);
+            (node.members(), node.views())
+        };
+        let ours: BTreeMap<Name, State> =
+            members.iter().map(|member| (member.card.name.clone(), member.card.state)).collect();
+        let one = |member: &Member| {
+            let of = member.card.name.clone();
+            let view = views.iter().find(|view| view.of == of && view.at >= asked);
+            compare(of, &ours, view.map(|view| view.members.as_slice()))
+        };
+        members.iter().filter(|member| !member.is_self).map(one).collect()
+    }
+}
+
+fn compare(of: Name, ours: &BTreeMap<Name, State>, theirs: Option<&[(Name, State)]>) -> Opinion {
+    let Some(theirs) = theirs else {
+        return Opinion { of, answered: false, misses: Vec::new(), adds: Vec::new(), differs: Vec::new() };
+    };
+    let theirs: BTreeMap<Name, State> = theirs.iter().cloned().collect();
+    let only = |one: &BTreeMap<Name, State>, other: &BTreeMap<Name, State>| -> Vec<Name> {
+        one.keys().filter(|name| !other.contains_key(*name)).cloned().collect()
+    };
+    let differs = theirs.iter().filter_map(|(name, state)| {
+        let here = ours.get(name).filter(|here| *here != state)?;
+        Some((name.clone(), state.word(), here.word()))
+    });
+    Opinion { of, answered: true, misses: only(ours, &theirs), adds: only(&theirs, ours), differs: differs.collect() }
+}

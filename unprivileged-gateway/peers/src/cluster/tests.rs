@@ -1,0 +1,155 @@
+//! Members on loopback, each with its engine, and a board of a thousand targets.
+
+use super::*;
+use config::{Imagined, Request, load};
+use discovery::relabel::{self, Preset};
+use discovery::{Jobs, Settings as JobSettings};
+use model::labels::Labels;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// Far more than any of these needs; a scene that is stuck ends by it.
+const PATIENCE: Duration = Duration::from_secs(20);
+const TARGETS: usize = 1000;
+
+struct House {
+    cluster: Cluster,
+    stop: watch::Sender<bool>,
+    engine: JoinHandle<()>,
+}
+
+fn config(name: &str, more: &str) -> Config {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("gateway.yaml");
+    let text = format!(
+        "node: {{ name: {name} }}\nstorage: {{ path: /nowhere }}\nreceive: {{ otlp: {{}} }}\nlocal_view: {{}}\n\
+         cluster: {{ listen: '127.0.0.1:0', name: c1{more} }}\n"
+    );
+    std::fs::write(&file, text).unwrap();
+    load(&Request { files: vec![file], ..Request::default() }, &Imagined::default()).unwrap().config
+}
+
+fn board() -> Board {
+    let settings = JobSettings::default();
+    let found = (0..TARGETS).map(|n| Labels::new([("__address__", format!("10.0.0.1:{}", n + 1).as_str())]));
+    let job = relabel::job("static/a", settings.clone(), Preset::new("a", &settings), &Default::default(), found);
+    let board = Board::default();
+    board.publish("static", Jobs::from([(job.id.clone(), Arc::new(job))]));
+    board
+}
+
+fn move_in(name: &str, join: &[&House], more: &str) -> House {
+    let join: Vec<String> = join.iter().map(|other| format!("'{}'", other.address())).collect();
+    let config = config(name, &format!(", join: [ {} ]{more}", join.join(", ")));
+    let (cluster, engine) = Cluster::open(&config, SocketAddr::from(([127, 0, 0, 1], 12345)), None).unwrap();
+    cluster.watch(board(), Box::new(|_| false));
+    let (stop, stopped) = watch::channel(false);
+    let engine = tokio::spawn(engine.unwrap().run(stopped));
+    cluster.take_part();
+    House { cluster, stop, engine }
+}
+
+impl House {
+    fn address(&self) -> SocketAddr {
+        self.cluster.peers().iter().find(|peer| peer.is_self).unwrap().addr
+    }
+
+    /// Waits until this member sees so many participants.
+    async fn sees(&self, participants: usize) {
+        let mut changes = self.cluster.changes();
+        let seen = async {
+            while self.cluster.0.table.load().ring.participants().len() != participants {
+                changes.changed().await.unwrap();
+            }
+        };
+        let late = || panic!("{} does not see {participants}: {:?}", self.cluster.0.me, self.cluster.peers());
+        timeout(PATIENCE, seen).await.unwrap_or_else(|_| late());
+    }
+}
+
+#[tokio::test]
+async fn every_target_has_one_owner_whoever_comes_and_goes() {
+    let first = move_in("n1", &[], "");
+    first.sees(1).await;
+    let board = board();
+    let keys: Vec<u64> = board.jobs().values().flat_map(|job| job.targets.iter().map(|t| t.key)).collect();
+    assert!(keys.len() == TARGETS && keys.iter().all(|key| first.cluster.owns(*key)));
+    let (second, third) = (move_in("n2", &[&first], ""), move_in("n3", &[&first], ""));
+    let all = [&first, &second, &third];
+    for house in all {
+        house.sees(3).await;
+    }
+    let owners = |key: &u64| all.iter().filter(|house| house.cluster.owns(*key)).count();
+    assert!(keys.iter().all(|key| owners(key) == 1));
+    let shown = first.cluster.shown();
+    let owned: Vec<usize> = shown.peers.iter().map(|peer| peer.owned_targets).collect();
+    assert_eq!((owned.iter().sum::<usize>(), shown.targets, shown.notice), (TARGETS, TARGETS, None));
+    assert!(owned.iter().all(|owned| *owned > TARGETS / 5), "{owned:?}");
+    third.stop.send_replace(true);
+    third.engine.await.unwrap();
+    for house in [&first, &second] {
+        house.sees(2).await;
+    }
+    assert!(keys.iter().all(|key| first.cluster.owns(*key) != second.cluster.owns(*key)));
+    let events = first.cluster.shown().events;
+    assert!(events.iter().any(|event| &*event.member == "n3" && event.what == "left"), "{events:?}");
+}
+
+#[tokio::test]
+async fn nobody_works_before_enough_are_there() {
+    let first = move_in("n1", &[], ", wait_for_size: 2");
+    first.sees(1).await;
+    assert!(!first.cluster.owns(7));
+    assert_eq!(
+        first.cluster.notice().as_deref(),
+        Some("1 of 2 members are there: clustered targets wait (cluster.wait_for_size)")
+    );
+    let second = move_in("n2", &[&first], ", wait_for_size: 2");
+    first.sees(2).await;
+    second.sees(2).await;
+    assert!(first.cluster.owns(7) != second.cluster.owns(7));
+}
+
+#[tokio::test]
+async fn of_two_with_one_name_the_older_works_and_the_newer_says_why_it_does_not() {
+    let older = move_in("n1", &[], "");
+    older.sees(1).await;
+    let newer = move_in("n1", &[&older], "");
+    let complaint = format!("{} is called n1 too", older.address());
+    let mut changes = newer.cluster.changes();
+    let told = async {
+        while !newer.cluster.notice().is_some_and(|notice| notice.starts_with(&complaint)) {
+            changes.changed().await.unwrap();
+        }
+    };
+    timeout(PATIENCE, told).await.unwrap_or_else(|_| panic!("{:?}", newer.cluster.notice()));
+    assert!(older.cluster.owns(7) && !newer.cluster.owns(7));
+}
+
+#[tokio::test]
+async fn a_member_that_finds_nobody_says_so_and_works() {
+    let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let config = config("n1", &format!(", join: [ '{gone}' ]"));
+    let (cluster, engine) = Cluster::open(&config, gone, None).unwrap();
+    let (_stop, stopped) = watch::channel(false);
+    tokio::spawn(engine.unwrap().run(stopped));
+    assert!(!cluster.owns(1), "nothing is owned before the configuration is served");
+    cluster.take_part();
+    let mut changes = cluster.changes();
+    while !cluster.owns(1) {
+        timeout(PATIENCE, changes.changed()).await.unwrap().unwrap();
+    }
+    assert_eq!(cluster.notice().as_deref(), Some("alone in the cluster, but 1 more expected (cluster.join)"));
+}
+
+#[test]
+fn an_owner_is_found_by_some_of_the_labels() {
+    let cluster = Cluster::alone("n1", SocketAddr::from(([127, 0, 0, 1], 12345)));
+    cluster.watch(board(), Box::new(|_| false));
+    let found = cluster.owners(&"{instance=\"10.0.0.1:7\"}".parse().unwrap());
+    assert_eq!((found.total, found.would.as_deref()), (1, None));
+    assert_eq!((found.matches[0].owner.as_deref(), &*found.matches[0].url), (Some("n1"), "http://10.0.0.1:7/metrics"));
+    let none = cluster.owners(&"{job=\"b\"}".parse().unwrap());
+    assert_eq!((none.total, none.would.as_deref()), (0, Some("n1")));
+    assert_eq!(cluster.owners(&"{job=\"a\"}".parse().unwrap()).total, TARGETS);
+}

@@ -1,0 +1,264 @@
+//! How bytes of the cluster cross the network: datagrams and short streams on one port, or both as POSTs to the page's port.
+//!
+//! Postcards and telephone calls. A postcard may be lost and nobody is told; a call is one question and one answer, at most
+//! [`EXCHANGE_BYTES_MAX`] each way, over within [`CALL_MAX`], and only so many at once. What is said is sealed, so that the line need not be; if the page wants HTTPS it is all the same (`certificate.rs`).
+//! On a stream each side sends a length (u32, little-endian) and as many bytes (`docs/wire.md`). Weakness: over HTTP a postcard costs as much
+//! as a call.
+
+use super::{Cluster, OpenError, certificate};
+use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};
+use config::{ClientTls, ServerTls, Transport};
+use net::bind::{self, BindError};
+use net::http::{builder, chain};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// Paths of `transport: http`, on `http.listen`.
+pub const PACKET_PATH: &str = "/api/v1/cluster/packet";
+pub const EXCHANGE_PATH: &str = "/api/v1/cluster/exchange";
+
+/// Connecting, asking and hearing the answer; and the same on the answering side.
+const CALL_MAX: Duration = Duration::from_secs(2);
+/// Calls under way, each direction.
+const CALLS_MAX: usize = 64;
+/// Datagrams under way as POSTs; more are lost, as datagrams are.
+const POSTS_MAX: usize = 128;
+/// Pause after a socket failed: no descriptors left is not cured by trying at once.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Tries to find a port that is free for UDP and TCP, where the configuration leaves it to the system.
+const PORT_TRIES: usize = 16;
+
+/// The way out.
+pub(super) struct Wire {
+    kind: Kind,
+    bound: SocketAddr,
+    calls: Semaphore,
+}
+
+enum Kind {
+    Sockets(UdpSocket),
+    Http { client: reqwest::Client, scheme: &'static str, posts: Arc<Semaphore> },
+}
+
+impl Wire {
+    /// Takes the ports. `http`: where the page is served, and `tls` with what.
+    pub(super) fn open(
+        config: &config::Cluster,
+        http: SocketAddr,
+        tls: Option<&ServerTls>,
+    ) -> Result<(Wire, Option<TcpListener>), OpenError> {
+        let calls = Semaphore::new(CALLS_MAX);
+        if config.transport == Transport::Http {
+            let (scheme, client) = match tls {
+                Some(files) => ("https", reqwest::Client::builder().use_preconfigured_tls(certificate::client(files)?)),
+                None => {
+                    let plain = builder("http://", &ClientTls::default());
+                    ("http", plain.map_err(|e| OpenError::Other(e.to_string()))?)
+                }
+            };
+            let client = client
+                .redirect(reqwest::redirect::Policy::none())
+                .no_proxy()
+                .timeout(CALL_MAX)
+                // Shorter than the silence after which the other side hangs up.
+                .pool_idle_timeout(Duration::from_secs(5))
+                .tcp_nodelay(true)
+                .build()
+                .map_err(|e| OpenError::Other(format!("no HTTP client: {e}")))?;
+            let kind = Kind::Http { client, scheme, posts: Arc::new(Semaphore::new(POSTS_MAX)) };
+            return Ok((Wire { kind, bound: http, calls }, None));
+        }
+        let (udp, tcp) = both(config.listen)?;
+        let bound = tcp.local_addr().map_err(|e| OpenError::Other(e.to_string()))?;
+        Ok((Wire { kind: Kind::Sockets(udp), bound, calls }, Some(tcp)))
+    }
+
+    /// What we listen on.
+    pub(super) fn bound(&self) -> SocketAddr {
+        self.bound
+    }
+
+    /// Never waits. False: it was not sent.
+    pub(super) fn send(&self, to: SocketAddr, bytes: Vec<u8>) -> bool {
+        match &self.kind {
+            Kind::Sockets(udp) => {
+                let to = if self.bound.is_ipv6() { as_v6(to) } else { to };
+                udp.try_send_to(&bytes, to).is_ok()
+            }
+            Kind::Http { client, scheme, posts } => {
+                let Ok(place) = posts.clone().try_acquire_owned() else { return false };
+                let request = client.post(format!("{scheme}://{to}{PACKET_PATH}")).body(bytes);
+                tokio::spawn(async move {
+                    if let Err(error) = request.send().await {
+                        tracing::trace!("a packet to {to} was lost: {}", chain(&error));
+                    }
+                    drop(place);
+                });
+                true
+            }
+        }
+    }
+
+    /// The next datagram, cut at one byte over what is allowed, so that the node sees that it is too long.
+    pub(super) async fn receive(&self, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) -> (usize, SocketAddr) {
+        let Kind::Sockets(udp) = &self.kind else { return std::future::pending().await };
+        loop {
+            match udp.recv_from(buffer).await {
+                Ok(received) => return received,
+                Err(error) => {
+                    tracing::debug!(%error, "cluster.listen: a datagram could not be read");
+                    sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Asks once. Errors: why there was no answer, for people.
+    pub(super) async fn exchange(&self, to: SocketAddr, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        let asked = async {
+            let _place = self.calls.acquire().await.map_err(|e| e.to_string())?;
+            match &self.kind {
+                Kind::Sockets(_) => call(to, &request).await.map_err(|e| match e.kind() {
+                    io::ErrorKind::UnexpectedEof => {
+                        "it hung up: another cluster name or key? Its log says why".to_owned()
+                    }
+                    _ => e.to_string(),
+                }),
+                Kind::Http { client, scheme, .. } => {
+                    post(client, format!("{scheme}://{to}{EXCHANGE_PATH}"), request).await
+                }
+            }
+        };
+        timeout(CALL_MAX, asked).await.unwrap_or_else(|_| Err(format!("no answer within {} s", CALL_MAX.as_secs())))
+    }
+}
+
+/// One port for both.
+fn both(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
+    let failed = |address| move |source| BindError::Failed { key: "cluster.listen", address, source };
+    let mut tries = 0;
+    loop {
+        let tcp = bind::listen("cluster.listen", listen)?;
+        let address = tcp.local_addr().map_err(failed(listen))?;
+        let udp = std::net::UdpSocket::bind(address).and_then(|udp| {
+            udp.set_nonblocking(true)?;
+            UdpSocket::from_std(udp)
+        });
+        tries += 1;
+        match udp {
+            Ok(udp) => return Ok((udp, tcp)),
+            Err(_) if listen.port() == 0 && tries < PORT_TRIES => {}
+            Err(source) => return Err(failed(address)(source)),
+        }
+    }
+}
+
+/// A socket of IPv6 reaches IPv4 under this name.
+fn as_v6(to: SocketAddr) -> SocketAddr {
+    match to {
+        SocketAddr::V4(v4) => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
+        v6 => v6,
+    }
+}
+
+async fn call(to: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(to).await?;
+    stream.set_nodelay(true)?;
+    write(&mut stream, request).await?;
+    read(&mut stream).await
+}
+
+async fn post(client: &reqwest::Client, url: String, request: Vec<u8>) -> Result<Vec<u8>, String> {
+    let mut answer = client.post(url).body(request).send().await.map_err(|e| chain(&e))?;
+    if !answer.status().is_success() {
+        return Err(format!("it answers {}; its log says why", answer.status()));
+    }
+    let mut bytes = Vec::new();
+    while let Some(piece) = answer.chunk().await.map_err(|e| chain(&e))? {
+        if bytes.len() + piece.len() > EXCHANGE_BYTES_MAX {
+            return Err("its answer is longer than any of ours".to_owned());
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(bytes)
+}
+
+async fn write(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_le_bytes(), bytes].concat()).await
+}
+
+/// Memory grows with what has come, not with what was announced.
+async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+    let length = stream.read_u32_le().await? as usize;
+    if length > EXCHANGE_BYTES_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{length} bytes are announced; no member sends so much"),
+        ));
+    }
+    let mut bytes = Vec::new();
+    stream.take(length as u64).read_to_end(&mut bytes).await?;
+    if bytes.len() < length { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(bytes) }
+}
+
+/// Answers the calls of others, for ever.
+pub(super) async fn answer(listener: TcpListener, cluster: Cluster) {
+    let places = Arc::new(Semaphore::new(CALLS_MAX));
+    let mut calls = JoinSet::new();
+    loop {
+        let accepted = listener.accept().await;
+        while calls.try_join_next().is_some() {}
+        match (accepted, places.clone().try_acquire_owned()) {
+            (Ok((stream, from)), Ok(place)) => {
+                let cluster = cluster.clone();
+                calls.spawn(async move {
+                    if let Ok(Err(error)) = timeout(CALL_MAX, one(stream, from, &cluster)).await {
+                        tracing::debug!(%error, %from, "a call of the cluster was broken off");
+                    }
+                    drop(place);
+                });
+            }
+            (Ok((_, from)), Err(_)) => tracing::debug!(%from, "turned away: {CALLS_MAX} calls of the cluster are open"),
+            (Err(error), _) => {
+                tracing::warn!(%error, "cluster.listen: a connection could not be accepted");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn one(mut stream: TcpStream, from: SocketAddr, cluster: &Cluster) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let request = read(&mut stream).await?;
+    match cluster.exchange(from, &request) {
+        Some(answer) => write(&mut stream, &answer).await,
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_comes_back_as_it_was_and_a_longer_one_is_refused_unread() {
+        let (mut near, mut far) = tokio::io::duplex(64);
+        let sent = vec![7; 1000];
+        let (wrote, got) = tokio::join!(write(&mut near, &sent), read(&mut far));
+        assert_eq!((wrote.is_ok(), got.ok()), (true, Some(sent)));
+        let length = u32::try_from(EXCHANGE_BYTES_MAX + 1).unwrap();
+        near.write_all(&length.to_le_bytes()).await.unwrap();
+        assert_eq!(read(&mut far).await.map_err(|e| e.kind()), Err(io::ErrorKind::InvalidData));
+        near.write_all(&[4, 0, 0, 0, 1]).await.unwrap();
+        drop(near);
+        assert_eq!(read(&mut far).await.map_err(|e| e.kind()), Err(io::ErrorKind::UnexpectedEof));
+    }
+}

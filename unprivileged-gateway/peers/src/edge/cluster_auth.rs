@@ -1,0 +1,122 @@
+//! How two members of a cluster know each other on a QUIC connection: by the key that all of them hold.
+//!
+//! Like two halves of a banknote. The certificates are made up on the spot and prove nothing; but both ends of one TLS session can draw the
+//! same secret number from it, which nobody in between can, and each shows what the cluster's key makes of that number. So the proof is good
+//! for this connection, this side and this node alone. Beside it stands a hash of `send`: a member that sends elsewhere must not take what
+//! was meant for here.
+//!
+//! Weakness: as everywhere in the cluster, who holds the key is believed.
+
+use super::wire::{HAND_OVER_ALPN, Pledge, Reason};
+use arc_swap::ArcSwap;
+use config::{Config, Secret, SecretError};
+use net::tls::AnyCertificate;
+use quinn::Connection;
+use ring::hmac;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::PrivateKeyDer;
+use std::sync::Arc;
+use wal::NodeId;
+
+/// Name in the certificates: nobody asks who that is.
+pub(super) const ANYBODY: &str = "member.invalid";
+const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
+
+/// Who proves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    /// Who leaves, and opens the connection.
+    Leaver = 1,
+    Heir = 2,
+}
+
+/// What members have in common. Cheap to clone.
+#[derive(Clone)]
+pub struct Bond {
+    key: hmac::Key,
+    /// In force: a reload may change where we send.
+    config: Arc<ArcSwap<Config>>,
+}
+
+impl Bond {
+    /// None: there is no cluster. Errors: its key cannot be read.
+    pub fn open(config: Arc<ArcSwap<Config>>) -> Result<Option<Bond>, SecretError> {
+        let now = config.load();
+        let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
+        let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
+        // Without one on loopback, where everybody is let in.
+        let key = key.as_ref().map(|key| key.expose().as_bytes()).unwrap_or_default();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+        drop(now);
+        Ok(Some(Bond { key, config }))
+    }
+
+    fn rules(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&serde_json::to_vec(&self.config.load().send).unwrap_or_default())
+    }
+
+    /// None: the session cannot give any.
+    pub(super) fn pledge(&self, connection: &Connection, side: Side, node: NodeId) -> Option<Pledge> {
+        let proof = hmac::sign(&self.key, &drawn(connection, side, node)?);
+        Some(Pledge { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
+    }
+
+    /// Errors: why the other side, which says that it is `node`, is not one of us; a sentence that says what to do.
+    pub(super) fn judge(
+        &self,
+        connection: &Connection,
+        (side, node): (Side, NodeId),
+        pledge: &Pledge,
+    ) -> Result<(), (Reason, &'static str)> {
+        let proven = drawn(connection, side, node).is_some_and(|n| hmac::verify(&self.key, &n, &pledge.proof).is_ok());
+        if !proven {
+            return Err((
+                Reason::Key,
+                "it does not know the key of this cluster: give all members one `cluster.key_file`",
+            ));
+        }
+        if pledge.rules != self.rules() {
+            let why =
+                "its `send` section differs from the one here, so records would go elsewhere; they stay where they are";
+            return Err((Reason::Rules, why));
+        }
+        Ok(())
+    }
+}
+
+/// What both ends of a session know, for one purpose.
+fn drawn(connection: &Connection, side: Side, node: NodeId) -> Option<[u8; 32]> {
+    let mut number = [0; 32];
+    let context = [&[side as u8], &node.0[..]].concat();
+    connection.export_keying_material(&mut number, EXPORTED, &context).ok().map(|()| number)
+}
+
+/// For whoever takes. Errors: a sentence.
+pub(super) fn server() -> Result<Arc<rustls::ServerConfig>, String> {
+    let made = rcgen::generate_simple_self_signed([ANYBODY.to_owned()]).map_err(|e| e.to_string())?;
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(str::to_owned)?;
+    let mut config = rustls::ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .and_then(|builder| builder.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key))
+        .map_err(|e| e.to_string())?;
+    config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec()];
+    Ok(Arc::new(config))
+}
+
+/// For whoever leaves. Errors: a sentence.
+pub(super) fn client() -> Result<rustls::ClientConfig, String> {
+    let builder = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(|e| e.to_string())?;
+    // [`Bond::judge`] follows before anything is sent.
+    let mut config = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider())))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![HAND_OVER_ALPN.to_vec()];
+    Ok(config)
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}

@@ -1,0 +1,203 @@
+//! Bytes of a stream, one message at a time, with memory asked for before it is used.
+//!
+//! Like a porter who reads the slip before he lifts the crate: the head says how much comes, the budget says whether there is room, and
+//! only then is anything carried in. What is half read stays in here, so that [`Inbox::next`] may be given up at any moment and taken
+//! up again. Weakness: a crate that stops halfway holds its room for [`STALL_MAX`].
+
+use super::wire::{HEAD_BYTES, Head, Message};
+use bytes::{BufMut, Bytes, BytesMut};
+use model::Malformed;
+use std::time::Duration;
+use store::budget::{Budget, Permit, Share, Short};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::{Instant, timeout_at};
+
+/// How long a begun message may rest.
+const STALL_MAX: Duration = Duration::from_secs(30);
+/// How long one ask for memory waits; then it is asked again, at the end of the line.
+const ROOM_PATIENCE: Duration = Duration::from_secs(10);
+
+/// A message with what followed it.
+#[derive(Debug)]
+pub(super) struct Arrived {
+    pub(super) message: Message,
+    pub(super) payload: Bytes,
+    /// Held as long as the payload is, or what it becomes.
+    pub(super) permit: Option<Permit>,
+}
+
+/// Why nothing more can be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Fault {
+    #[error("{0}")]
+    Gone(String),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    /// It will never fit.
+    #[error("{why}")]
+    TooLarge { message: Box<Message>, why: String },
+}
+
+enum Part {
+    Head,
+    Body(Head),
+    /// The message is read, and so many bytes follow.
+    Bulk(Message, usize),
+}
+
+/// One stream, from its reader's side.
+pub(super) struct Inbox<R> {
+    from: R,
+    /// None: nothing follows a message here.
+    budget: Option<Budget>,
+    permit: Option<Permit>,
+    part: Part,
+    bytes: BytesMut,
+    moved: Instant,
+}
+
+impl<R: AsyncRead + Unpin> Inbox<R> {
+    pub(super) fn new(from: R, budget: Option<Budget>) -> Inbox<R> {
+        Inbox { from, budget, permit: None, part: Part::Head, bytes: BytesMut::new(), moved: Instant::now() }
+    }
+
+    /// The next message; none when the stream has ended between two. Safe to cancel.
+    pub(super) async fn next(&mut self) -> Result<Option<Arrived>, Fault> {
+        loop {
+            match &self.part {
+                Part::Head => {
+                    if !self.fill(HEAD_BYTES).await? {
+                        return Ok(None);
+                    }
+                    let mut head = [0; HEAD_BYTES];
+                    head.copy_from_slice(&self.bytes.split_to(HEAD_BYTES));
+                    self.part = Part::Body(Head::read(&head)?);
+                }
+                Part::Body(head) => {
+                    let head = *head;
+                    self.fill(head.body).await?;
+                    let message = head.message(&self.bytes.split_to(head.body))?;
+                    self.part = Part::Bulk(message, head.bulk);
+                }
+                Part::Bulk(message, bulk) => {
+                    let bulk = *bulk;
+                    // A bundle lies here twice for a moment: as it came, and open.
+                    let open = if let Message::Bundle(bundle) = message { bundle.content as usize } else { 0 };
+                    self.make_room(bulk, open).await?;
+                    self.fill(bulk).await?;
+                    let payload = self.bytes.split_to(bulk).freeze();
+                    self.bytes = BytesMut::new();
+                    let permit = self.permit.take();
+                    if let Part::Bulk(message, _) = std::mem::replace(&mut self.part, Part::Head) {
+                        return Ok(Some(Arrived { message, payload, permit }));
+                    }
+                }
+            }
+        }
+    }
+
+    async fn make_room(&mut self, bulk: usize, open: usize) -> Result<(), Fault> {
+        let Some(budget) = self.budget.as_ref().filter(|_| bulk > 0) else {
+            return match bulk {
+                0 => Ok(()),
+                _ => Err(Fault::Malformed(Malformed { part: "message of the hop", what: "a frame, backwards", at: 0 })),
+            };
+        };
+        let (permit, wanted) = (self.permit.get_or_insert_with(|| budget.permit(Share::Ingest)), (bulk + open) as u64);
+        while permit.bytes() < wanted {
+            match permit.grow(wanted - permit.bytes(), ROOM_PATIENCE).await {
+                Ok(()) => self.moved = Instant::now(),
+                // The stream's window is full by now, and the sender waits with us.
+                Err(Short::Busy { .. }) => {}
+                Err(short @ Short::Never { .. }) => {
+                    let Part::Bulk(message, _) = &self.part else { return Ok(()) };
+                    return Err(Fault::TooLarge { message: Box::new(message.clone()), why: short.to_string() });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads until `wanted` bytes are here. False: the stream ended before the first of them, in front of a message.
+    async fn fill(&mut self, wanted: usize) -> Result<bool, Fault> {
+        self.bytes.reserve(wanted.saturating_sub(self.bytes.len()));
+        while self.bytes.len() < wanted {
+            let idle = matches!(self.part, Part::Head) && self.bytes.is_empty();
+            let room = wanted - self.bytes.len();
+            let mut into = (&mut self.bytes).limit(room);
+            let reading = self.from.read_buf(&mut into);
+            let read = match idle {
+                true => reading.await,
+                false => match timeout_at(self.moved + STALL_MAX, reading).await {
+                    Ok(read) => read,
+                    Err(_) => return Err(Fault::Gone(format!("a message stopped halfway for {STALL_MAX:?}"))),
+                },
+            };
+            self.moved = Instant::now();
+            match read {
+                Ok(0) if idle => return Ok(false),
+                Ok(0) => return Err(Fault::Gone("the stream ended within a message".into())),
+                Ok(_) => {}
+                Err(e) => return Err(Fault::Gone(e.to_string())),
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::wire::{Durable, Frame};
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+    use wal::Codec;
+
+    fn frame(payload: &[u8]) -> Vec<u8> {
+        let head = Frame { seq: 1, items: 1, raw_len: payload.len() as u32, codec: Codec::Raw, hops: 0, done: 0 };
+        [Message::Frame(head).bytes(payload.len()), payload.to_vec()].concat()
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_is_given_up_at_every_byte_loses_none() {
+        let (mut there, here) = tokio::io::duplex(1 << 16);
+        let mut inbox = Inbox::new(here, Some(Budget::new(1 << 20)));
+        let bytes = [frame(b"hello"), Message::Durable(Durable { upto: 3 }).bytes(0), frame(b"")].concat();
+        let mut read = Vec::new();
+        for byte in bytes {
+            there.write_all(&[byte]).await.expect("room");
+            // Given up after every poll that finds nothing.
+            while let Some(Ok(Some(arrived))) = futures_util::FutureExt::now_or_never(inbox.next()) {
+                read.push(arrived.payload);
+            }
+        }
+        assert_eq!(read, [&b"hello"[..], b"", b""]);
+        drop(there);
+        assert!(matches!(inbox.next().await, Ok(None)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_payload_waits_for_room_and_one_that_never_fits_is_named() {
+        let budget = Budget::new(1 << 20);
+        let held = budget.take(Share::ReadAhead, 1 << 20, ROOM_PATIENCE).await.expect("it is empty");
+        let (mut there, here) = tokio::io::duplex(1 << 22);
+        let mut inbox = Inbox::new(here, Some(budget.clone()));
+        there.write_all(&frame(&[7; 1000])).await.expect("room");
+        assert!(tokio::time::timeout(Duration::from_secs(25), inbox.next()).await.is_err(), "there is no room");
+        assert_eq!(budget.used(), 1 << 20);
+        drop(held);
+        let arrived = inbox.next().await.expect("it is whole").expect("it is there");
+        assert_eq!((arrived.payload.len(), budget.used()), (1000, 1000));
+        drop(arrived);
+        there.write_all(&frame(&vec![7; (1 << 20) + 1])).await.expect("room");
+        assert!(matches!(inbox.next().await, Err(Fault::TooLarge { .. })));
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn half_a_message_is_not_waited_for_for_ever() {
+        let (mut there, here) = tokio::io::duplex(1 << 16);
+        let mut inbox = Inbox::new(here, None);
+        there.write_all(&Message::Durable(Durable { upto: 3 }).bytes(0)[..9]).await.expect("room");
+        assert!(matches!(inbox.next().await, Err(Fault::Gone(_))));
+    }
+}

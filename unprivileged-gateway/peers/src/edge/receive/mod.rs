@@ -1,0 +1,224 @@
+//! The core's side: a UDP port, who may come in, and how it closes.
+//!
+//! A gate with a guard. Strangers prove first that they are where they say they are, then who they are, both within a deadline; only then
+//! is there a [`session`]. Certificates that were renewed on the disk are shown to the next who comes, and nobody inside is disturbed.
+//!
+//! There is a side entrance for members of our own cluster that leave and hand over what they still hold: no certificates there, but the
+//! cluster's key ([`Bond`]).
+//!
+//! Weakness: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
+
+mod node_connections;
+mod node_owners;
+mod quarantine;
+mod session;
+mod signal_receiver;
+
+use super::cluster_auth::{self, Bond};
+use super::wire::{ALPN, BUNDLE_BYTES_MAX};
+use super::{transport, turned};
+use crate::leave::Orphans;
+use config::EdgeIn;
+use net::tls::{self, Reload, TlsError};
+use node_connections::Seats;
+use node_owners::Owners;
+use quinn::{Endpoint, Incoming, TokioRuntime, VarInt};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use store::Store;
+use store::budget::Budget;
+use telemetry::Telemetry;
+use telemetry::source::Source;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use wal::NodeId;
+
+/// Handshakes under way at once; more are asked to prove their address first, and twice as many are turned away.
+const HANDSHAKES: usize = 64;
+/// Share of the memory budget for bytes that have arrived and were not read. Unit: 1/n.
+const ROOM_SHARE: u64 = 4;
+/// Share of it for a bundle that is open. Unit: 1/n.
+const BUNDLE_SHARE: u64 = 16;
+/// What the sessions get to acknowledge what they hold when the gateway ends.
+const DRAIN: Duration = Duration::from_secs(3);
+/// How long a "closed" may take to reach the other side.
+const GOODBYE: Duration = Duration::from_millis(300);
+/// Members that leave at once; and how long one may take.
+const MEMBERS_MAX: usize = 64;
+const MEMBER_AGE: Duration = Duration::from_secs(600);
+pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
+
+/// Why there is no port for other gateways.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    #[error(
+        "cannot listen on UDP {address} (receive.edge.listen): {source}; is another process there? change the address or stop it"
+    )]
+    Bind { address: SocketAddr, source: io::Error },
+    #[error("receive.edge.tls: {0}")]
+    Tls(#[from] TlsError),
+    #[error("receive.edge.tls: {0}")]
+    Unusable(String),
+}
+
+/// By what somebody proves that he may come in.
+enum Door {
+    Edges(Owners),
+    Members { bond: Bond, orphans: Orphans },
+}
+
+/// What all sessions share.
+struct Desk {
+    store: Store,
+    telemetry: Telemetry,
+    budget: Budget,
+    door: Door,
+    seats: Seats,
+    node: NodeId,
+    name: String,
+    max_age: Duration,
+}
+
+impl Desk {
+    fn new(parts: &Parts<'_>, door: Door, max_age: Duration) -> Arc<Desk> {
+        Arc::new(Desk {
+            store: parts.store.clone(),
+            telemetry: parts.telemetry.clone(),
+            budget: parts.budget.clone(),
+            door,
+            seats: Seats::new(parts.budget.limit() / ROOM_SHARE),
+            node: parts.store.folder().node(),
+            name: parts.name.to_owned(),
+            max_age,
+        })
+    }
+
+    /// The most that a bundle may hold: no edge gets more than a part of our memory by one.
+    fn bundles(&self) -> u32 {
+        (self.budget.limit() / BUNDLE_SHARE).min(BUNDLE_BYTES_MAX as u64) as u32
+    }
+
+    fn source(&self) -> Source {
+        match self.door {
+            Door::Edges(_) => Source::Edge,
+            Door::Members { .. } => Source::Leaver,
+        }
+    }
+}
+
+/// The port, bound and not yet served.
+pub struct Listener {
+    endpoint: Endpoint,
+    /// None: for members.
+    tls: Option<Arc<tls::Server>>,
+    desk: Arc<Desk>,
+    most: usize,
+}
+
+/// Where things are kept and counted, and what this gateway calls itself.
+pub struct Parts<'a> {
+    pub store: &'a Store,
+    pub telemetry: &'a Telemetry,
+    pub budget: &'a Budget,
+    pub storage: &'a Path,
+    pub name: &'a str,
+}
+
+impl Listener {
+    /// Must run inside a tokio runtime.
+    pub fn bind(config: &EdgeIn, parts: &Parts<'_>) -> Result<Listener, ListenError> {
+        let failed = |source| ListenError::Bind { address: config.listen, source };
+        let tls = tls::Server::load(&config.tls, &[ALPN])?;
+        let secret = std::fs::read(&config.tls.key_file).map_err(|e| ListenError::Unusable(e.to_string()))?;
+        let server = transport::server(tls.current()).map_err(|e| ListenError::Unusable(e.to_string()))?;
+        let socket = transport::socket(config.listen).map_err(failed)?;
+        let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime))
+            .map_err(failed)?;
+        let desk = Desk::new(parts, Door::Edges(Owners::new(parts.storage)), config.max_connection_age);
+        Ok(Listener { endpoint, tls: Some(tls), desk, most: config.max_connections as usize })
+    }
+
+    /// The side entrance. If `at` is taken, it is on another port: members are told which. Must run inside a tokio runtime.
+    pub fn for_members(at: SocketAddr, bond: Bond, orphans: Orphans, parts: &Parts<'_>) -> Result<Listener, String> {
+        let server = transport::server(cluster_auth::server()?).map_err(|e| e.to_string())?;
+        let socket = transport::socket(at).or_else(|error| {
+            tracing::info!(%error, "UDP {at} (cluster.hand_over_port) cannot be had: any free port will do");
+            transport::socket(SocketAddr::new(at.ip(), 0))
+        });
+        let socket = socket.map_err(|e| format!("no UDP port at {}: {e}", at.ip()))?;
+        let secret = parts.store.folder().node().0;
+        let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
+        let desk = Desk::new(parts, Door::Members { bond, orphans }, MEMBER_AGE);
+        Ok(Listener { endpoint: endpoint.map_err(|e| e.to_string())?, tls: None, desk, most: MEMBERS_MAX })
+    }
+
+    pub fn local_addr(&self) -> Option<SocketAddr> {
+        self.endpoint.local_addr().ok()
+    }
+
+    /// Until `stopped` turns true; then every session says up to where it holds, and closes.
+    pub async fn serve(self, mut stopped: watch::Receiver<bool>) {
+        let mut sessions = JoinSet::new();
+        let mut look = tokio::time::interval(tls::CHECK_EVERY);
+        loop {
+            let incoming = tokio::select! {
+                () = turned(&mut stopped) => break,
+                _ = look.tick() => {
+                    self.renew();
+                    continue;
+                }
+                Some(_) = sessions.join_next(), if !sessions.is_empty() => continue,
+                incoming = self.endpoint.accept() => incoming,
+            };
+            let Some(incoming) = incoming else { break };
+            if let Some(incoming) = self.judge(incoming, sessions.len()) {
+                sessions.spawn(session::run(self.desk.clone(), incoming, stopped.clone()));
+            }
+        }
+        self.endpoint.set_server_config(None);
+        let all = async { while sessions.join_next().await.is_some() {} };
+        if tokio::time::timeout(DRAIN, all).await.is_err() {
+            tracing::warn!("some edges were not told all that is held of theirs; they will send it again");
+        }
+        self.endpoint.close(CLOSED, b"this gateway has ended");
+        let _ = tokio::time::timeout(GOODBYE, self.endpoint.wait_idle()).await;
+    }
+
+    /// None: it was answered already.
+    fn judge(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
+        let seated = self.desk.seats.count() as usize;
+        let shaking = sessions.saturating_sub(seated);
+        if seated >= self.most || shaking >= 2 * HANDSHAKES {
+            tracing::warn!(address = %incoming.remote_address(), seated, shaking, "too many gateways at once: turned away (receive.edge.max_connections)");
+            self.desk.telemetry.edges().refused("crowded");
+            incoming.refuse();
+            return None;
+        }
+        if shaking >= HANDSHAKES && !incoming.remote_address_validated() && incoming.may_retry() {
+            let _ = incoming.retry();
+            return None;
+        }
+        Some(incoming)
+    }
+
+    /// Shows a renewed certificate to whoever comes next.
+    fn renew(&self) {
+        let Some(tls) = &self.tls else { return };
+        match tls.check() {
+            Reload::Unchanged => {}
+            Reload::Renewed => match transport::server(tls.current()) {
+                Ok(config) => {
+                    self.endpoint.set_server_config(Some(config));
+                    tracing::info!("certificate for other gateways renewed; open connections stay");
+                }
+                Err(error) => tracing::error!(%error, "certificate for other gateways not renewed"),
+            },
+            Reload::Kept(error) => {
+                tracing::error!(%error, "certificate for other gateways not renewed: the old one stays")
+            }
+        }
+    }
+}

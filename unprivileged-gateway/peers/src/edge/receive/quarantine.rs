@@ -1,0 +1,88 @@
+//! Letters that a backend has refused, of a member whose disk ends with it: into our own cupboard, where a person finds them.
+//!
+//! A clerk who takes over a colleague's box of hard cases. He puts them behind his own, in their order, and signs whenever he has locked the
+//! drawer: after every few, and when nobody hands him another. Weakness: a full cupboard loses its oldest letters, whosever they are.
+
+use super::super::message_reader::{Arrived, Inbox};
+use super::super::wire::{Begin, Durable, Frame, Message, Reason, Refused};
+use super::signal_receiver::{Origin, refused};
+use super::{Desk, session};
+use futures_util::FutureExt;
+use quinn::{RecvStream, SendStream};
+use std::time::Duration;
+use telemetry::now_ns;
+use wal::{NewFrame, Stream};
+
+/// Letters in an open drawer, at most. Unit: bytes.
+const OPEN_MAX: usize = 1 << 20;
+/// When a member that was refused may come back.
+const COME_BACK: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(desk: &Desk, origin: &Origin, begin: Begin, mut inbox: Inbox<RecvStream>, mut out: SendStream) {
+    if let Err(refused) = take(desk, origin, begin, &mut inbox, &mut out).await {
+        tracing::warn!(node = %origin.node, why = refused.why, "quarantined records of a member that leaves were refused");
+        session::last_word(&mut out, Message::Refused(refused)).await;
+    }
+}
+
+async fn take(
+    desk: &Desk,
+    origin: &Origin,
+    begin: Begin,
+    inbox: &mut Inbox<RecvStream>,
+    out: &mut SendStream,
+) -> Result<(), Refused> {
+    let (quarantine, stream) = (desk.store.quarantine(), Stream::Hop(origin.node, begin.epoch));
+    let unavailable = |why: String| refused(Reason::Unavailable, COME_BACK, why);
+    let begun = quarantine.log().begin_hop(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
+    begun.map_err(|e| unavailable(e.to_string()))?;
+    let (mut next, mut told, mut open) = (begin.next, begin.next, 0);
+    loop {
+        let ready = if open < OPEN_MAX { inbox.next().now_or_never() } else { None };
+        let arrived = match ready {
+            Some(arrived) => arrived,
+            None => {
+                if next > told {
+                    quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
+                    if out.write_all(&Message::Durable(Durable { upto: next }).bytes(0)).await.is_err() {
+                        return Ok(());
+                    }
+                    (told, open) = (next, 0);
+                }
+                inbox.next().await
+            }
+        };
+        let Ok(Some(Arrived { message, payload, .. })) = arrived else { break };
+        match message {
+            // The operator, who has no address.
+            Message::Waiting(_) => {}
+            Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
+                let stamp = wal::Origin::Hop { node: origin.node, epoch: begin.epoch, seq };
+                let (parts, origin) = ([&payload[..]], Some(&stamp));
+                let frame = NewFrame {
+                    parts: &parts,
+                    items,
+                    codec,
+                    raw_len,
+                    origin,
+                    appended_at: now_ns(),
+                    ..NewFrame::default()
+                };
+                quarantine.lay(frame).await.map_err(|refusal| unavailable(refusal.message))?;
+                (next, open) = (seq + 1, open + payload.len());
+            }
+            Message::Gap(gap) if gap.from == next => {
+                let declared = quarantine.log().gap(&stream, gap.from, gap.to, gap.cause.name(), now_ns());
+                declared.map_err(|e| unavailable(e.to_string()))?;
+                next = gap.to;
+            }
+            _ => return Err(refused(Reason::Order, COME_BACK, format!("number {next} of the quarantine was due"))),
+        }
+    }
+    if next > told {
+        quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
+        let _ = out.write_all(&Message::Durable(Durable { upto: next }).bytes(0)).await;
+    }
+    let _ = out.finish();
+    Ok(())
+}

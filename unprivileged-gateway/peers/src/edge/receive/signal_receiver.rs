@@ -1,0 +1,400 @@
+//! One signal of one edge: frames into the log in their order, numbers back once they are safe.
+//!
+//! A conveyor with a lamp. A frame is laid in the log behind the one before it; when a commit has carried it to the disk, the lamp shows
+//! its number. The log itself says how far that is ([`Store::reach`]): frames carry their number in the same record, so number and frame
+//! are safe together or not at all, and what was laid and then lost by a failing disk is seen by the same look.
+//!
+//! A bundle is opened when it is here, and its frames are laid one by one as if they had come so.
+//!
+//! Weakness: a frame that the log cannot take ends the stream; the edge begins again at what was confirmed.
+
+use super::super::bundle::Opened;
+use super::super::message_reader::{Arrived, Fault, Inbox};
+use super::super::turned;
+use super::super::wire::{Begin, Durable, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
+use super::{Desk, Door, quarantine, session};
+use bytes::Bytes;
+use model::Malformed;
+use model::signal::Signal;
+use quinn::{RecvStream, SendStream};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+use store::budget::Permit;
+use store::intake::{Refusal, RefusalClass};
+use store::{Relayed, frame_codec};
+use telemetry::source::Source;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+use wal::{DestinationId, NodeId, Stream};
+
+/// Laid and not yet on the disk, of one lane, before no more is read. Unit: bytes.
+const UNSYNCED_MAX: u64 = 4 << 20;
+/// How long a frame waits for a disk that is slow; then the edge is told to come back.
+const DISK_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a few bytes may take to be written.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How long what is laid may take to reach the disk when the lane ends.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
+/// When to come back where the log does not say.
+const COME_BACK: Duration = Duration::from_secs(5);
+/// When to ask again about a signal that nothing here takes.
+const UNSERVED: Duration = Duration::from_secs(30);
+
+/// Whose frames.
+#[derive(Clone)]
+pub(super) struct Origin {
+    pub(super) node: NodeId,
+    /// One stream a signal: the next one waits until all of the last is settled.
+    pub(super) turns: Arc<[Mutex<()>; 4]>,
+}
+
+/// Why a lane is over.
+enum End {
+    /// The edge has said all it had to say.
+    Finished,
+    /// The connection is about to close.
+    Leaving,
+    Refused(Refused),
+    Gone,
+}
+
+struct Laid {
+    end: u64,
+    items: u64,
+    bytes: u64,
+}
+
+/// Read, and not yet taken by the log.
+struct Front {
+    message: Message,
+    payload: Bytes,
+    since: Instant,
+    _permit: Option<Permit>,
+}
+
+struct Lane {
+    desk: Arc<Desk>,
+    signal: Signal,
+    source: Source,
+    begin: Begin,
+    node: NodeId,
+    /// Of a member that leaves: where its frames may still have to go.
+    waiting: Vec<DestinationId>,
+    stream: Stream,
+    inbox: Inbox<RecvStream>,
+    out: SendStream,
+    rounds: watch::Receiver<u64>,
+    /// The number that must come next.
+    next: u64,
+    told: u64,
+    laid: VecDeque<Laid>,
+    unsynced: u64,
+    front: Option<Front>,
+    /// What is left of a bundle. Its permit goes with it.
+    bundle: Option<(Opened, Option<Permit>)>,
+}
+
+pub(super) async fn run(
+    desk: Arc<Desk>,
+    origin: Origin,
+    (mut out, from): (SendStream, RecvStream),
+    mut leaving: watch::Receiver<bool>,
+) {
+    let mut inbox = Inbox::new(from, Some(desk.budget.clone()));
+    let begin = match inbox.next().await {
+        Ok(Some(Arrived { message: Message::Begin(begin), .. })) => begin,
+        _ => return desk.telemetry.edges().refused(Reason::Malformed.name()),
+    };
+    if let (QUARANTINE, Door::Members { .. }) = (begin.signal, &desk.door) {
+        return quarantine::run(&desk, &origin, begin, inbox, out).await;
+    }
+    let Some(signal) = Signal::ALL.get(usize::from(begin.signal)).copied() else {
+        let refused = refused(Reason::Unserved, UNSERVED, "this core knows no such signal".into());
+        return session::last_word(&mut out, Message::Refused(refused)).await;
+    };
+    let _turn = origin.turns[signal as usize].lock().await;
+    let Some(log) = desk.store.log(signal) else {
+        let why = format!(
+            "nothing at this core takes {signal}: configure a destination there, or leave {signal} out of `signals` here"
+        );
+        desk.telemetry.edges().refused(Reason::Unserved.name());
+        return session::last_word(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
+    };
+    let waiting = match desk.door {
+        Door::Edges(_) => Vec::new(),
+        Door::Members { .. } => match waiting(&desk, signal, &mut inbox).await {
+            Ok(waiting) => waiting,
+            Err(refused) => return session::last_word(&mut out, Message::Refused(refused)).await,
+        },
+    };
+    let rounds = log.committer.rounds();
+    let node = origin.node;
+    let stream = Stream::Hop(node, begin.epoch);
+    let mut lane = Lane {
+        signal,
+        source: desk.source(),
+        waiting,
+        node,
+        stream,
+        inbox,
+        out,
+        rounds,
+        next: begin.next,
+        told: begin.next,
+        laid: VecDeque::new(),
+        unsynced: 0,
+        front: None,
+        bundle: None,
+        begin,
+        desk,
+    };
+    let end = match lane.begin() {
+        Ok(()) => lane.serve(&mut leaving).await.err().unwrap_or(End::Finished),
+        Err(end) => end,
+    };
+    lane.finish(end).await;
+}
+
+/// Reads where a leaver's frames may have to go, and has the log know it.
+async fn waiting(
+    desk: &Arc<Desk>,
+    signal: Signal,
+    inbox: &mut Inbox<RecvStream>,
+) -> Result<Vec<DestinationId>, Refused> {
+    let mut ids = Vec::new();
+    loop {
+        match inbox.next().await {
+            Ok(Some(Arrived { message: Message::Waiting(waiting), .. })) if ids.len() < WAITING_MAX => {
+                let (kind, name) = waiting.id.split_once('/').unwrap_or((&waiting.id, ""));
+                ids.push(DestinationId::new(kind, name));
+                if waiting.last {
+                    break;
+                }
+            }
+            _ => return Err(refused(Reason::Malformed, COME_BACK, "destinations were expected".into())),
+        }
+    }
+    let (store, all) = (desk.store.clone(), ids.clone());
+    let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
+    let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
+    adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, COME_BACK, why))
+}
+
+pub(super) fn refused(reason: Reason, after: Duration, why: String) -> Refused {
+    Refused { reason, after_ms: u32::try_from(after.as_millis()).unwrap_or(u32::MAX), at: 0, why }
+}
+
+fn malformed(why: &Malformed) -> End {
+    End::Refused(refused(Reason::Malformed, COME_BACK, why.to_string()))
+}
+
+impl Lane {
+    fn begin(&mut self) -> Result<(), End> {
+        let Begin { epoch, first, next, .. } = self.begin;
+        let begun = self.desk.store.begin_relay(self.signal, (self.node, epoch), first, next);
+        begun.map_err(|refusal| self.refusal(&refusal, 0, 0))
+    }
+
+    /// Err: the end, whichever it is.
+    async fn serve(&mut self, leaving: &mut watch::Receiver<bool>) -> Result<(), End> {
+        loop {
+            self.lay()?;
+            while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack()? {
+                self.lay()?;
+                tokio::task::yield_now().await;
+            }
+            let room = self.front.is_none() && self.bundle.is_none() && self.unsynced < UNSYNCED_MAX;
+            let due = self.front.is_some() || !self.laid.is_empty();
+            let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_PATIENCE;
+            tokio::select! {
+                () = turned(leaving) => return Err(End::Leaving),
+                _ = self.rounds.changed(), if due => self.acknowledge().await?,
+                () = tokio::time::sleep_until(slow), if self.front.is_some() => {
+                    let why = format!("the disk under this core's {} log does not keep up", self.signal);
+                    return Err(End::Refused(refused(Reason::Unavailable, COME_BACK, why)));
+                }
+                arrived = self.inbox.next(), if room => match arrived {
+                    Ok(Some(arrived)) => self.take(arrived)?,
+                    Ok(None) => return Ok(()),
+                    Err(fault) => return Err(self.fault(fault)),
+                },
+            }
+        }
+    }
+
+    fn fault(&self, fault: Fault) -> End {
+        let why = fault.to_string();
+        match fault {
+            Fault::Gone(_) => End::Gone,
+            Fault::Malformed(_) => End::Refused(refused(Reason::Malformed, COME_BACK, why)),
+            Fault::TooLarge { message, .. } => {
+                let Message::Frame(Frame { seq: at, items, .. }) = *message else {
+                    // The edge was told how much a bundle may hold.
+                    return End::Refused(refused(Reason::Malformed, COME_BACK, why));
+                };
+                self.desk.telemetry.refused(self.source, self.signal, "too_large", items.into());
+                End::Refused(Refused { at, ..refused(Reason::Unfit, Duration::ZERO, why) })
+            }
+        }
+    }
+
+    fn take(&mut self, arrived: Arrived) -> Result<(), End> {
+        let Arrived { message, payload, permit } = arrived;
+        if let Message::Bundle(bundle) = message {
+            let opened = Opened::new(bundle, &payload).map_err(|e| malformed(&e))?;
+            self.bundle = Some((opened, permit));
+        } else {
+            self.front = Some(Front { message, payload, since: Instant::now(), _permit: permit });
+        }
+        Ok(())
+    }
+
+    /// Puts the next frame of a bundle in front, as it will lie here. False: there is none.
+    fn unpack(&mut self) -> Result<bool, End> {
+        let Some((opened, _)) = &mut self.bundle else { return Ok(false) };
+        let Some((mut frame, raw)) = opened.next().map_err(|e| malformed(&e))? else {
+            self.bundle = None;
+            return Ok(false);
+        };
+        let payload;
+        (frame.codec, payload) = frame_codec::shelve(frame.codec, raw);
+        self.front = Some(Front { message: Message::Frame(frame), payload, since: Instant::now(), _permit: None });
+        Ok(true)
+    }
+
+    /// Lays what is in front. It stays there while the disk is slow.
+    fn lay(&mut self) -> Result<(), End> {
+        let Some(front) = self.front.take() else { return Ok(()) };
+        match &front.message {
+            Message::Frame(frame) => {
+                self.in_order(frame.seq, frame.seq.saturating_add(1))?;
+                // A leaver ends, so that nothing can go round for ever by it: that is no hop.
+                if self.source == Source::Edge && frame.hops >= HOPS_MAX {
+                    let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
+                    self.desk.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
+                    return Err(End::Refused(Refused { at: frame.seq, ..refused(Reason::Unfit, Duration::ZERO, why) }));
+                }
+                match self.relay(frame, &front.payload) {
+                    Ok(new) => {
+                        let bytes = front.payload.len() as u64;
+                        let items = if new { frame.items.into() } else { 0 };
+                        self.next = frame.seq + 1;
+                        self.unsynced += bytes;
+                        self.laid.push_back(Laid { end: self.next, items, bytes });
+                    }
+                    Err(refusal) if refusal.reason == "disk_slow" => self.front = Some(front),
+                    Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
+                }
+            }
+            Message::Gap(gap) => self.gap(gap)?,
+            _ => {
+                let why = "neither a frame nor a gap".to_owned();
+                return Err(End::Refused(refused(Reason::Malformed, COME_BACK, why)));
+            }
+        }
+        Ok(())
+    }
+
+    fn relay(&self, frame: &Frame, payload: &[u8]) -> Result<bool, Refusal> {
+        let has_it = |(bit, id): (usize, &DestinationId)| (frame.done >> bit & 1 == 1).then(|| id.delivered());
+        let done: Vec<DestinationId> = self.waiting.iter().enumerate().filter_map(has_it).collect();
+        let relayed = Relayed {
+            node: self.node,
+            epoch: self.begin.epoch,
+            seq: frame.seq,
+            items: frame.items,
+            codec: frame.codec,
+            raw_len: frame.raw_len,
+            hops: frame.hops + u8::from(self.source == Source::Edge),
+            done: &done,
+            payload,
+        };
+        self.desk.store.relay(self.signal, self.source, &relayed)
+    }
+
+    fn gap(&mut self, gap: &Gap) -> Result<(), End> {
+        self.in_order(gap.from, gap.to)?;
+        let declared = self.desk.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
+        declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
+        if gap.records > 0 {
+            let (node, signal, cause) = (self.node, self.signal, gap.cause.name());
+            tracing::warn!(%node, %signal, records = gap.records, cause, "an edge cannot supply records, and the log says so");
+            self.desk.telemetry.edges().missing(signal, cause, gap.records);
+        }
+        self.next = gap.to;
+        self.laid.push_back(Laid { end: gap.to, items: 0, bytes: 0 });
+        Ok(())
+    }
+
+    fn in_order(&self, from: u64, to: u64) -> Result<(), End> {
+        if from == self.next && to > from {
+            return Ok(());
+        }
+        let why = format!("number {from} of {} came where {} was due", self.signal, self.next);
+        Err(End::Refused(refused(Reason::Order, COME_BACK, why)))
+    }
+
+    fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
+        self.desk.telemetry.refused(self.source, self.signal, refusal.reason, items);
+        let reason = match refusal.class {
+            RefusalClass::Invalid => Reason::Unfit,
+            RefusalClass::Exhausted => Reason::Full,
+            RefusalClass::Unavailable => Reason::Unavailable,
+        };
+        let after = refusal.retry_after.unwrap_or(COME_BACK);
+        End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
+    }
+
+    /// Says what has become safe since the last time.
+    async fn acknowledge(&mut self) -> Result<(), End> {
+        let reach = self.desk.store.reach(self.signal, &self.stream);
+        // The log may hold more than has come on this stream: what came by an earlier one.
+        let upto = reach.synced.min(self.next);
+        while let Some(laid) = self.laid.pop_front_if(|laid| laid.end <= upto) {
+            self.unsynced -= laid.bytes;
+            if laid.items > 0 {
+                self.desk.telemetry.accepted(self.source, self.signal, laid.items, laid.bytes);
+            }
+        }
+        if upto > self.told {
+            let durable = Message::Durable(Durable { upto }).bytes(0);
+            match timeout(ANSWER_MAX, self.out.write_all(&durable)).await {
+                Ok(Ok(())) => self.told = upto,
+                _ => return Err(End::Gone),
+            }
+        }
+        if reach.laid < self.next {
+            let why = format!(
+                "the disk under this core's {} log has failed; what was not confirmed is to be sent again",
+                self.signal
+            );
+            return Err(End::Refused(refused(Reason::Unavailable, COME_BACK, why)));
+        }
+        Ok(())
+    }
+
+    /// Waits for the disk, says how far it is, and why this is the end.
+    async fn finish(mut self, end: End) {
+        if matches!(end, End::Gone) {
+            return;
+        }
+        let settle = async {
+            while !self.laid.is_empty() && self.rounds.changed().await.is_ok() {
+                if self.acknowledge().await.is_err() {
+                    return;
+                }
+            }
+        };
+        let _ = timeout(SETTLE_MAX, settle).await;
+        if let End::Refused(refused) = end {
+            let (node, signal) = (self.node, self.signal);
+            tracing::warn!(%node, %signal, reason = refused.reason.name(), why = refused.why, "records of an edge were refused; it keeps them");
+            self.desk.telemetry.edges().refused(refused.reason.name());
+            let word = session::last_word(&mut self.out, Message::Refused(refused));
+            let _ = timeout(ANSWER_MAX, word).await;
+        } else {
+            let _ = self.out.finish();
+        }
+    }
+}

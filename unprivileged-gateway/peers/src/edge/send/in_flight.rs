@@ -1,0 +1,288 @@
+//! What one stream has on the road: what is queued, what has left, and what is signed for.
+//!
+//! Like a belt between a pile and a lorry: letters are laid on it in their order, the lorry takes as much as it can, and each stays on the
+//! list until the other end has signed. On a narrow road ([`Road::look`]) letters are not laid down one by one but packed into a box first
+//! (`bundle.rs`), and no more is put on the belt than keeps the lorry busy: the rest waits better in the log.
+//!
+//! How narrow it is follows from the connection's window. That begins small everywhere and doubles with each round trip, so a road is
+//! believed to be narrow only after some of them. Weakness: until then up to [`QUEUE_MAX`] have left one by one.
+
+use super::super::bundle::Packer;
+use super::super::wire::{Begin, Cause, Frame as Slip, Gap, Message};
+use bytes::Bytes;
+use quinn::PathStats;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+use store::frame_codec;
+use store::reader::cursor_tracker::{Belt, Counts, Step};
+use telemetry::{Request, now_ns};
+use wal::{Epoch, Frame};
+
+/// Waits for the connection to take it, before more is read from the log. Unit: bytes.
+const QUEUE_MAX: u64 = 512 << 10;
+/// Frames on the road, whatever their size.
+const SENT_MAX: usize = 16 << 10;
+/// A window that lets fewer bytes a second through costs more time than pressing saves processor: 100 Mbit/s.
+const NARROW: f64 = 12.5e6;
+/// So many round trips with bytes waiting, and a window that began small is large if it can be.
+const ROUNDS: u32 = 8;
+
+/// Handed to the stream and not signed for.
+struct Sent {
+    batch: u64,
+    /// Behind its numbers.
+    end: u64,
+    /// Behind its bytes, in the stream.
+    at: u64,
+    counts: Counts,
+    items: u64,
+    appended_at: u64,
+    since: Instant,
+}
+
+/// One stream.
+pub(super) struct Road {
+    pub(super) epoch: Epoch,
+    /// Behind the last number that was said, or waits in `packer`.
+    pub(super) next: u64,
+    pub(super) queue: VecDeque<Bytes>,
+    /// Bytes put on the queue, bytes that the connection has taken off it, and bytes that were signed for.
+    queued: u64,
+    written: u64,
+    signed: u64,
+    sent: VecDeque<Sent>,
+    /// How many of `sent` are wholly written, and up to which number.
+    flown: usize,
+    pub(super) flown_end: u64,
+    belt: Belt,
+    /// Frames of another start follow: this stream takes no more.
+    pub(super) ends: bool,
+    width: Width,
+    /// Given while bytes wait for a narrow road to a core that takes bundles.
+    packer: Option<Packer>,
+    packed: Vec<Frame>,
+    /// What may be unsigned before more is read. Unit: bytes.
+    unsigned_max: u64,
+    /// Records that left in bundles, since somebody asked.
+    pub(super) bundled: u64,
+}
+
+/// What is known of how many bytes the road takes.
+#[derive(Debug, Default)]
+struct Width {
+    /// Since when bytes have waited for a small window.
+    since: Option<Instant>,
+    /// That was long enough. Holds until the window is large.
+    is_narrow: bool,
+}
+
+impl Width {
+    /// Whether the window is small. `waits`: there are more bytes than it lets through.
+    fn look(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
+        let is_small = (path.cwnd as f64) < NARROW * path.rtt.as_secs_f64();
+        if !is_small {
+            *self = Width::default();
+        } else if waits {
+            self.is_narrow |= now - *self.since.get_or_insert(now) >= path.rtt * ROUNDS;
+        } else {
+            self.since = None;
+        }
+        is_small
+    }
+}
+
+impl Road {
+    pub(super) fn new(begin: &Begin) -> Road {
+        let mut road = Road {
+            epoch: begin.epoch,
+            next: begin.next,
+            queue: VecDeque::new(),
+            queued: 0,
+            written: 0,
+            signed: 0,
+            sent: VecDeque::new(),
+            flown: 0,
+            flown_end: begin.next,
+            belt: Belt::default(),
+            ends: false,
+            width: Width::default(),
+            packer: None,
+            packed: Vec::new(),
+            unsigned_max: u64::MAX,
+            bundled: 0,
+        };
+        road.put(Message::Begin(*begin).bytes(0).into());
+        road
+    }
+
+    fn put(&mut self, bytes: Bytes) {
+        self.queued += bytes.len() as u64;
+        self.queue.push_back(bytes);
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        !self.ends
+            && self.queued - self.written < QUEUE_MAX
+            && self.queued - self.signed < self.unsigned_max
+            && self.sent.len() < SENT_MAX
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.sent.is_empty() && self.queue.is_empty()
+    }
+
+    /// Looks how narrow the road is, before `more` bytes are put on it. `bundles`: the most that one may hold; 0: the core takes none.
+    pub(super) fn look(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
+        let waits = self.queued - self.signed + more > 2 * path.cwnd;
+        let is_small = self.width.look(path, waits, now);
+        self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| Packer::new(bundles));
+        // Enough for a disk there that takes its time; what still lies here can be pressed together with what comes.
+        self.unsigned_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
+    }
+
+    pub(super) fn frame(&mut self, frame: Frame) {
+        self.next = frame.seq + 1;
+        if let Some(packer) = &mut self.packer
+            && let Ok(raw) = frame_codec::payload(frame.codec, frame.raw_len, &frame.payload)
+            && packer.takes(raw.len())
+        {
+            if packer.is_full_for(raw.len()) {
+                self.ship();
+            }
+            if let Some(packer) = &mut self.packer {
+                packer.add(slip(&frame), &raw);
+            }
+            return self.packed.push(frame);
+        }
+        self.ship();
+        self.alone(frame);
+    }
+
+    /// Sends what is packed; frame by frame if that takes fewer bytes.
+    pub(super) fn ship(&mut self) {
+        let frames = std::mem::take(&mut self.packed);
+        let Some(packer) = self.packer.as_mut().filter(|_| !frames.is_empty()) else { return };
+        let Some((bundle, pressed)) = packer.press(frames.iter().map(|frame| frame.payload.len()).sum()) else {
+            return frames.into_iter().for_each(|frame| self.alone(frame));
+        };
+        let mut bytes = pressed.len() as u64;
+        self.put(Message::Bundle(bundle).bytes(pressed.len()).into());
+        self.put(pressed);
+        for frame in frames {
+            self.bundled += u64::from(frame.items);
+            // All of its bytes count with the first.
+            let counts = Counts::sent(std::mem::take(&mut bytes));
+            self.sent(frame.seq + 1, frame.items.into(), frame.appended_at, counts);
+        }
+    }
+
+    /// As it lies.
+    fn alone(&mut self, frame: Frame) {
+        let bytes = frame.payload.len();
+        self.put(Message::Frame(slip(&frame)).bytes(bytes).into());
+        let (end, items, appended_at) = (frame.seq + 1, frame.items.into(), frame.appended_at);
+        if bytes > 0 {
+            self.put(frame.payload);
+        }
+        self.sent(end, items, appended_at, Counts::sent(bytes as u64));
+    }
+
+    pub(super) fn gap(&mut self, to: u64, records: u64, cause: Cause, counts: Counts) {
+        // A reader may name a hole that begins before the cursor.
+        if to > self.next {
+            self.ship();
+            self.put(Message::Gap(Gap { from: self.next, to, records, cause }).bytes(0).into());
+            self.next = to;
+            self.sent(to, records, 0, counts);
+        }
+    }
+
+    fn sent(&mut self, end: u64, items: u64, appended_at: u64, counts: Counts) {
+        let batch = self.belt.place(end, items);
+        let (at, since) = (self.queued, Instant::now());
+        self.sent.push_back(Sent { batch, end, at, counts, items, appended_at, since });
+    }
+
+    /// The connection has taken so much off the queue; a chunk that it took in part is shorter now.
+    pub(super) fn wrote(&mut self, bytes: usize, chunks: usize) {
+        self.queue.drain(..chunks);
+        self.written += bytes as u64;
+        while let Some(sent) = self.sent.get(self.flown).filter(|sent| sent.at <= self.written) {
+            self.flown_end = sent.end;
+            self.flown += 1;
+        }
+    }
+
+    pub(super) fn give_up(&mut self) {
+        self.queue.clear();
+        self.ends = true;
+        // Keeps the stream open for the core's last words: they say up to where it holds.
+        self.sent.truncate(self.flown);
+    }
+
+    /// Records that have left and were not signed for.
+    pub(super) fn under_way(&self) -> u64 {
+        self.sent.iter().take(self.flown).map(|sent| sent.items).sum()
+    }
+
+    /// Crosses off everything below `upto`, and adds it to `request`. Gives the cursor's next step, if it is one.
+    pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<Step> {
+        while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
+            self.flown -= 1;
+            self.signed = sent.at;
+            request.seconds = request.seconds.max(sent.since.elapsed().as_secs_f64());
+            request.bytes += sent.counts.bytes;
+            request.items += sent.items;
+            if request.age_s.is_none() && sent.appended_at > 0 {
+                request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
+            }
+            self.belt.finish(sent.batch, sent.counts);
+        }
+        self.belt.step()
+    }
+}
+
+fn slip(frame: &Frame) -> Slip {
+    let Frame { seq, items, raw_len, codec, hops, .. } = *frame;
+    Slip { seq, items, raw_len, codec, hops, done: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn path(cwnd: u64, rtt_ms: u64) -> PathStats {
+        let mut path = PathStats::default();
+        (path.cwnd, path.rtt) = (cwnd, Duration::from_millis(rtt_ms));
+        path
+    }
+
+    #[test]
+    fn a_road_is_narrow_once_bytes_have_waited_for_a_window_that_stays_small() {
+        let begun = Instant::now();
+        let at = |ms| begun + Duration::from_millis(ms);
+        let mut width = Width::default();
+        let mut is_narrow = |path: &PathStats, waits, ms| {
+            width.look(path, waits, at(ms));
+            width.is_narrow
+        };
+        let long = path(20_000, 50);
+        assert!(!is_narrow(&long, true, 0) && !is_narrow(&long, true, 399), "it may still grow");
+        assert!(is_narrow(&long, true, 400) && is_narrow(&long, false, 9_000), "a pause does not widen it");
+        assert!(!is_narrow(&path(1 << 20, 50), true, 9_001), "far away, and wide");
+        assert!(!is_narrow(&long, true, 10_000) && !is_narrow(&long, false, 10_300) && !is_narrow(&long, true, 10_500));
+    }
+
+    #[test]
+    fn bundles_are_for_bytes_that_wait_and_for_cores_that_take_them() {
+        let mut road = Road::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 9 });
+        let begun = Instant::now();
+        let mut packs = |ms, more, bundles| {
+            road.look(&path(20_000, 50), more, bundles, begun + Duration::from_millis(ms));
+            road.packer.is_some()
+        };
+        assert!(!packs(0, 1 << 20, 1 << 20), "nothing is known yet");
+        let later = [(1 << 20, 1 << 20), (1 << 20, 0), (30_000, 1 << 20)];
+        assert_eq!(later.map(|(more, bundles)| packs(1_000, more, bundles)), [true, false, false]);
+    }
+}

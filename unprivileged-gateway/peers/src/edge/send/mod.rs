@@ -1,0 +1,278 @@
+//! The edge's side: one thread a destination, one connection, one lane a signal.
+//!
+//! A courier's round. He finds the core ([`core_selection`]), shows his papers, and then each [`signal_sender`] hands over its own pile until the door closes;
+//! he notes why it closed, waits a little longer each time nobody opens, and goes again. Certificates are read anew for each round, so a
+//! renewed one is in use from the next connection on.
+//!
+//! Weakness: one thread encrypts for all signals of a destination, which is about a gigabyte a second.
+
+mod core_selection;
+mod in_flight;
+mod signal_sender;
+
+use super::message_reader::Inbox;
+use super::wire::{ALPN, Hello, Leaving, Message, Refused, VERSION, Welcome};
+use super::{transport, turned};
+use config::{Config, EdgeOut};
+use core_selection::Home;
+use futures_util::future::join_all;
+use net::client_tls::client_config;
+use net::http::SetupError;
+use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
+use signal_sender::Lane;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use store::Store;
+use store::destination_config::KIND;
+use store::reader::retry::Backoff;
+use telemetry::Telemetry;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use wal::{DestinationId, Epoch, NodeId};
+
+/// How long a core may take to let us in.
+const WELCOME_MAX: Duration = Duration::from_secs(10);
+/// How long the name service may take.
+const LOOK_UP_MAX: Duration = Duration::from_secs(5);
+/// After the core has said that it leaves, it closes; if it does not, we do.
+const LEAVE_MAX: Duration = Duration::from_secs(5);
+/// How long our "closed" may take to reach the core.
+const GOODBYE: Duration = Duration::from_millis(200);
+/// Pause after a connection that had been good: the core may be back already.
+const AT_ONCE: Duration = Duration::from_millis(100);
+const CLOSED: VarInt = VarInt::from_u32(0);
+
+/// One `send.edge` entry at work.
+struct Courier {
+    id: DestinationId,
+    to: EdgeOut,
+    host: String,
+    port: u16,
+    node: NodeId,
+    epoch: Epoch,
+    name: String,
+    telemetry: Telemetry,
+    stop: watch::Receiver<bool>,
+    home: Home,
+    /// The core that welcomed us last.
+    core: Option<NodeId>,
+}
+
+/// Starts every `send.edge`. Errors: certificates that cannot be used, or a refused thread; `stop` ends those that were started.
+pub fn start(
+    config: &Config,
+    store: &Store,
+    telemetry: &Telemetry,
+    stop: &watch::Receiver<bool>,
+) -> Result<Vec<JoinHandle<()>>, SetupError> {
+    let mut threads = Vec::new();
+    for (name, to) in &config.send.edge {
+        let id = DestinationId::new(KIND, name);
+        let failed = |why: String| SetupError::Other { destination: id.to_string(), why };
+        let (host, port) = to.endpoint.rsplit_once(':').ok_or_else(|| failed("endpoint has no port".into()))?;
+        let port = port.parse().map_err(|e| failed(format!("port: {e}")))?;
+        tls(to).map_err(|source| SetupError::Tls { destination: id.to_string(), source })?;
+        telemetry.edges().sends(id.as_str(), &to.signals);
+        let mut lanes = Vec::new();
+        for signal in &to.signals {
+            let log = store.log(*signal).ok_or_else(|| failed(format!("{signal} has no log")))?;
+            lanes.push(
+                Lane::new(&id, log, store, telemetry, stop).ok_or_else(|| failed("it was not registered".into()))?,
+            );
+        }
+        let node = store.folder().node();
+        let mut courier = Courier {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port,
+            node,
+            epoch: store.folder().epoch(),
+            name: config.node.name.clone(),
+            telemetry: telemetry.clone(),
+            stop: stop.clone(),
+            home: Home::new(node),
+            core: None,
+            to: to.clone(),
+            id: id.clone(),
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|e| failed(format!("no event loop: {e}")))?;
+        let thread = std::thread::Builder::new().name(format!("edge/{name}"));
+        let work = move || runtime.block_on(courier.rounds(&mut lanes));
+        threads.push(thread.spawn(work).map_err(|e| failed(format!("no thread: {e}")))?);
+    }
+    Ok(threads)
+}
+
+fn tls(to: &EdgeOut) -> Result<rustls::ClientConfig, net::client_tls::ClientTlsError> {
+    client_config(&to.tls, &[ALPN])
+}
+
+/// A connection on which we are welcome.
+struct Joined {
+    endpoint: Endpoint,
+    connection: Connection,
+    address: SocketAddr,
+    /// Held open: its end is our goodbye.
+    _out: SendStream,
+    inbox: Inbox<RecvStream>,
+    core: Welcome,
+}
+
+/// Why there is none, and how long the core wants us to wait.
+struct NotJoined(String, Option<Duration>);
+
+impl std::convert::From<String> for NotJoined {
+    fn from(why: String) -> NotJoined {
+        NotJoined(why, None)
+    }
+}
+
+impl Courier {
+    async fn rounds(&mut self, lanes: &mut [Lane]) {
+        let mut backoff = Backoff::default();
+        while !*self.stop.borrow() {
+            let mut stop = self.stop.clone();
+            let joined = tokio::select! {
+                () = turned(&mut stop) => return,
+                joined = self.join() => joined,
+            };
+            let pause = match joined {
+                Ok(joined) => {
+                    backoff = Backoff::default();
+                    self.home.welcomed(joined.address);
+                    self.greet(&joined.core, lanes);
+                    let drains = self.serve(joined, lanes).await;
+                    self.home.left(drains, Instant::now());
+                    AT_ONCE.mul_f64(1.0 + fastrand::f64())
+                }
+                Err(NotJoined(why, after)) => {
+                    self.home.failed(Instant::now());
+                    let pause = backoff.next(fastrand::f64(), after);
+                    tracing::warn!(destination = %self.id, why, pause_ms = pause.as_millis() as u64, "no core; records wait in the log");
+                    lanes.iter().for_each(|lane| lane.failed(&why, pause));
+                    pause
+                }
+            };
+            tokio::select! { () = turned(&mut stop) => {} () = tokio::time::sleep(pause) => {} }
+        }
+    }
+
+    /// Another core does not know what the last one has.
+    fn greet(&mut self, core: &Welcome, lanes: &mut [Lane]) {
+        let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
+        tracing::info!(destination = %self.id, core = core.name, node = %core.node, moved, "connected to a core");
+        let dials = self.telemetry.edges();
+        if moved {
+            dials.moved(self.id.as_str());
+        }
+        for lane in lanes {
+            let under_way = lane.welcomed(core.bundles as usize);
+            if moved {
+                dials.repeated(self.id.as_str(), lane.signal(), under_way);
+            }
+        }
+    }
+
+    async fn join(&self) -> Result<Joined, NotJoined> {
+        let (host, port) = (&self.host, self.port);
+        let found = match timeout(LOOK_UP_MAX, tokio::net::lookup_host((host.as_str(), port))).await {
+            Ok(Ok(found)) => found.collect::<Vec<_>>(),
+            Ok(Err(e)) => return Err(format!("cannot look up {host}: {e}").into()),
+            Err(_) => return Err(format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()).into()),
+        };
+        let address = self.home.choose(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        let at = |e: &dyn std::fmt::Display| NotJoined(format!("core {host} ({address}): {e}"), None);
+        let config = tls(&self.to).map_err(|e| at(&e))?;
+        let config = transport::client(config, self.to.congestion).map_err(|e| at(&e))?;
+        let local = match address {
+            SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
+            SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
+        };
+        // A socket of its own for each connection: whatever the network remembers of the last one does not matter.
+        let socket = transport::socket(local).map_err(|e| at(&e))?;
+        let runtime = std::sync::Arc::new(quinn::TokioRuntime);
+        let endpoint = Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| at(&e))?;
+        let shaking = async {
+            let connection = endpoint.connect_with(config, address, host).map_err(|e| at(&e))?.await;
+            self.introduce(connection.map_err(|e| at(&explained(&e)))?).await
+        };
+        match timeout(WELCOME_MAX, shaking).await {
+            Ok(Ok((connection, out, inbox, core))) => {
+                Ok(Joined { endpoint, connection, address, _out: out, inbox, core })
+            }
+            Ok(Err(NotJoined(why, after))) => Err(NotJoined(why, after)),
+            Err(_) => Err(at(&format!("no answer within {} s", WELCOME_MAX.as_secs()))),
+        }
+    }
+
+    async fn introduce(
+        &self,
+        connection: Connection,
+    ) -> Result<(Connection, SendStream, Inbox<RecvStream>, Welcome), NotJoined> {
+        // With TLS 1.3 the core judges our certificate only now: its verdict comes as the end of the connection.
+        let gone = |connection: &Connection, e: &dyn std::fmt::Display| {
+            let why = connection.close_reason().map_or_else(|| e.to_string(), |reason| explained(&reason));
+            NotJoined(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
+        };
+        let (mut out, from) = connection.open_bi().await.map_err(|e| gone(&connection, &e))?;
+        let hello = Hello { version: VERSION, node: self.node, epoch: self.epoch, name: self.name.clone() };
+        out.write_all(&Message::Hello(hello).bytes(0)).await.map_err(|e| gone(&connection, &e))?;
+        let mut inbox = Inbox::new(from, None);
+        match inbox.next().await.map_err(|e| gone(&connection, &e))?.map(|arrived| arrived.message) {
+            Some(Message::Welcome(core)) => Ok((connection, out, inbox, core)),
+            Some(Message::Refused(Refused { after_ms, why, .. })) => Err(NotJoined(
+                format!("core {} refuses us: {why}", self.host),
+                Some(Duration::from_millis(after_ms.into())),
+            )),
+            _ => Err(gone(&connection, &"it did not say Welcome")),
+        }
+    }
+
+    /// Until the connection ends. True: the core drains.
+    async fn serve(&mut self, joined: Joined, lanes: &mut [Lane]) -> bool {
+        let Joined { endpoint, connection, mut inbox, core, .. } = joined;
+        let mut drains = false;
+        let work = join_all(lanes.iter_mut().map(|lane| lane.run(&connection)));
+        let word = async {
+            match inbox.next().await.ok().flatten().map(|arrived| arrived.message) {
+                Some(Message::Leaving(leaving)) => {
+                    drains = leaving == Leaving::Draining;
+                    // It confirms what it has, and closes.
+                    let _ = timeout(LEAVE_MAX, connection.closed()).await;
+                    connection.close(CLOSED, b"");
+                }
+                _ => drop(connection.closed().await),
+            }
+        };
+        // Lanes end with the connection, when we are to stop, or when one of them has heard what cannot be true.
+        let work = async {
+            let ends = work.await;
+            connection.close(CLOSED, b"");
+            ends
+        };
+        let (ends, ()) = tokio::join!(work, word);
+        if ends.contains(&signal_sender::End::Distrusted) {
+            self.telemetry.edges().distrusted(self.id.as_str());
+        }
+        let why = connection.close_reason().map_or_else(String::new, |reason| explained(&reason));
+        tracing::info!(destination = %self.id, core = core.name, why, "the connection to the core is over");
+        let _ = timeout(GOODBYE, endpoint.wait_idle()).await;
+        drains
+    }
+}
+
+/// What the end of a connection means, for people.
+fn explained(e: &ConnectionError) -> String {
+    match e {
+        ConnectionError::TimedOut => "it does not answer".to_owned(),
+        ConnectionError::Reset => "it was restarted".to_owned(),
+        ConnectionError::ApplicationClosed(closed) => String::from_utf8_lossy(&closed.reason).into_owned(),
+        ConnectionError::ConnectionClosed(closed) if u64::from(closed.error_code) & !0xff == 0x100 => {
+            format!("it refuses our certificate ({closed}): is that signed by its client_ca_file, and still valid?")
+        }
+        other => other.to_string(),
+    }
+}

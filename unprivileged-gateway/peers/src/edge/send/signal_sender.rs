@@ -1,0 +1,362 @@
+//! One signal on its way to a core: off the log in order, crossed off when the core has it on its disk.
+//!
+//! Like a messenger with a delivery book. He reads letters off the pile from where the last signature stands ([`Lane::load`]), puts them on
+//! the belt ([`Road`]), and crosses off what is signed for ([`Lane::settle`]). Numbers that hold nothing for this core are declared, so that it never
+//! waits for them. Nothing is kept for a second try: what was not signed for still lies in the log, in the same bytes.
+//!
+//! One stream carries the numbers of one start of this gateway; the next start's frames follow on a stream of their own. Weakness: that
+//! switch waits for all signatures, once for each restart that lies in the backlog.
+
+use super::super::message_reader::{Fault, Inbox};
+use super::super::turned;
+use super::super::wire::{Begin, Cause, Durable, HOPS_MAX, Message, Reason, Refused};
+use super::in_flight::Road;
+use model::signal::Signal;
+use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::reader::cursor_tracker::Counts;
+use store::reader::keep;
+use store::reader::retry::Backoff;
+use store::{Ledger, QuarantineItem, Quarantined, SignalLog, Store, frame_codec};
+use telemetry::{Request, Telemetry};
+use tokio::sync::watch;
+use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader};
+
+/// Read at once. Unit: stored bytes.
+const READ_BYTES: usize = 512 << 10;
+/// How long the first record after a silence waits for company.
+const LINGER: Duration = Duration::from_millis(50);
+/// Pause after a failed read of the log, and after an end without a word.
+const AGAIN: Duration = Duration::from_secs(1);
+/// Said to a core that has said what cannot be true.
+const DISTRUSTED: VarInt = VarInt::from_u32(3);
+/// Times that a core cannot read the same frame before it goes to quarantine.
+const MALFORMED_MAX: u32 = 4;
+/// What is left out because this destination takes nothing new.
+const INTAKE_OFF: &str = "intake_off";
+
+/// Why a lane stops working on a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Stopped,
+    Lost,
+    /// The core has confirmed what it was not sent.
+    Distrusted,
+}
+
+/// Why a stream is over.
+enum Over {
+    /// Nothing is wrong: there is more, for another stream.
+    Next,
+    Pause(Duration),
+    End(End),
+}
+
+pub(super) struct Lane {
+    id: DestinationId,
+    signal: Signal,
+    log: Log,
+    rounds: watch::Receiver<u64>,
+    ledger: Arc<Ledger>,
+    quarantine: Quarantined,
+    stop: watch::Receiver<bool>,
+    /// Of this start.
+    epoch: Epoch,
+    /// The frame that the core will never take, and why.
+    unfit: Option<(u64, String)>,
+    /// The first frame that was not confirmed when the core could not read something, and how often in a row.
+    malformed: Option<(u64, u32)>,
+    /// Records on the road when the last connection ended.
+    under_way: u64,
+    backoff: Backoff,
+    /// The most that a bundle for this core may hold. Unit: bytes; 0: it takes none.
+    bundles: usize,
+    telemetry: Telemetry,
+}
+
+/// What a turn waits for.
+enum Event {
+    Stop,
+    Answer(Result<Option<Message>, Fault>),
+    Wrote(Result<Written, WriteError>),
+    /// Something was committed.
+    More,
+}
+
+impl Lane {
+    /// None: the destination is not registered in this log.
+    pub(super) fn new(
+        id: &DestinationId,
+        log: &SignalLog,
+        store: &Store,
+        telemetry: &Telemetry,
+        stop: &watch::Receiver<bool>,
+    ) -> Option<Lane> {
+        Some(Lane {
+            id: id.clone(),
+            signal: log.signal,
+            log: log.log.clone(),
+            rounds: log.committer.rounds(),
+            ledger: log.ledger(id)?,
+            quarantine: store.quarantine().clone(),
+            stop: stop.clone(),
+            epoch: store.folder().epoch(),
+            unfit: None,
+            malformed: None,
+            under_way: 0,
+            backoff: Backoff::default(),
+            bundles: 0,
+            telemetry: telemetry.clone(),
+        })
+    }
+
+    pub(super) fn signal(&self) -> Signal {
+        self.signal
+    }
+
+    pub(super) fn failed(&self, why: &str, pause: Duration) {
+        self.ledger.failed(why.to_owned(), pause);
+    }
+
+    /// A core has let us in, and says how much a bundle may hold. Gives the records that were on the road to the last one.
+    pub(super) fn welcomed(&mut self, bundles: usize) -> u64 {
+        self.ledger.succeeded();
+        // They lie compressed.
+        self.bundles = if self.signal == Signal::Profiles { 0 } else { bundles };
+        std::mem::take(&mut self.under_way)
+    }
+
+    /// Sends until the connection or this process ends.
+    pub(super) async fn run(&mut self, connection: &Connection) -> End {
+        loop {
+            match self.stream(connection).await {
+                Over::Next => {}
+                Over::End(end) => return end,
+                Over::Pause(pause) => tokio::select! {
+                    () = turned(&mut self.stop) => return End::Stopped,
+                    _ = connection.closed() => return End::Lost,
+                    () = tokio::time::sleep(pause) => {}
+                },
+            }
+        }
+    }
+
+    async fn stream(&mut self, connection: &Connection) -> Over {
+        let next = self.log.cursor(&self.id).unwrap_or_default().seq;
+        let mut reader = self.log.reader(next);
+        let batch = match self.first(&mut reader, connection).await {
+            Ok(batch) => batch,
+            Err(over) => return over,
+        };
+        let Ok((out, from)) = connection.open_bi().await else { return Over::End(End::Lost) };
+        // A hole without a frame behind it is the newest thing there is: ours.
+        let epoch = batch.frames.first().map_or(self.epoch, |frame| frame.epoch);
+        let begin = Begin {
+            signal: self.signal as u8,
+            epoch,
+            first: self.log.cursor_synced(&self.id).unwrap_or_default().seq.min(next),
+            next,
+            last: self.log.stats().next_seq.max(next),
+        };
+        let mut road = Road::new(&begin);
+        let over = match self.load(&mut road, batch, connection).await {
+            true => self.drive(&mut road, &mut reader, connection, out, Inbox::new(from, None)).await,
+            false => Over::End(End::Stopped),
+        };
+        self.under_way = road.under_way();
+        over
+    }
+
+    /// Waits until there is something to send, so that no stream stands open for nothing.
+    async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, Over> {
+        loop {
+            let batch = self.read(reader)?;
+            if !(batch.frames.is_empty() && batch.skipped.is_empty()) {
+                return Ok(batch);
+            }
+            self.ledger.idle();
+            tokio::select! {
+                () = turned(&mut self.stop) => return Err(Over::End(End::Stopped)),
+                _ = connection.closed() => return Err(Over::End(End::Lost)),
+                _ = self.rounds.changed() => {}
+            }
+        }
+    }
+
+    fn read(&self, reader: &mut Reader) -> Result<ReadBatch, Over> {
+        reader.read(READ_BYTES).map_err(|e| {
+            tracing::error!(destination = %self.id, signal = %self.signal, error = %e, "reading the log failed; trying again");
+            self.failed(&format!("reading the log: {e}"), AGAIN);
+            Over::Pause(AGAIN)
+        })
+    }
+
+    async fn drive(
+        &mut self,
+        road: &mut Road,
+        reader: &mut Reader,
+        connection: &Connection,
+        mut out: SendStream,
+        mut inbox: Inbox<RecvStream>,
+    ) -> Over {
+        // After a silence: when to look into the log again.
+        let mut wake: Option<Instant> = None;
+        loop {
+            let mut caught_up = false;
+            if road.has_room() && wake.is_none_or(|at| at <= Instant::now()) {
+                let batch = match self.read(reader) {
+                    Ok(batch) => batch,
+                    Err(over) => return over,
+                };
+                wake = None;
+                caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
+                if !self.load(road, batch, connection).await {
+                    return Over::End(End::Stopped);
+                }
+            }
+            if road.is_idle() {
+                if road.ends {
+                    let _ = out.finish();
+                    return Over::Next;
+                }
+                self.ledger.idle();
+            }
+            let writes = !road.queue.is_empty();
+            let event = tokio::select! {
+                () = turned(&mut self.stop) => Event::Stop,
+                answer = inbox.next() => Event::Answer(answer.map(|arrived| arrived.map(|a| a.message))),
+                written = out.write_chunks(road.queue.make_contiguous()), if writes => Event::Wrote(written),
+                _ = self.rounds.changed(), if caught_up => Event::More,
+                () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => continue,
+            };
+            match event {
+                Event::Stop => return Over::End(End::Stopped),
+                Event::More => wake = Some(Instant::now() + LINGER),
+                Event::Wrote(Ok(written)) => road.wrote(written.bytes, written.chunks),
+                // The core reads no more, and says why on its side of the stream.
+                Event::Wrote(Err(WriteError::Stopped(_))) => road.give_up(),
+                Event::Answer(Ok(Some(Message::Durable(durable)))) => {
+                    if !self.settle(road, durable) {
+                        return self.distrust(road, durable, connection);
+                    }
+                }
+                Event::Answer(Ok(Some(Message::Refused(refused)))) => return self.refused(refused),
+                Event::Answer(Ok(_)) => return Over::Pause(AGAIN),
+                Event::Wrote(Err(_)) | Event::Answer(Err(_)) => return Over::End(End::Lost),
+            }
+        }
+    }
+
+    fn distrust(&self, road: &Road, durable: Durable, connection: &Connection) -> Over {
+        let why = format!(
+            "the core confirms {} up to number {}, and was sent up to {}: nothing is crossed off for it",
+            self.signal, durable.upto, road.flown_end
+        );
+        tracing::error!(destination = %self.id, why, "the core cannot be believed; the connection is closed");
+        self.failed(&why, AGAIN);
+        connection.close(DISTRUSTED, why.as_bytes());
+        Over::End(End::Distrusted)
+    }
+
+    fn refused(&mut self, refused: Refused) -> Over {
+        let Refused { reason, after_ms, at, why } = refused;
+        if reason == Reason::Unfit {
+            self.unfit = Some((at, why));
+            return Over::Next;
+        }
+        if reason == Reason::Malformed {
+            // If it was a bundle that it could not read, it can still read frames.
+            self.bundles = 0;
+            // Everything before the frame that it cannot read is confirmed by now. The same one again and again is the cause.
+            let next = self.log.cursor(&self.id).unwrap_or_default().seq;
+            let times = self.malformed.filter(|(at, _)| *at == next).map_or(1, |(_, times)| times + 1);
+            self.malformed = Some((next, times));
+            if times >= MALFORMED_MAX {
+                (self.unfit, self.malformed) = (Some((next, why)), None);
+                return Over::Next;
+            }
+        }
+        let pause = self.backoff.next(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
+        tracing::warn!(destination = %self.id, signal = %self.signal, why, pause_ms = pause.as_millis() as u64, "the core takes nothing at the moment");
+        self.failed(&format!("the core refuses: {why}"), pause);
+        Over::Pause(pause)
+    }
+
+    /// Puts what was read on the queue. False: stopped.
+    async fn load(&self, road: &mut Road, batch: ReadBatch, connection: &Connection) -> bool {
+        if !batch.frames.is_empty() {
+            let more = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
+            road.look(&connection.stats().path, more, self.bundles, Instant::now());
+        }
+        for hole in batch.skipped {
+            let (id, signal) = (&self.id, self.signal);
+            tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "unreadable records skipped");
+            road.gap(hole.to, hole.items, Cause::Damaged, Counts::damaged(hole.items));
+        }
+        for frame in batch.frames {
+            if frame.epoch != road.epoch {
+                road.ends = true;
+                break;
+            }
+            let items = u64::from(frame.items);
+            if frame.seq > road.next {
+                road.gap(frame.seq, 0, Cause::Unused, Counts::default());
+            }
+            if frame.was_delivered(&self.id) {
+                // By another gateway that is gone now: that counts as sent.
+                road.gap(frame.seq + 1, 0, Cause::Delivered, Counts::default());
+            } else if frame.is_done(&self.id) {
+                road.gap(frame.seq + 1, items, Cause::Excluded, Counts::dropped(INTAKE_OFF, items));
+            } else if let Some((reason, why)) = self.unfit(&frame) {
+                let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
+                    .with_payload(frame_codec::whole(&frame), items);
+                if !keep(&self.quarantine, &self.ledger, &self.stop, &item).await {
+                    return false;
+                }
+                let counts = Counts::quarantined(reason, items, item.bytes());
+                road.gap(frame.seq + 1, items, Cause::Quarantined, counts);
+            } else {
+                road.frame(frame);
+            }
+        }
+        road.ship();
+        if road.bundled > 0 {
+            let records = std::mem::take(&mut road.bundled);
+            self.telemetry.edges().bundled(self.id.as_str(), self.signal, records);
+        }
+        true
+    }
+
+    /// Crosses off what is signed for. False: nobody can have signed for that.
+    fn settle(&mut self, road: &mut Road, durable: Durable) -> bool {
+        if durable.upto > road.flown_end {
+            return false;
+        }
+        let mut request = Request {
+            signal: self.signal,
+            status: 0,
+            seconds: 0.0,
+            bytes: 0,
+            items: 0,
+            age_s: None,
+            last_seq: durable.upto.saturating_sub(1),
+        };
+        if let Some(step) = road.settle(durable.upto, &mut request) {
+            self.ledger.pass(&self.log, &step);
+            self.ledger.requested(request);
+        }
+        self.ledger.succeeded();
+        self.backoff = Backoff::default();
+        true
+    }
+
+    /// Why a frame cannot go to any core.
+    fn unfit(&self, frame: &Frame) -> Option<(&'static str, String)> {
+        if frame.hops >= HOPS_MAX {
+            let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
+            return Some(("hops", why));
+        }
+        self.unfit.as_ref().filter(|(at, _)| *at == frame.seq).map(|(_, why)| ("unfit", why.clone()))
+    }
+}

@@ -1,0 +1,45 @@
+//! The fuzz body of the hop (`unprivileged-gateway/fuzz`), played for a moment.
+
+#[path = "../../../../fuzz/bodies/edge_protocol.rs"]
+mod edge_protocol;
+#[path = "../../../../fuzz/bodies/smoke.rs"]
+mod smoke;
+
+use super::super::{bundle, wire};
+use wal::{Codec, Epoch, NodeId};
+use wire::{
+    Begin, Cause, Durable, Frame, Gap, Held, Hello, Leaving, Message, Pledge, Reason, Refused, Remains, Waiting,
+    Welcome,
+};
+
+#[test]
+fn a_stream_from_anybody() {
+    let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
+    let said = [
+        Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into() }),
+        Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9 }),
+        Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
+        Message::Gap(Gap { from: 6, to: 7, records: 100, cause: Cause::Damaged }),
+        Message::Durable(Durable { upto: 8 }),
+        Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
+        Message::Leaving(Leaving::Draining),
+        Message::Pledge(Pledge { proof: [3; 32], rules: 8 }),
+        Message::Waiting(Waiting { id: "loki/logs".into(), last: true }),
+        Message::Held(Held { signal: 3, upto: 78 }),
+        Message::Remains(Remains { records: 5, bytes: 6, life: 7 }),
+    ];
+    let frame = Message::Frame(Frame { seq: 7, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 });
+    let mut seeds: Vec<Vec<u8>> = said.iter().map(|message| message.bytes(0)).collect();
+    seeds.push([frame.bytes(6), b"letter".to_vec()].concat());
+    let mut packer = bundle::Packer::new(1 << 20);
+    for seq in 1..4 {
+        packer.add(
+            Frame { seq, items: 1, raw_len: 0, codec: Codec::Lz4, hops: 0, done: 0 },
+            b"letter, and letter, and letter",
+        );
+    }
+    let (said, pressed) = packer.press(usize::MAX).expect("it is likely");
+    seeds.push([&Message::Bundle(said).bytes(pressed.len()), &pressed[..]].concat());
+    seeds.push(seeds.concat());
+    smoke::play(&seeds, edge_protocol::messages);
+}

@@ -1,0 +1,273 @@
+//! Strangers at the gate, edges that break the rules, and a core that lies.
+
+use super::super::message_reader::Inbox;
+use super::super::transport;
+use super::super::wire::{
+    self, ALPN, Begin, Durable, Frame as Slip, HOPS_MAX, Hello, Message, Reason, Refused, Welcome,
+};
+use super::*;
+use config::{ClientTls, Congestion, ServerTls};
+use net::client_tls::client_config;
+use quinn::{Connection, Endpoint, RecvStream, SendStream, TokioRuntime};
+use store::Relayed;
+use wal::{Codec, Epoch, NodeId};
+
+const NODE: NodeId = NodeId([9; 16]);
+
+/// An edge whose every byte is the test's.
+pub(super) struct Stranger {
+    endpoint: Endpoint,
+    connection: Connection,
+    _out: SendStream,
+    answer: Message,
+}
+
+pub(super) fn start(random: u64) -> Epoch {
+    Epoch { counter: 1, random }
+}
+
+impl Scene {
+    fn client(&self, pair: &Pair) -> rustls::ClientConfig {
+        let (cert_file, key_file) = (Some(pair.cert.clone()), Some(pair.key.clone()));
+        let tls = ClientTls { ca_file: Some(self.authority.ca()), cert_file, key_file, server_name: None };
+        client_config(&tls, &[ALPN]).expect("a good configuration")
+    }
+
+    /// A core whose every word is the test's.
+    pub(super) fn played(&self, name: &str) -> Endpoint {
+        let Pair { cert, key } = self.pair(name);
+        let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: Some(self.authority.ca()) };
+        let tls = net::tls::Server::load(&files, &[ALPN]).expect("good files");
+        let config = transport::server(tls.current()).expect("QUIC can begin with it");
+        let socket = transport::socket(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
+        Endpoint::new(transport::listening(b"x"), Some(config), socket, Arc::new(TokioRuntime)).expect("it opens")
+    }
+
+    async fn dial(&self, pair: &Pair, core: SocketAddr) -> (Endpoint, Connection) {
+        let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
+        let config = transport::client(self.client(pair), Congestion::default()).expect("QUIC can begin with it");
+        let connecting = endpoint.connect_with(config, core, "127.0.0.1").expect("it begins");
+        let connection = connecting.await.expect("our side is content first");
+        (endpoint, connection)
+    }
+
+    /// What the core shows to whoever comes now.
+    pub(super) async fn certificate_of(&self, pair: &Pair, core: SocketAddr) -> Vec<u8> {
+        let (_endpoint, connection) = self.dial(pair, core).await;
+        let shown = connection.peer_identity().expect("the core has shown something");
+        shown.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().expect("certificates")[0].to_vec()
+    }
+
+    pub(super) async fn knock(&self, pair: &Pair, core: SocketAddr, epoch: Epoch) -> Stranger {
+        let (endpoint, connection) = self.dial(pair, core).await;
+        let (mut out, from) = connection.open_bi().await.expect("a stream");
+        let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into() };
+        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
+        let answer = Inbox::new(from, None).next().await.expect("an answer").expect("a message").message;
+        Stranger { endpoint, connection, _out: out, answer }
+    }
+}
+
+impl Stranger {
+    fn refused(&self) -> Option<&Refused> {
+        if let Message::Refused(refused) = &self.answer { Some(refused) } else { None }
+    }
+
+    pub(super) async fn stream(&self, epoch: Epoch, next: u64) -> (SendStream, Inbox<RecvStream>) {
+        let (mut out, from) = self.connection.open_bi().await.expect("a stream");
+        let begin = Begin { signal: 0, epoch, first: next, next, last: next + 100 };
+        out.write_all(&Message::Begin(begin).bytes(0)).await.expect("room");
+        (out, Inbox::new(from, None))
+    }
+}
+
+fn frame(seq: u64, hops: u8) -> Vec<u8> {
+    let payload = b"letter";
+    let slip = Slip { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Raw, hops, done: 0 };
+    [Message::Frame(slip).bytes(payload.len()), payload.to_vec()].concat()
+}
+
+/// Lets an edge in that a played core has accepted. The stream is to be kept.
+pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
+    let (mut control, _hello) = edge.accept_bi().await.expect("it says Hello");
+    let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles };
+    control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("room");
+    control
+}
+
+/// Everything that the core says on a stream.
+pub(super) async fn answers(mut inbox: Inbox<RecvStream>) -> Vec<Message> {
+    let mut all = Vec::new();
+    while let Ok(Some(arrived)) = tokio::time::timeout(PATIENCE, inbox.next()).await.expect("it ends") {
+        all.push(arrived.message);
+    }
+    all
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_has_no_good_certificate_is_not_let_in_and_reads_why() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core(0);
+    let edge = scene.edge("edge", address);
+    // The edge's configuration names these files: they are exchanged before it first reads them.
+    let other = Authority::new(&scene.dir.path().join("others")).expect("another authority");
+    let unknown = other.issue("edge", &["edge.example"]).expect("a certificate");
+    let mine = scene.dir.path().join("tls/edge");
+    for file in ["pem", "key"] {
+        std::fs::copy(unknown.cert.with_extension(file), mine.with_extension(file)).expect("a copy");
+    }
+    edge.offer(Signal::Logs, 1, body(1, 10)).await;
+    let threads = edge.send();
+    until("the edge says why", || edge.last_error(Signal::Logs).contains("refuses our certificate")).await;
+    let expired = scene.authority.issue_expired("old", &["old.example"]).expect("a certificate");
+    let (_endpoint, connection) = scene.dial(&expired, address).await;
+    let why = connection.closed().await.to_string();
+    assert!(why.contains("crypto") || why.contains("certificate"), "{why}");
+    until("the core counts both", || core.refused("handshake") >= 2).await;
+    assert!(core.frames(Signal::Logs).is_empty());
+    assert_eq!(edge.ledger(Signal::Logs).waiting.records, 1, "it still waits");
+    edge.end(threads).await;
+    core.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core(0);
+    let (mine, thief) = (scene.pair("mine"), scene.pair("thief"));
+    let first = scene.knock(&mine, address, start(1)).await;
+    assert!(matches!(first.answer, Message::Welcome(_)));
+    let stolen = scene.knock(&thief, address, start(2)).await;
+    let refused = stolen.refused().expect("another name");
+    assert!(refused.reason == Reason::Name && refused.why.contains("mine.example"), "{refused:?}");
+    // A copy of the disk, under the right name: refused while the first one lives, and both are named.
+    let copy = scene.knock(&mine, address, start(3)).await;
+    let refused = copy.refused().expect("the seat is taken").clone();
+    assert_eq!(refused.reason, Reason::InUse);
+    for of in [&first, &copy] {
+        let port = of.endpoint.local_addr().expect("it has one").port().to_string();
+        assert!(refused.why.contains(&port), "{port} in {}", refused.why);
+    }
+    assert!(first.connection.close_reason().is_none(), "whoever sits there is not disturbed");
+    // Cut off without a word: its packets come from elsewhere now, and nobody hears what it is told.
+    let elsewhere = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    first.endpoint.rebind(elsewhere).expect("another socket");
+    let next = scene.knock(&mine, address, start(4)).await;
+    assert!(matches!(next.answer, Message::Welcome(_)), "{:?}", next.answer);
+    // The same start comes back, and need not wait for its own coat.
+    let again = scene.knock(&mine, address, start(4)).await;
+    assert!(matches!(again.answer, Message::Welcome(_)));
+    assert_eq!((core.refused("name"), core.refused("in_use")), (1, 1));
+    assert_eq!(core.telemetry.edges().peers().len(), 1);
+    core.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core(0);
+    let stranger = scene.knock(&scene.pair("mine"), address, start(1)).await;
+    let (mut out, inbox) = stranger.stream(start(1), 7).await;
+    out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("room");
+    let said = answers(inbox).await;
+    assert!(matches!(said.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{said:?}");
+    assert!(said.contains(&Message::Durable(Durable { upto: 9 })), "{said:?}");
+    assert!(!said.contains(&Message::Durable(Durable { upto: 10 })), "{said:?}");
+    // It goes on at what was confirmed; what comes twice is stored once.
+    let (mut out, inbox) = stranger.stream(start(1), 8).await;
+    out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("room");
+    let said = answers(inbox).await;
+    let unfit = Some(Reason::Unfit);
+    let last = said.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
+    assert_eq!((last.map(|l| l.0), last.map(|l| l.1)), (unfit, Some(10)), "it has passed too many: {said:?}");
+    assert_eq!(core.frames(Signal::Logs).len(), 3);
+    // Not a message at all.
+    let (mut out, inbox) = stranger.stream(start(1), 10).await;
+    out.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("room");
+    let said = answers(inbox).await;
+    assert!(matches!(said[..], [Message::Refused(Refused { reason: Reason::Malformed, .. })]), "{said:?}");
+    assert_eq!((core.refused("order"), core.refused("unfit"), core.refused("malformed")), (1, 1, 1));
+    core.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
+    let scene = Scene::new();
+    let liar = scene.played("liar");
+    let edge = scene.edge("edge", liar.local_addr().expect("it is bound"));
+    edge.offer(Signal::Logs, 3, body(1, 10)).await;
+    let threads = edge.send();
+    let lies = tokio::spawn(async move {
+        while let Some(incoming) = liar.accept().await {
+            let Ok(connection) = incoming.await else { continue };
+            let _control = welcome(&connection, 0).await;
+            let Ok((mut out, from)) = connection.accept_bi().await else { continue };
+            let mut inbox = Inbox::new(from, Some(Budget::new(1 << 20)));
+            while let Ok(Some(arrived)) = inbox.next().await {
+                if let Message::Frame(slip) = arrived.message {
+                    let _ = out.write_all(&Message::Durable(Durable { upto: slip.seq + 2 }).bytes(0)).await;
+                }
+            }
+        }
+    });
+    until("the lie is counted", || edge.telemetry.edges().distrusted_by("edge/core") > 0).await;
+    let error = edge.last_error(Signal::Logs);
+    assert!(error.contains("nothing is crossed off"), "{error}");
+    assert_eq!((edge.ledger(Signal::Logs).waiting.records, edge.ledger(Signal::Logs).sent), (3, 0));
+    edge.end(threads).await;
+    lies.abort();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_no_core_can_take_is_laid_aside_and_holds_up_nobody() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core_with(0, 1 << 20, |_| {});
+    let edge = scene.edge("edge", address);
+    edge.offer(Signal::Logs, 1, body(1, 10)).await;
+    let far = Relayed {
+        done: &[],
+        node: NODE,
+        epoch: start(1),
+        seq: 1,
+        items: 2,
+        codec: Codec::Raw,
+        raw_len: 6,
+        hops: HOPS_MAX,
+        payload: b"letter",
+    };
+    edge.store.relay(Signal::Logs, Source::Edge, &far).expect("it is taken");
+    // More than all memory of that core, also when it is pressed.
+    let noise = (0..1u32 << 18).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes());
+    edge.offer(Signal::Logs, 4, noise.collect()).await;
+    edge.offer(Signal::Logs, 8, body(1, 10)).await;
+    let threads = edge.send();
+    until("nothing waits", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    let ledger = edge.ledger(Signal::Logs);
+    let aside: Vec<(&str, u64)> = ledger.quarantined.iter().map(|(why, loss)| (why.as_str(), loss.records)).collect();
+    assert_eq!((ledger.sent, aside), (9, vec![("hops", 2), ("unfit", 4)]));
+    let items: Vec<u32> = core.frames(Signal::Logs).iter().map(|f| f.items).collect();
+    assert_eq!(items, [1, 8]);
+    edge.end(threads).await;
+    core.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn there_is_no_early_data_to_replay() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core(0);
+    let mut tls = scene.client(&scene.pair("mine"));
+    tls.enable_early_data = true;
+    let config = transport::client(tls, Congestion::default()).expect("QUIC can begin with it");
+    let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
+    for round in 0..3 {
+        let connecting = endpoint.connect_with(config.clone(), address, "127.0.0.1").expect("it begins");
+        let connecting = connecting.into_0rtt().map(|_| ()).expect_err(&format!("early data in round {round}"));
+        let connection = connecting.await.expect("it is let in");
+        let (mut out, from) = connection.open_bi().await.expect("a stream");
+        let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into() };
+        out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
+        // By the time of the Welcome the ticket for the next connection is here.
+        assert!(matches!(Inbox::new(from, None).next().await, Ok(Some(_))));
+    }
+    core.end(Vec::new()).await;
+}

@@ -1,0 +1,179 @@
+//! Both ends in one process, over the loopback interface; and each of them against somebody who does not keep to the rules.
+
+mod exactly_once;
+mod fuzz;
+mod hand_over;
+mod hostile;
+mod renewal;
+mod slow_path;
+
+use super::receive::{Listener, Parts};
+use config::{Config, EdgeIn, Imagined, Request, load};
+use loadgen::certificates::{Authority, Pair};
+use model::envelope::{Kind, Sidecar};
+use model::signal::Signal;
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use store::Store;
+use store::budget::Budget;
+use store::intake::Offered;
+use telemetry::Telemetry;
+use telemetry::source::Source;
+use tokio::sync::watch;
+use wal::Frame;
+
+/// Nothing here takes this long; a test that waits for it has failed.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Certificates and folders of one scene.
+struct Scene {
+    dir: tempfile::TempDir,
+    authority: Authority,
+}
+
+/// A gateway without doors and page.
+struct Gateway {
+    store: Store,
+    telemetry: Telemetry,
+    config: Config,
+    stop: watch::Sender<bool>,
+}
+
+impl Scene {
+    fn new() -> Scene {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let authority = Authority::new(&dir.path().join("tls")).expect("an authority");
+        Scene { authority, dir }
+    }
+
+    fn pair(&self, name: &str) -> Pair {
+        self.authority.issue(name, &[&format!("{name}.example"), "127.0.0.1"]).expect("a certificate")
+    }
+
+    fn open(&self, name: &str, more: &str) -> Gateway {
+        let file = self.dir.path().join(format!("{name}.yaml"));
+        let mut text = format!("node: {{ name: {name} }}\n");
+        let _ = writeln!(text, "storage: {{ path: '{}', max: 64MiB }}", self.dir.path().join(name).display());
+        text.push_str(more);
+        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        let request = Request { files: vec![file], ..Request::default() };
+        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let telemetry = Telemetry::new();
+        let store = Store::open(&config, telemetry.clone()).expect("the folder opens");
+        Gateway { store, telemetry, config, stop: watch::Sender::new(false) }
+    }
+
+    /// A core on `port` (0: any); gives its address.
+    fn core(&self, port: u16) -> (Gateway, SocketAddr, tokio::task::JoinHandle<()>) {
+        self.core_with(port, 32 << 20, |_| {})
+    }
+
+    fn core_with(
+        &self,
+        port: u16,
+        budget: u64,
+        change: impl FnOnce(&mut EdgeIn),
+    ) -> (Gateway, SocketAddr, tokio::task::JoinHandle<()>) {
+        let Pair { cert, key } = self.pair("core");
+        let ca = self.authority.ca();
+        let (cert, key, ca) = (cert.display(), key.display(), ca.display());
+        let tls = format!("tls: {{ cert_file: '{cert}', key_file: '{key}', client_ca_file: '{ca}' }}");
+        // Something takes every signal, and nothing is ever deleted.
+        let sends = "send:\n  edge: { next: { endpoint: 'nowhere.invalid:1', tls: { cert_file: x, key_file: x } } }";
+        let core = self.open("core", &format!("receive:\n  edge: {{ listen: '127.0.0.1:{port}', {tls} }}\n{sends}\n"));
+        let mut edge = core.config.receive.edge.clone().expect("it is written there");
+        change(&mut edge);
+        let parts = Parts {
+            store: &core.store,
+            telemetry: &core.telemetry,
+            budget: &Budget::new(budget),
+            storage: &core.config.storage.path,
+            name: "core",
+        };
+        let listener = Listener::bind(&edge, &parts).unwrap_or_else(|e| panic!("{e}"));
+        let address = listener.local_addr().expect("it is bound");
+        let task = tokio::spawn(listener.serve(core.stop.subscribe()));
+        (core, address, task)
+    }
+
+    fn edge(&self, name: &str, core: SocketAddr) -> Gateway {
+        let Pair { cert, key } = self.pair(name);
+        let (cert, key, ca) = (cert.display().to_string(), key.display().to_string(), self.authority.ca());
+        let tls = format!("tls: {{ ca_file: '{}', cert_file: '{cert}', key_file: '{key}' }}", ca.display());
+        self.open(name, &format!("send:\n  edge:\n    core: {{ endpoint: '{core}', {tls} }}\n"))
+    }
+}
+
+impl Gateway {
+    /// Begins to send; the threads end with `stop`.
+    fn send(&self) -> Vec<std::thread::JoinHandle<()>> {
+        super::send::start(&self.config, &self.store, &self.telemetry, &self.stop.subscribe())
+            .unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    async fn offer(&self, signal: Signal, n: u32, body: Vec<u8>) {
+        let kind = match signal {
+            Signal::Logs => Kind::OtlpLogs,
+            Signal::Traces => Kind::OtlpTraces,
+            Signal::Metrics => Kind::Series,
+            Signal::Profiles => Kind::Pprof,
+        };
+        let sidecar = Sidecar { received_at: n.into(), ..Sidecar::default() };
+        let body = vec![body.into()];
+        let offered = Offered { signal, kind, items: n, sidecar, body, source: Source::OtlpGrpc, origin: None };
+        self.store.offer(offered).await.unwrap_or_else(|e| panic!("{e}"));
+    }
+
+    /// Everything that one signal's log holds.
+    fn frames(&self, signal: Signal) -> Vec<Frame> {
+        let mut reader = self.store.log(signal).expect("it is served").log.reader(0);
+        let mut frames = Vec::new();
+        loop {
+            let batch = reader.read(1 << 20).expect("it can be read");
+            if batch.frames.is_empty() && batch.skipped.is_empty() {
+                return frames;
+            }
+            frames.extend(batch.frames);
+        }
+    }
+
+    fn ledger(&self, signal: Signal) -> telemetry::LedgerSnapshot {
+        let log = self.store.log(signal).expect("it is served");
+        log.ledgers().values().next().expect("there is one").look(&log.log, &Default::default())
+    }
+
+    fn last_error(&self, signal: Signal) -> String {
+        let log = self.store.log(signal).expect("it is served");
+        let health = log.ledgers().values().next().expect("there is one").health();
+        health.last_error.map(|e| e.text).unwrap_or_default()
+    }
+
+    fn refused(&self, reason: &str) -> u64 {
+        self.telemetry.edges().refused_by_reason().get(reason).copied().unwrap_or_default()
+    }
+
+    async fn end(self, threads: Vec<std::thread::JoinHandle<()>>) {
+        let _ = self.stop.send(true);
+        let store = self.store;
+        let closed = tokio::task::spawn_blocking(move || {
+            threads.into_iter().for_each(|t| t.join().expect("it ends well"));
+            store.close();
+        });
+        closed.await.expect("it closes");
+    }
+}
+
+async fn until(what: &str, mut true_now: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !true_now() {
+        assert!(begun.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain for: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Stored bytes that compress or do not, the same for the same number.
+fn body(n: u32, bytes: usize) -> Vec<u8> {
+    (0..bytes as u32).map(|i| (i / 64).wrapping_mul(2_654_435_761).wrapping_add(n) as u8).collect()
+}

@@ -1,0 +1,163 @@
+//! A road on which a window of bytes takes long: frames travel in bundles there, and lie at the core as they lay at the edge.
+
+use super::super::message_reader::Inbox;
+use super::super::wire::{Bundle, Durable, Frame as Slip, Message, Reason, Refused};
+use super::exactly_once::essence;
+use super::hostile::{answers, start, welcome};
+use super::*;
+use tokio::net::UdpSocket;
+use tokio::sync::mpsc;
+use tokio::time::sleep_until;
+use wal::Codec;
+
+/// How late everything is, each way.
+const LATE: Duration = Duration::from_millis(5);
+/// Of the large datagrams of a side one in so many is lost, which keeps its window small.
+const LOST: usize = 25;
+
+/// Carries datagrams between whoever comes and `to`, in order, late, and not all of them. Gives the address to come to.
+async fn bad_road(to: SocketAddr) -> SocketAddr {
+    let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
+    let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
+    let address = near.local_addr().expect("it is bound");
+    let (forth, back) = (watch::Sender::new(to), watch::Sender::new(to));
+    // Who has come is whom the answers go to.
+    way(near.clone(), far.clone(), forth.subscribe(), Some(back.clone()));
+    way(far, near, back.subscribe(), None);
+    // Lives as long as the test.
+    tokio::spawn(async move { forth.closed().await });
+    address
+}
+
+fn way(
+    from: Arc<UdpSocket>,
+    onto: Arc<UdpSocket>,
+    whom: watch::Receiver<SocketAddr>,
+    comes: Option<watch::Sender<SocketAddr>>,
+) {
+    let (boats, mut due) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let (mut buffer, mut large) = ([0; 2_048], 0);
+        while let Ok((length, sender)) = from.recv_from(&mut buffer).await {
+            if let Some(comes) = &comes {
+                comes.send_replace(sender);
+            }
+            large += usize::from(length > 1_000);
+            if length <= 1_000 || large % LOST != 0 {
+                let _ = boats.send((Instant::now() + LATE, buffer[..length].to_vec()));
+            }
+        }
+    });
+    tokio::spawn(async move {
+        while let Some((at, datagram)) = due.recv().await {
+            sleep_until(at.into()).await;
+            let whom = *whom.borrow();
+            let _ = onto.send_to(&datagram, whom).await;
+        }
+    });
+}
+
+/// The same in every request: no block shrinks by it, a bundle does.
+fn noise() -> Vec<u8> {
+    (0..1_000u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frames_are_bundled_on_a_narrow_road_and_lie_there_as_they_lay_here() {
+    let scene = Scene::new();
+    let (core, address, listening) = scene.core(0);
+    let edge = scene.edge("edge", bad_road(address).await);
+    let noise = noise();
+    for n in 1..=200 {
+        let rest = if n % 3 == 0 { Vec::new() } else { vec![n as u8; 2_000] };
+        edge.offer(Signal::Logs, n, [noise.clone(), rest].concat()).await;
+    }
+    let threads = edge.send();
+    until("the edge has crossed off everything", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    let (there, here) = (core.frames(Signal::Logs), edge.frames(Signal::Logs));
+    assert_eq!(essence(&there), essence(&here));
+    assert!([Codec::Raw, Codec::Lz4].iter().all(|codec| there.iter().any(|f| f.codec == *codec)));
+    let (ledger, bundled) = (edge.ledger(Signal::Logs), edge.telemetry.edges().bundled_by("edge/core", Signal::Logs));
+    assert!(ledger.sent == 20_100 && bundled > 0, "{bundled} of {} records were bundled", ledger.sent);
+    edge.end(threads).await;
+    core.end(Vec::new()).await;
+    listening.await.expect("it ends well");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
+    let scene = Scene::new();
+    let (core, address, _listening) = scene.core(0);
+    let stranger = scene.knock(&scene.pair("mine"), address, start(1)).await;
+    let frame = |seq: u64| {
+        let payload = format!("letter {seq}").into_bytes();
+        // It lay pressed there, and is not worth it here.
+        let slip = Slip { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Lz4, hops: 0, done: 0 };
+        [Message::Frame(slip).bytes(payload.len()), payload].concat()
+    };
+    let bundle = |content: &[u8], says: usize| {
+        let pressed = zstd::bulk::compress(content, 1).expect("it has room");
+        [Message::Bundle(Bundle { content: says as u32 }).bytes(pressed.len()), pressed].concat()
+    };
+    let (good, jump, cut) = ([frame(7), frame(8)].concat(), [frame(9), frame(11)].concat(), frame(10));
+    let cases = [
+        (7, bundle(&good, good.len()), 9, None),
+        (9, bundle(&jump, jump.len()), 10, Some(Reason::Order)),
+        (10, bundle(&cut, cut.len() - 1), 10, Some(Reason::Malformed)),
+        (10, bundle(&cut[..cut.len() - 1], cut.len() - 1), 10, Some(Reason::Malformed)),
+    ];
+    for (next, bytes, held, wrong) in cases {
+        let (mut out, inbox): (_, Inbox<_>) = stranger.stream(start(1), next).await;
+        out.write_all(&bytes).await.expect("room");
+        out.finish().expect("it is open");
+        let said = answers(inbox).await;
+        let refused = said
+            .iter()
+            .find_map(|m| if let Message::Refused(Refused { reason, .. }) = m { Some(*reason) } else { None });
+        let durable = said
+            .iter()
+            .filter_map(|m| if let Message::Durable(Durable { upto }) = m { Some(*upto) } else { None })
+            .max();
+        assert_eq!((durable.unwrap_or(next), refused), (held, wrong), "{said:?}");
+    }
+    let there: Vec<(Codec, Vec<u8>)> =
+        core.frames(Signal::Logs).iter().map(|f| (f.codec, f.payload.to_vec())).collect();
+    assert_eq!(there, [7, 8, 9].map(|seq| (Codec::Raw, format!("letter {seq}").into_bytes())));
+    core.end(Vec::new()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
+    let scene = Scene::new();
+    let played = scene.played("old");
+    let edge = scene.edge("edge", bad_road(played.local_addr().expect("it is bound")).await);
+    // Enough for many more bundles behind the first one.
+    for _ in 0..400 {
+        edge.offer(Signal::Logs, 1, noise()).await;
+    }
+    let core = tokio::spawn(async move {
+        let connection = played.accept().await.expect("it is open").await.expect("an edge comes");
+        let (_control, mut bundles) = (welcome(&connection, 1 << 20).await, 0);
+        while let Ok((mut out, from)) = connection.accept_bi().await {
+            let mut inbox = Inbox::new(from, Some(Budget::new(4 << 20)));
+            while let Ok(Some(arrived)) = inbox.next().await {
+                let Message::Frame(slip) = arrived.message else {
+                    if !matches!(arrived.message, Message::Bundle(_)) {
+                        continue;
+                    }
+                    bundles += 1;
+                    let no = Refused { reason: Reason::Malformed, after_ms: 0, at: 0, why: "what is this?".into() };
+                    let _ = out.write_all(&Message::Refused(no).bytes(0)).await;
+                    break;
+                };
+                let _ = out.write_all(&Message::Durable(Durable { upto: slip.seq + 1 }).bytes(0)).await;
+            }
+        }
+        bundles
+    });
+    let threads = edge.send();
+    until("the edge has crossed off everything", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    assert_eq!(edge.ledger(Signal::Logs).sent, 400);
+    edge.end(threads).await;
+    assert_eq!(core.await.expect("it ends with its edge"), 1, "bundles that were tried");
+}

@@ -1,0 +1,127 @@
+//! QUIC as both ends of the hop use it: small windows, few streams, no early data, no change of address.
+//!
+//! Like the rules of a narrow lift: so many at once, so much weight, and the doors do not wait for ever. The library's own defaults are
+//! made for browsers; here each of them is a limit on what a stranger, or an edge gone wrong, can make us hold.
+//!
+//! A core that was restarted tells its edges so at once: the key of its "I do not know this connection" comes from its TLS key, which
+//! outlives the process. Weakness: an edge that changes its address must connect anew, after [`SILENCE_MAX`].
+
+use config::Congestion;
+use quinn::congestion::{BbrConfig, CubicConfig};
+use quinn::crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig};
+use quinn::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, ServerConfig, TransportConfig, VarInt};
+use ring::hmac;
+use ring::rand::{SecureRandom, SystemRandom};
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A connection on which nothing was heard for this long is over.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// So the edge speaks at least this often.
+const KEEP_ALIVE: Duration = Duration::from_secs(3);
+/// One stream a signal, one for control, and room for streams that are just ending.
+pub(super) const STREAMS_MAX: u32 = 8;
+/// What one stream, and one connection, may have on the road before somebody reads it. Unit: bytes.
+const STREAM_WINDOW: u32 = 4 << 20;
+pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
+/// The same for answers, which are a few bytes each.
+const ANSWERS_WINDOW: u32 = 64 << 10;
+/// What an edge hands to the connection before it reads more from its log. Unit: bytes.
+const SEND_WINDOW: u64 = 8 << 20;
+/// Handshakes that may wait, and what may be buffered for them.
+const PENDING_MAX: usize = 256;
+const PENDING_BYTES: u64 = 16 << 10;
+const PENDING_BYTES_TOTAL: u64 = 1 << 20;
+/// Asked of the kernel for each socket; it gives what `net.core.rmem_max` and `wmem_max` allow. Unit: bytes.
+const SOCKET_BYTES: usize = 4 << 20;
+const CONNECTION_ID_BYTES: usize = 8;
+
+fn common() -> TransportConfig {
+    let mut transport = TransportConfig::default();
+    transport
+        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .datagram_receive_buffer_size(None)
+        .max_idle_timeout(SILENCE_MAX.try_into().ok())
+        .allow_spin(false);
+    transport
+}
+
+/// For the core. Errors: the TLS configuration has no suite that QUIC can begin with.
+pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoInitialCipherSuite> {
+    let mut transport = common();
+    transport
+        .max_concurrent_bidi_streams(VarInt::from_u32(STREAMS_MAX))
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
+        .send_window(ANSWERS_WINDOW.into());
+    // Early data is off: rustls gives out no ticket for it unless told to (`max_early_data_size` is 0).
+    let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
+    config
+        .transport_config(Arc::new(transport))
+        .migration(false)
+        .max_incoming(PENDING_MAX)
+        .incoming_buffer_size(PENDING_BYTES)
+        .incoming_buffer_size_total(PENDING_BYTES_TOTAL);
+    Ok(config)
+}
+
+/// For the edge, which sends all that is large.
+pub(super) fn client(tls: rustls::ClientConfig, congestion: Congestion) -> Result<ClientConfig, NoInitialCipherSuite> {
+    let mut transport = common();
+    transport
+        .max_concurrent_bidi_streams(VarInt::from_u32(0))
+        .stream_receive_window(VarInt::from_u32(ANSWERS_WINDOW))
+        .receive_window(VarInt::from_u32(ANSWERS_WINDOW * STREAMS_MAX))
+        .send_window(SEND_WINDOW)
+        .keep_alive_interval(Some(KEEP_ALIVE))
+        .congestion_controller_factory(match congestion {
+            Congestion::Cubic => Arc::new(CubicConfig::default()),
+            Congestion::Bbr => Arc::new(BbrConfig::default()),
+        });
+    let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(Arc::new(tls))?));
+    config.transport_config(Arc::new(transport));
+    Ok(config)
+}
+
+/// Random names for connections. Unlike the library's own they are not signed with a key of this process, so that the next process
+/// answers to them.
+struct RandomIds(SystemRandom);
+
+impl ConnectionIdGenerator for RandomIds {
+    fn generate_cid(&mut self) -> ConnectionId {
+        let mut id = [0; CONNECTION_ID_BYTES];
+        if self.0.fill(&mut id).is_err() {
+            // A name that can be guessed is worth less than none, and still tells connections apart.
+            fastrand::fill(&mut id);
+        }
+        ConnectionId::new(&id)
+    }
+
+    fn cid_len(&self) -> usize {
+        CONNECTION_ID_BYTES
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
+}
+
+/// The endpoint of a core. `secret`: the bytes of its private key's file.
+pub(super) fn listening(secret: &[u8]) -> EndpointConfig {
+    let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"bulkhead hop: stateless reset");
+    let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref())));
+    config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
+    config
+}
+
+/// A UDP socket with as much room as the kernel gives: at its default a burst of one stream is lost.
+pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
+    use nix::sys::socket::{setsockopt, sockopt};
+    let socket = UdpSocket::bind(address)?;
+    // Less room is slower, not wrong.
+    let _ = setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BYTES);
+    let _ = setsockopt(&socket, sockopt::SndBuf, &SOCKET_BYTES);
+    Ok(socket)
+}

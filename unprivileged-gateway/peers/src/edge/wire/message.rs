@@ -1,0 +1,269 @@
+//! What an edge and its core say to each other, and what each word of it means. Who says what when is drawn in `docs/wire.md`.
+//!
+//! Like the phrase book of two harbour masters: a dozen sentences, each with its blanks. Numbers behind a `=` are what [`super::bytes`]
+//! writes for a choice; they are never given to another one.
+//!
+//! Weakness: a sentence that is right says nothing about who sent it; certificates do that.
+
+use wal::{Codec, Epoch, NodeId};
+
+/// Version of everything below; both sides say theirs first.
+pub const VERSION: u16 = 1;
+/// Gateways that a record may pass. Two that send to each other would otherwise carry it round for ever.
+pub const HOPS_MAX: u8 = 4;
+/// Most that a bundle may hold once it is open. Unit: bytes.
+pub const BUNDLE_BYTES_MAX: usize = 4 << 20;
+/// The most that one byte of a bundle may become, as with an LZ4 block.
+pub const BUNDLE_RATIO_MAX: usize = 255;
+/// Destinations that a signal of a member that leaves may have: one bit each in [`Frame::done`].
+pub const WAITING_MAX: usize = wal::OWED_MAX;
+/// Stands for the quarantine where a signal is named: of a member whose disk ends with it.
+pub const QUARANTINE: u8 = 4;
+
+/// Everything that is said.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    Hello(Hello),
+    Welcome(Welcome),
+    Leaving(Leaving),
+    Refused(Refused),
+    Begin(Begin),
+    /// Its payload follows.
+    Frame(Frame),
+    Gap(Gap),
+    Durable(Durable),
+    /// The next ones belong to a cluster, where one member leaves and another takes what it still holds.
+    Pledge(Pledge),
+    Waiting(Waiting),
+    Held(Held),
+    Remains(Remains),
+    /// Frames that travel pressed together follow (`bundle.rs`).
+    Bundle(Bundle),
+}
+
+/// The edge, once, on the first stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hello {
+    pub version: u16,
+    pub node: NodeId,
+    /// Of this start.
+    pub epoch: Epoch,
+    /// Shown to people.
+    pub name: String,
+}
+
+/// The core's answer to Hello.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Welcome {
+    pub version: u16,
+    pub node: NodeId,
+    pub name: String,
+    /// The most that a bundle for this core may hold; 0: it takes none. Unit: bytes.
+    pub bundles: u32,
+}
+
+/// The core is about to close: it reads no more, and acknowledges what it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leaving {
+    /// The connection is old: come back.
+    Aged,
+    /// The core ends: go to another one, if there is another.
+    Draining,
+}
+
+/// Why not, and when to ask again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refused {
+    pub reason: Reason,
+    pub after_ms: u32,
+    /// For [`Reason::Unfit`]: the frame that will never be taken.
+    pub at: u64,
+    pub why: String,
+}
+
+/// What kind of no.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Reason {
+    /// Another version of this protocol.
+    Version = 1,
+    /// The node belongs to a certificate with another name.
+    Name = 2,
+    /// The node is connected from elsewhere.
+    InUse = 3,
+    /// The log has no room.
+    Full = 4,
+    /// The log takes nothing at the moment.
+    Unavailable = 5,
+    /// Nothing here takes this signal.
+    Unserved = 6,
+    /// This one frame, for good.
+    Unfit = 7,
+    /// A number is missing, or came twice.
+    Order = 8,
+    /// Not the protocol.
+    Malformed = 9,
+    /// As many connections as there may be.
+    Crowded = 10,
+    /// The other side does not know the cluster's key.
+    Key = 11,
+    /// The other side sends elsewhere than we do.
+    Rules = 12,
+}
+
+/// Opens a stream: one signal, one start of the edge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Begin {
+    /// In the order of `model::signal::Signal::ALL`; or [`QUARANTINE`], between members.
+    pub signal: u8,
+    /// Whose numbers follow.
+    pub epoch: Epoch,
+    /// The edge's synced cursor: nothing below it will ever come again.
+    pub first: u64,
+    /// Where this stream goes on: what lies between `first` and here was acknowledged, by whichever core.
+    pub next: u64,
+    /// Behind the newest number that the edge has given.
+    pub last: u64,
+}
+
+/// A frame as it lies on the edge's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Frame {
+    pub seq: u64,
+    pub items: u32,
+    pub raw_len: u32,
+    pub codec: Codec,
+    /// Gateways it has passed, the sender not counted.
+    pub hops: u8,
+    /// Of the destinations that were named in front of the frames, in their order, those that need this one no more.
+    pub done: u64,
+}
+
+/// Numbers that the edge will not supply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub from: u64,
+    pub to: u64,
+    /// Records in them, as far as that is known.
+    pub records: u64,
+    pub cause: Cause,
+}
+
+/// Why numbers are missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Cause {
+    /// The edge's disk has damaged or lost them.
+    Damaged = 1,
+    /// They were never given to a frame that anybody holds.
+    Unused = 2,
+    /// This destination does not get them, by the operator's choice.
+    Excluded = 3,
+    /// They lie in the edge's quarantine.
+    Quarantined = 4,
+    /// Everybody has them.
+    Delivered = 5,
+}
+
+/// Everything below this number is synced at the core, or declared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Durable {
+    pub upto: u64,
+}
+
+/// Both sides, behind Hello and Welcome: we belong to the same cluster, and send to the same places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pledge {
+    pub proof: [u8; 32],
+    /// Of `send`.
+    pub rules: u64,
+}
+
+/// A destination for which frames may be waiting; one message each, in front of the first frame.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waiting {
+    /// "kind/name".
+    pub id: String,
+    /// No other follows.
+    pub last: bool,
+}
+
+/// What the other one has of a signal: everything below this number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Held {
+    pub signal: u8,
+    pub upto: u64,
+}
+
+/// What a member leaves on its volume because nobody could take it in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Remains {
+    pub records: u64,
+    pub bytes: u64,
+    /// Which life of the member this is: the `incarnation` of its card.
+    pub life: u64,
+}
+
+/// Several frames, pressed as one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bundle {
+    /// Bytes that it holds once it is open.
+    pub content: u32,
+}
+
+impl Bundle {
+    /// Whether so many bytes may become what it says.
+    pub fn is_likely(self, bulk: usize) -> bool {
+        self.content as usize <= BUNDLE_BYTES_MAX.min(bulk.saturating_mul(BUNDLE_RATIO_MAX))
+    }
+}
+
+impl Reason {
+    pub const ALL: [Reason; 12] = [
+        Reason::Version,
+        Reason::Name,
+        Reason::InUse,
+        Reason::Full,
+        Reason::Unavailable,
+        Reason::Unserved,
+        Reason::Unfit,
+        Reason::Order,
+        Reason::Malformed,
+        Reason::Crowded,
+        Reason::Key,
+        Reason::Rules,
+    ];
+
+    /// As a metric label.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Reason::Version => "version",
+            Reason::Name => "name",
+            Reason::InUse => "in_use",
+            Reason::Full => "full",
+            Reason::Unavailable => "unavailable",
+            Reason::Unserved => "unserved",
+            Reason::Unfit => "unfit",
+            Reason::Order => "order",
+            Reason::Malformed => "malformed",
+            Reason::Crowded => "crowded",
+            Reason::Key => "key",
+            Reason::Rules => "rules",
+        }
+    }
+}
+
+impl Cause {
+    pub const ALL: [Cause; 5] = [Cause::Damaged, Cause::Unused, Cause::Excluded, Cause::Quarantined, Cause::Delivered];
+
+    /// As a metric label, and in the log's record of the gap.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Cause::Damaged => "damaged",
+            Cause::Unused => "unused",
+            Cause::Excluded => "excluded",
+            Cause::Quarantined => "quarantined",
+            Cause::Delivered => "delivered",
+        }
+    }
+}

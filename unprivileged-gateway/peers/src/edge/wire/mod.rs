@@ -1,0 +1,12 @@
+//! The form that an edge and its core fill in: [`message`] is what can be said, [`bytes`] how it is written. Neither knows a socket.
+
+pub mod bytes;
+mod message;
+
+pub use bytes::{BODY_BYTES_MAX, HEAD_BYTES, Head};
+pub use message::*;
+
+/// The protocol's name in the TLS handshake.
+pub const ALPN: &[u8] = b"bulkhead-hop/1";
+/// The same between members of a cluster, of which one leaves.
+pub const HAND_OVER_ALPN: &[u8] = b"bulkhead-hand-over/1";

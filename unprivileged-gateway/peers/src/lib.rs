@@ -1,0 +1,5 @@
+//! TODO
+
+pub mod cluster;
+pub mod edge;
+pub mod leave;

@@ -1,0 +1,331 @@
+//! Who is behind an address: pods by IP, uid, container id and name.
+//!
+//! Like a hotel's key board: every key hangs under one room, and whoever moves in takes the keys of whoever left. A key is kept as a
+//! 64-bit hash with a number of a room; the room itself says whether it is the right one, so ten thousand pods cost about a MiB beside
+//! the objects, which the watch shares with us. A guest who has left stays on the board for a while, since his last letters come after
+//! him; a key that the next guest has taken is the next guest's at once.
+//!
+//! Weakness: two keys with one hash (chance one in 10^10 for ten thousand pods, and nobody can aim at it) hide one another.
+
+pub mod object;
+
+use crate::object::{Container, Meta, Pod};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// How long a deleted pod is still found: its last spans, and log files that are read late.
+const KEPT: Duration = Duration::from_secs(600);
+/// How long a start waits for the first list of pods: a gateway is ready within this time, list or not.
+const FIRST_LIST: Duration = Duration::from_secs(2);
+/// Deleted pods that are still found, at most; the oldest go first.
+const KEPT_MAX: usize = 4_096;
+
+/// The index. Cheap to clone; all clones are the same one. Without a watch that feeds it, it is empty and costs one load to ask.
+#[derive(Clone, Default)]
+pub struct Pods(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// Something was put in, ever.
+    any: AtomicBool,
+    /// The first list is on its way; see [`Pods::expect`].
+    expected: AtomicBool,
+    expected_until: OnceLock<tokio::time::Instant>,
+    /// Changes arrive: it is worth waiting for a pod.
+    watched: AtomicBool,
+    index: RwLock<Index>,
+    changes: watch::Sender<()>,
+}
+
+impl Pods {
+    /// A pod appeared or changed.
+    pub fn put(&self, pod: Arc<Pod>) {
+        self.change(|index, now| index.put(pod, now));
+    }
+
+    /// A pod was deleted. It stays findable for [`KEPT`].
+    pub fn remove(&self, uid: &str) {
+        self.change(|index, now| index.remove(uid, now));
+    }
+
+    /// A watch begins. Until its first list is in, but for [`FIRST_LIST`] at most, what comes in waits to be named.
+    pub fn expect(&self) {
+        self.0.expected_until.get_or_init(|| tokio::time::Instant::now() + FIRST_LIST);
+        self.0.expected.store(true, Relaxed);
+    }
+
+    /// Whether the first list is still waited for.
+    pub fn is_expected(&self) -> bool {
+        self.0.expected.load(Relaxed) && {
+            let waits = self.0.expected_until.get().is_some_and(|until| tokio::time::Instant::now() < *until);
+            if !waits {
+                self.0.expected.store(false, Relaxed);
+            }
+            waits
+        }
+    }
+
+    /// Returns at once, except while the first list is waited for.
+    pub async fn listed(&self) {
+        let mut changes = self.changes();
+        while self.is_expected() {
+            let until = self.0.expected_until.get().copied().unwrap_or_else(tokio::time::Instant::now);
+            let _ = tokio::time::timeout_at(until, changes.changed()).await;
+        }
+    }
+
+    /// These are all pods there are: after a start, and whenever the watch had to begin anew.
+    pub fn replace_all(&self, pods: Vec<Arc<Pod>>) {
+        self.0.watched.store(true, Relaxed);
+        self.change(|index, now| index.replace_all(pods, now));
+        self.0.expected.store(false, Relaxed);
+        self.0.changes.send_replace(());
+    }
+
+    /// The watch works, or it does not: then nobody waits for a pod that is not here yet.
+    pub fn watched(&self, works: bool) {
+        self.0.watched.store(works, Relaxed);
+        if !works {
+            self.0.expected.store(false, Relaxed);
+        }
+        self.0.changes.send_replace(());
+    }
+
+    /// Whether a pod that is not here yet may come soon.
+    pub fn is_watched(&self) -> bool {
+        self.0.watched.load(Relaxed)
+    }
+
+    /// False as long as there is nothing to be found.
+    pub fn is_fed(&self) -> bool {
+        self.0.any.load(Relaxed)
+    }
+
+    /// Changes whenever the index does.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.0.changes.subscribe()
+    }
+
+    /// The pod that has this address. Pods in their node's network are never found by it: the address is everybody's.
+    pub fn by_ip(&self, ip: IpAddr) -> Option<Arc<Pod>> {
+        self.find(&Key::Ip(ip.to_canonical()))
+    }
+
+    /// By the API object's uid, or by the hash under which the logs of a static pod lie.
+    pub fn by_uid(&self, uid: &str) -> Option<Arc<Pod>> {
+        self.find(&Key::Uid(uid))
+    }
+
+    /// `0123...` or `containerd://0123...`.
+    pub fn by_container(&self, id: &str) -> Option<Arc<Pod>> {
+        self.find(&Key::Container(bare(id)))
+    }
+
+    pub fn by_name(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
+        self.find(&Key::Name(namespace, name))
+    }
+
+    /// What runs containers on a node (`containerd`), as any container of it told.
+    pub fn runtime_of(&self, node: &str) -> Option<Arc<str>> {
+        self.read().runtimes.get(node).cloned()
+    }
+
+    fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
+        if !self.is_fed() {
+            return None;
+        }
+        self.read().find(key)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Index, Instant)) {
+        let mut index: RwLockWriteGuard<'_, Index> = self.0.index.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut index, Instant::now());
+        drop(index);
+        self.0.any.store(true, Relaxed);
+        self.0.changes.send_replace(());
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Index> {
+        self.0.index.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A container's id without the name of its runtime.
+pub fn bare(id: &str) -> &str {
+    id.rsplit_once("://").map_or(id, |(_, id)| id)
+}
+
+/// What a pod is found by.
+#[derive(Clone, Copy, Hash)]
+enum Key<'a> {
+    Ip(IpAddr),
+    Uid(&'a str),
+    Container(&'a str),
+    Name(&'a str, &'a str),
+}
+
+impl Key<'_> {
+    fn is_of(&self, pod: &Pod) -> bool {
+        match *self {
+            Key::Ip(ip) => !pod.host_network && pod.ips.iter().any(|own| own.to_canonical() == ip),
+            Key::Uid(uid) => pod.meta.uid == uid || pod.mirror.as_deref() == Some(uid),
+            Key::Container(id) => pod.containers.iter().any(|c| bare(&c.id) == id),
+            Key::Name(namespace, name) => *pod.meta.key.namespace == *namespace && *pod.meta.key.name == *name,
+        }
+    }
+}
+
+/// All keys of a pod.
+fn keys(pod: &Pod) -> impl Iterator<Item = Key<'_>> {
+    let ips = pod.ips.iter().filter(|_| !pod.host_network).map(|ip| Key::Ip(ip.to_canonical()));
+    let uids = [Some(pod.meta.uid.as_str()), pod.mirror.as_deref()].into_iter().flatten().map(Key::Uid);
+    let containers = pod.containers.iter().filter(|c| !c.id.is_empty()).map(|c| Key::Container(bare(&c.id)));
+    ips.chain(uids).chain(containers).chain([Key::Name(&pod.meta.key.namespace, &pod.meta.key.name)])
+}
+
+/// It will not send again, though its status still shows an address.
+fn is_over(pod: &Pod) -> bool {
+    matches!(pod.phase.as_str(), "Succeeded" | "Failed")
+}
+
+struct Room {
+    pod: Arc<Pod>,
+    /// Since when it is deleted.
+    gone: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Index {
+    seed: RandomState,
+    rooms: Vec<Option<Room>>,
+    free: Vec<u32>,
+    by_key: HashMap<u64, u32>,
+    /// Deleted pods in the order of their deletion; one that came back is still in here, and passed over.
+    gone: VecDeque<(Instant, u32)>,
+    runtimes: HashMap<Arc<str>, Arc<str>>,
+}
+
+impl Index {
+    fn room(&self, at: u32) -> Option<&Room> {
+        self.rooms.get(at as usize)?.as_ref()
+    }
+
+    fn find(&self, key: &Key<'_>) -> Option<Arc<Pod>> {
+        let room = self.room(*self.by_key.get(&self.seed.hash_one(key))?)?;
+        let is_here = room.gone.is_none_or(|since| since.elapsed() < KEPT);
+        (is_here && key.is_of(&room.pod)).then(|| room.pod.clone())
+    }
+
+    fn put(&mut self, pod: Arc<Pod>, now: Instant) {
+        self.expire(now);
+        self.note_runtime(&pod);
+        let known = self.by_key.get(&self.seed.hash_one(Key::Uid(&pod.meta.uid))).copied();
+        let known =
+            known.and_then(|at| Some((at, self.room(at)?))).filter(|(_, room)| room.pod.meta.uid == pod.meta.uid);
+        let (at, before) = match known {
+            Some((_, room)) if room.gone.is_none() && room.pod == pod => return,
+            Some((at, room)) => (at, Some(room.pod.clone())),
+            None => (self.free.pop().unwrap_or(self.rooms.len() as u32), None),
+        };
+        let room = Some(Room { pod: pod.clone(), gone: None });
+        match self.rooms.get_mut(at as usize) {
+            Some(place) => *place = room,
+            None => self.rooms.push(room),
+        }
+        if let Some(before) = &before {
+            self.give_back(at, before, |key| !key.is_of(&pod));
+        }
+        for key in keys(&pod) {
+            let hash = self.seed.hash_one(key);
+            let holder = self.by_key.get(&hash).and_then(|&holder| self.room(holder));
+            let may = holder.is_none_or(|holder| {
+                // Whoever got an address last has it: a change in another field does not win it back.
+                let is_new = before.as_ref().is_none_or(|before| !key.is_of(before));
+                holder.gone.is_some() || is_over(&holder.pod) || is_new && !is_over(&pod)
+            });
+            if may {
+                self.by_key.insert(hash, at);
+            }
+        }
+    }
+
+    fn remove(&mut self, uid: &str, now: Instant) {
+        self.expire(now);
+        let Some(&at) = self.by_key.get(&self.seed.hash_one(Key::Uid(uid))) else { return };
+        if let Some(Some(room)) = self.rooms.get_mut(at as usize)
+            && room.pod.meta.uid == uid
+            && room.gone.is_none()
+        {
+            room.gone = Some(now);
+            self.gone.push_back((now, at));
+        }
+    }
+
+    fn replace_all(&mut self, mut pods: Vec<Arc<Pod>>, now: Instant) {
+        self.runtimes.clear(); // nodes come and go as well
+        let uids: HashSet<&str> = pods.iter().map(|pod| pod.meta.uid.as_str()).collect();
+        let living = self.rooms.iter().flatten().filter(|room| room.gone.is_none());
+        let missing: Vec<Arc<Pod>> =
+            living.filter(|room| !uids.contains(room.pod.meta.uid.as_str())).map(|room| room.pod.clone()).collect();
+        missing.iter().for_each(|pod| self.remove(&pod.meta.uid, now));
+        // Of two that show the same address the younger one has it.
+        pods.sort_by(|a, b| (!is_over(a), &a.started).cmp(&(!is_over(b), &b.started)));
+        pods.into_iter().for_each(|pod| self.put(pod, now));
+    }
+
+    /// Forgets whoever has been gone for long enough.
+    fn expire(&mut self, now: Instant) {
+        while let Some(&(since, at)) = self.gone.front()
+            && (self.gone.len() > KEPT_MAX || now.saturating_duration_since(since) >= KEPT)
+        {
+            self.gone.pop_front();
+            let Some(place) = self.rooms.get_mut(at as usize) else { continue };
+            if let Some(room) = place.take_if(|room| room.gone == Some(since)) {
+                self.give_back(at, &room.pod, |_| true);
+                self.free.push(at);
+            }
+        }
+    }
+
+    /// Takes those keys of a pod off the board that still hang under its room.
+    fn give_back(&mut self, at: u32, pod: &Pod, which: impl Fn(&Key<'_>) -> bool) {
+        for key in keys(pod).filter(which) {
+            let hash = self.seed.hash_one(key);
+            if self.by_key.get(&hash) == Some(&at) {
+                self.by_key.remove(&hash);
+            }
+        }
+    }
+
+    fn note_runtime(&mut self, pod: &Pod) {
+        let runtime = pod.containers.iter().find_map(|c| c.id.split_once("://")).map(|(runtime, _)| runtime);
+        if let Some(runtime) = runtime
+            && self.runtimes.get(&pod.node).is_none_or(|known| **known != *runtime)
+        {
+            self.runtimes.insert(pod.node.clone(), runtime.into());
+        }
+    }
+}
+
+/// For tests: a running pod `shop/cart-UID` on node `n1` with one container, `web`.
+pub fn sample(uid: &str, ip: &str) -> Pod {
+    let key = object::Key { namespace: "shop".into(), name: format!("cart-{uid}").into() };
+    let container = Container { name: "web".into(), id: format!("containerd://c-{uid}"), ..Container::default() };
+    Pod {
+        meta: Meta { key, uid: uid.into(), ..Meta::default() },
+        node: "n1".into(),
+        ips: ip.parse().into_iter().collect(),
+        phase: "Running".into(),
+        containers: vec![container],
+        ..Pod::default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+use super::*;
+use crate::sample as pod;
+
+const LATER: Duration = Duration::from_secs(1);
+
+fn who(found: Option<Arc<Pod>>) -> Option<String> {
+    found.map(|pod| pod.meta.uid.clone())
+}
+
+fn at(index: &Index, ip: &str) -> Option<String> {
+    who(index.find(&Key::Ip(ip.parse().unwrap())))
+}
+
+#[test]
+fn a_pod_is_found_by_everything_that_names_it() {
+    let pods = Pods::default();
+    assert!(!pods.is_fed() && !pods.is_watched() && pods.by_uid("a").is_none());
+    pods.replace_all(vec![Arc::new(pod("a", "10.0.0.1"))]);
+    assert!(pods.is_fed() && pods.is_watched());
+    let found = [
+        pods.by_ip("10.0.0.1".parse().unwrap()),
+        pods.by_ip("::ffff:10.0.0.1".parse().unwrap()),
+        pods.by_uid("a"),
+        pods.by_container("c-a"),
+        pods.by_container("containerd://c-a"),
+        pods.by_name("shop", "cart-a"),
+    ];
+    assert_eq!(found.map(who), [const { "a" }; 6].map(|uid| Some(uid.to_owned())));
+    assert_eq!(pods.runtime_of("n1").as_deref(), Some("containerd"));
+    let nobody = [pods.by_uid(""), pods.by_container("c"), pods.by_name("cart-a", "shop"), pods.by_uid("c-a")];
+    assert_eq!(nobody.map(who), [const { None }; 4]);
+}
+
+#[test]
+fn a_pod_in_its_nodes_network_is_not_found_by_the_nodes_address() {
+    let pods = Pods::default();
+    pods.put(Arc::new(Pod { host_network: true, ..pod("a", "192.168.0.1") }));
+    assert_eq!(who(pods.by_ip("192.168.0.1".parse().unwrap())), None);
+    assert!(pods.by_uid("a").is_some());
+}
+
+#[test]
+fn a_static_pod_is_found_by_the_hash_in_its_logs_path() {
+    let pods = Pods::default();
+    pods.put(Arc::new(Pod { mirror: Some("0123abcd".into()), ..pod("a", "10.0.0.1") }));
+    assert_eq!(who(pods.by_uid("0123abcd")).as_deref(), Some("a"));
+    assert_eq!(who(pods.by_uid("a")).as_deref(), Some("a"));
+}
+
+#[test]
+fn a_deleted_pod_is_found_for_a_while_and_its_address_goes_to_the_next_at_once() {
+    let (mut index, now) = (Index::default(), Instant::now());
+    index.put(Arc::new(pod("a", "10.0.0.1")), now);
+    index.remove("a", now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("a"), "its last spans come after its end");
+    index.put(Arc::new(pod("b", "10.0.0.1")), now + LATER);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"));
+    assert_eq!(who(index.find(&Key::Uid("a"))).as_deref(), Some("a"), "the rest of its keys is its own");
+    index.put(Arc::new(pod("c", "10.0.0.3")), now + KEPT);
+    assert_eq!(who(index.find(&Key::Uid("a"))), None);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("b"), "the old one takes nothing with it");
+    assert_eq!(index.rooms.len(), 2, "the room is let again");
+}
+
+#[test]
+fn an_address_is_whose_it_became_last_whatever_else_changes() {
+    let (mut index, now) = (Index::default(), Instant::now());
+    index.put(Arc::new(pod("old", "10.0.0.1")), now);
+    index.put(Arc::new(pod("new", "10.0.0.1")), now);
+    index.put(Arc::new(Pod { ready: Some(false), ..pod("old", "10.0.0.1") }), now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"));
+    index.put(Arc::new(Pod { phase: "Succeeded".into(), ..pod("new", "10.0.0.1") }), now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"), "nobody else has asked for it");
+    index.put(Arc::new(pod("old", "10.0.0.1")), now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"));
+    index.put(Arc::new(Pod { phase: "Failed".into(), ..pod("late", "10.0.0.1") }), now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"), "one that is over takes nothing from one that runs");
+    index.put(Arc::new(pod("old", "10.0.0.9")), now);
+    assert_eq!(at(&index, "10.0.0.1"), None, "it has moved");
+}
+
+#[test]
+fn a_new_list_buries_whoever_is_not_on_it() {
+    let (mut index, now) = (Index::default(), Instant::now());
+    let started = |uid, at: &str| Pod { started: Some(at.into()), ..pod(uid, "10.0.0.1") };
+    let over = Pod { phase: "Succeeded".into(), ..started("over", "2026-01-01T00:00:09Z") };
+    let pods = [started("young", "2026-01-01T00:00:02Z"), over, started("old", "2026-01-01T00:00:01Z")];
+    index.replace_all(pods.into_iter().map(Arc::new).collect(), now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"));
+    index.replace_all(vec![Arc::new(pod("b", "10.0.0.2"))], now);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "deleted, and still findable");
+    assert_eq!(index.rooms.iter().flatten().filter(|room| room.gone.is_none()).count(), 1);
+    index.put(Arc::new(started("young", "2026-01-01T00:00:02Z")), now);
+    index.expire(now + KEPT);
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("young"), "it came back, so its deletion is forgotten");
+}
+
+#[test]
+fn a_cluster_that_makes_pods_without_end_does_not_grow_the_index() {
+    let (mut index, now) = (Index::default(), Instant::now());
+    for n in 0..3 * KEPT_MAX {
+        let uid = n.to_string();
+        index.put(Arc::new(pod(&uid, &format!("10.0.{}.{}", n / 256, n % 256))), now);
+        index.remove(&uid, now);
+    }
+    assert!(index.rooms.len() <= KEPT_MAX + 2, "{}", index.rooms.len());
+    assert!(index.by_key.len() <= 4 * (KEPT_MAX + 2), "{}", index.by_key.len());
+}

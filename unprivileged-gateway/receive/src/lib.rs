@@ -1,0 +1,5 @@
+//! TODO
+
+pub mod journal;
+pub mod otlp;
+pub mod probe;

@@ -1,0 +1,247 @@
+//! OTLP over HTTP. Answers are in the encoding of the request, with the statuses that senders know from other receivers.
+
+use super::body::{Meter, Reader};
+use super::counters::reason;
+use super::decompress::{Packing, inflate};
+use super::errors::{Fault, retry_after_seconds};
+use super::request::{Call, Shared, Taken};
+use super::{cors, ingest, json};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body::Body;
+use http_body_util::Full;
+use model::signal::Signal;
+use prost::Message;
+use std::fmt::Display;
+use std::net::IpAddr;
+use store::intake::Intake;
+use telemetry::source::Source;
+
+/// The two encodings of a request and its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Encoding {
+    Protobuf,
+    Json,
+}
+
+const PROTOBUF: &str = "application/x-protobuf";
+const JSON: &str = "application/json";
+
+fn signal_of(path: &str) -> Option<Signal> {
+    match path {
+        "/v1/logs" => Some(Signal::Logs),
+        "/v1/traces" => Some(Signal::Traces),
+        "/v1/metrics" => Some(Signal::Metrics),
+        _ => None,
+    }
+}
+
+/// Answers one request; never fails, never panics on what the peer sent.
+pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let origin =
+        request.headers().get(header::ORIGIN).filter(|origin| cors::is_listed(origin, &shared.origins)).cloned();
+    let mut response = match origin.as_ref().and_then(|_| cors::preflight(&request)) {
+        Some(response) => response,
+        None => route(shared, peer, request).await,
+    };
+    if let Some(origin) = origin {
+        cors::allow(origin, response.headers_mut());
+    }
+    response
+}
+
+async fn route<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    if request.uri().path() == ingest::PATH {
+        return ingest::answer(shared, peer, request).await;
+    }
+    let signal = signal_of(request.uri().path());
+    let mut call = Call::start(shared, Source::OtlpHttp, signal);
+    let response = match judge(shared, &request, signal, &call) {
+        Err(response) => *response,
+        Ok((signal, encoding)) => match export(shared, peer, request, signal, encoding, &mut call).await {
+            Ok(taken) => accepted(signal, encoding, taken),
+            Err(fault) => {
+                call.refused(&fault);
+                refused(&fault, encoding)
+            }
+        },
+    };
+    call.answered(response.status().as_u16());
+    response
+}
+
+/// All that can be said before the body is looked at.
+fn judge<I: Intake, B>(
+    shared: &Shared<I>,
+    request: &Request<B>,
+    signal: Option<Signal>,
+    call: &Call<'_>,
+) -> Result<(Signal, Encoding), Box<Response<Full<Bytes>>>> {
+    let signal = admit(shared, request, signal, call)?;
+    encoding_of(request.headers()).map(|encoding| (signal, encoding)).ok_or_else(|| {
+        call.refused_because(reason::UNSUPPORTED);
+        let why = "415 unsupported media type, supported: [application/json, application/x-protobuf]";
+        Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
+    })
+}
+
+/// May this sender send such a thing here?
+pub(super) fn admit<I: Intake, B>(
+    shared: &Shared<I>,
+    request: &Request<B>,
+    signal: Option<Signal>,
+    call: &Call<'_>,
+) -> Result<Signal, Box<Response<Full<Bytes>>>> {
+    let refuse = |reason, status, body| {
+        call.refused_because(reason);
+        Err(Box::new(text(status, body)))
+    };
+    if let Some(origin) = request.headers().get(header::ORIGIN)
+        && !cors::is_listed(origin, &shared.origins)
+    {
+        let why = "403 this receiver takes no data from web pages of other hosts; list the page's host in http.hosts";
+        return refuse(reason::ORIGIN, StatusCode::FORBIDDEN, why);
+    }
+    let Some(signal) = signal.filter(|signal| shared.intake.serves(*signal)) else {
+        return refuse(reason::UNSERVED, StatusCode::NOT_FOUND, "404 page not found");
+    };
+    if let Err(fault) = shared.gate.admit(request.headers()) {
+        call.refused(&fault);
+        let mut response = refused(&fault, encoding_of(request.headers()).unwrap_or(Encoding::Json));
+        if fault.http() == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(shared.gate.scheme()));
+        }
+        return Err(Box::new(response));
+    }
+    if request.method() != Method::POST {
+        let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed, supported: [POST]");
+        response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
+        call.refused_because(reason::UNSUPPORTED);
+        return Err(Box::new(response));
+    }
+    Ok(signal)
+}
+
+/// By media type alone: parameters such as a charset do not matter.
+fn encoding_of(headers: &HeaderMap) -> Option<Encoding> {
+    let kind = headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
+    let kind = kind.split(';').next()?.trim();
+    if kind.eq_ignore_ascii_case(PROTOBUF) {
+        Some(Encoding::Protobuf)
+    } else if kind.eq_ignore_ascii_case(JSON) {
+        Some(Encoding::Json)
+    } else {
+        None
+    }
+}
+
+async fn export<I, B>(
+    shared: &Shared<I>,
+    peer: IpAddr,
+    request: Request<B>,
+    signal: Signal,
+    encoding: Encoding,
+    call: &mut Call<'_>,
+) -> Result<Taken, Fault>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let max = shared.max_request;
+    let (mut body, mut meter) = body_of(shared, request, call).await?;
+    let mut repair = None;
+    if encoding == Encoding::Json {
+        let text = body.len() as u64;
+        meter.grow((text * json::GROWTH_MAX).min(max as u64)).await?;
+        let converted = json::convert(signal, &body, max)?;
+        (body, repair) = (converted.0.into(), converted.1);
+    }
+    shared.offer(Source::OtlpHttp, signal, peer, body, repair, meter).await
+}
+
+/// The whole body, unpacked, with the memory that it holds.
+pub(super) async fn body_of<I, B>(
+    shared: &Shared<I>,
+    request: Request<B>,
+    call: &mut Call<'_>,
+) -> Result<(Bytes, Meter), Fault>
+where
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let max = shared.max_request;
+    let named = request.headers().get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("?"));
+    let packing = Packing::of_http(named)?;
+    let declared = request.body().size_hint().exact();
+    if let Some(length) = declared.filter(|length| *length > max as u64) {
+        return Err(Fault::TooLarge(format!(
+            "the body is {length} bytes, at most {max} are taken; send smaller batches"
+        )));
+    }
+    let mut reader = Reader::new(request.into_body(), &shared.budget);
+    let body = reader.gather(Bytes::new(), declared.map(|length| length as usize), max).await;
+    call.wire_bytes = reader.taken;
+    let mut body = body?;
+    if let Some(packing) = packing {
+        body = inflate(packing, body, max, &mut reader.meter).await?;
+    }
+    Ok((body, reader.meter))
+}
+
+/// For those who speak neither OTLP nor gRPC: the code counts, the text is for people.
+pub(super) fn refused_as_json(fault: &Fault) -> Response<Full<Bytes>> {
+    refused(fault, Encoding::Json)
+}
+
+fn accepted(signal: Signal, encoding: Encoding, taken: Taken) -> Response<Full<Bytes>> {
+    if encoding == Encoding::Protobuf {
+        return respond(StatusCode::OK, PROTOBUF, taken.response().into());
+    }
+    let mut partial = serde_json::Map::new();
+    if taken.rejected > 0 {
+        let rejected = match signal {
+            Signal::Traces => "rejectedSpans",
+            Signal::Metrics => "rejectedDataPoints",
+            Signal::Logs | Signal::Profiles => "rejectedLogRecords",
+        };
+        // 64-bit numbers are text in the JSON form of protobuf.
+        partial.insert(rejected.into(), taken.rejected.to_string().into());
+        partial.insert("errorMessage".into(), taken.why.into());
+    }
+    let body = serde_json::json!({ "partialSuccess": partial }).to_string();
+    respond(StatusCode::OK, JSON, body.into())
+}
+
+fn refused(fault: &Fault, encoding: Encoding) -> Response<Full<Bytes>> {
+    let status = fault.rpc_status();
+    let mut response = match encoding {
+        Encoding::Protobuf => respond(fault.http(), PROTOBUF, Bytes::from(status.encode_to_vec())),
+        Encoding::Json => respond(fault.http(), JSON, Bytes::from(status.json())),
+    };
+    if let Some(wait) = fault.retry_after() {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(retry_after_seconds(wait)));
+    }
+    response
+}
+
+fn text(status: StatusCode, body: &'static str) -> Response<Full<Bytes>> {
+    respond(status, "text/plain", Bytes::from_static(body.as_bytes()))
+}
+
+pub(super) fn respond(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+}

@@ -1,0 +1,75 @@
+//! Profiles that programs push themselves: `POST /ingest`, the way of Pyroscope's own SDKs.
+//!
+//! A forwarding address. The letter is not opened: its body lies in the log as it came, with the query and the content type that say what
+//! is in it, and goes to every Pyroscope in the same words. So each format that a sender and its Pyroscope understand works, and series keep
+//! the names they always had. Weakness: what is wrong inside is said by the backend, when the sender is long gone; it lies in quarantine then.
+
+use super::errors::Fault;
+use super::http::{admit, body_of, refused_as_json, respond};
+use super::request::{Call, Shared};
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, header};
+use http_body::Body;
+use http_body_util::Full;
+use model::envelope::{CONTENT_TYPE, Kind, QUERY, Sidecar};
+use model::signal::Signal;
+use std::fmt::Display;
+use std::net::IpAddr;
+use store::intake::{Intake, Offered};
+use telemetry::now_ns;
+use telemetry::source::Source;
+
+pub(super) const PATH: &str = "/ingest";
+
+/// Answers one push: 200 once it is on the disk, which is the only success that SDKs know.
+pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let mut call = Call::start(shared, Source::OtlpHttp, Some(Signal::Profiles));
+    let response = match admit(shared, &request, Some(Signal::Profiles), &call) {
+        Err(response) => *response,
+        Ok(_) => match take(shared, peer, request, &mut call).await {
+            Ok(()) => respond(StatusCode::OK, "text/plain", Bytes::new()),
+            Err(fault) => {
+                call.refused(&fault);
+                refused_as_json(&fault)
+            }
+        },
+    };
+    call.answered(response.status().as_u16());
+    response
+}
+
+async fn take<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>, call: &mut Call<'_>) -> Result<(), Fault>
+where
+    I: Intake,
+    B: Body<Data = Bytes> + Unpin,
+    B::Error: Display,
+{
+    let query = request.uri().query().unwrap_or_default().to_owned();
+    if !query.split('&').any(|pair| pair.strip_prefix("name=").is_some_and(|name| !name.is_empty())) {
+        return Err(Fault::Malformed("no `name` in the query: it names the program and its labels".into()));
+    }
+    let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let known = vec![(QUERY.to_owned(), query), (CONTENT_TYPE.to_owned(), kind.to_owned())];
+    let (body, mut meter) = body_of(shared, request, call).await?;
+    if body.is_empty() {
+        return Ok(()); // nothing to keep
+    }
+    let length = body.len() as u64;
+    meter.shrink_to(length);
+    let sidecar = Sidecar {
+        received_at: now_ns(),
+        peer: peer.to_canonical().to_string(),
+        enrichment: known,
+        ..Sidecar::default()
+    };
+    let (signal, source) = (Signal::Profiles, Source::OtlpHttp);
+    let offered = Offered { signal, kind: Kind::Ingest, items: 1, sidecar, body: vec![body], source, origin: None };
+    shared.intake.accept(offered).await.map_err(|refusal| Fault::Refused(refusal, 1))?;
+    shared.counters.accepted(source, signal, 1, length);
+    Ok(())
+}

@@ -1,0 +1,186 @@
+//! OTLP in, over gRPC and over HTTP/1.1.
+//!
+//! Like a harbour: ships of two kinds, one customs hall. A request's bytes are let in as far as the memory budget has room
+//! ([`body`]), unpacked under a limit ([`decompress`]), translated if they are JSON ([`json`]), checked as a whole ([`request`]) and handed
+//! to the intake as they came; the answer is given once they are on the disk. Where a request waits: in the sender's window until
+//! there is room, then in the intake. Weakness: both doors share one budget, so a flood at one is felt at the other.
+
+mod auth;
+mod body;
+mod connection;
+mod cors;
+pub mod counters;
+mod decompress;
+pub mod errors;
+mod grpc;
+mod header_timeout;
+mod http;
+mod http2_preface;
+pub mod ingest;
+pub(crate) mod json;
+mod limits;
+mod request;
+
+#[cfg(test)]
+mod tests;
+
+pub use connection::{DRAIN, LAST_CALLS};
+use net::bind::BindError;
+pub use request::HEADER_BYTES_MAX;
+
+use config::Auth;
+use connection::Door;
+use counters::Counters;
+use limits::Limits;
+use net::bind::{listen, raise_limit};
+use net::tls;
+use pods::Pods;
+use request::Shared;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use store::budget::Budget;
+use store::intake::Intake;
+use telemetry::source::Source;
+use tokio::net::TcpListener;
+use tokio::sync::watch as signal;
+use tokio::task::JoinSet;
+
+/// Configuration keys of the two doors, as errors name them.
+const GRPC_KEY: &str = "receive.otlp.grpc";
+const HTTP_KEY: &str = "receive.otlp.http";
+
+/// The OTLP doors. Start with [`Otlp::bind`].
+pub struct Otlp;
+
+/// Doors that are open but not yet served: connections wait in the kernel.
+pub struct Bound {
+    doors: Vec<Door>,
+    auth: Auth,
+    origins: Vec<String>,
+    max_request: usize,
+    max_connections: usize,
+    budget: Budget,
+    counters: Arc<dyn Counters>,
+    pods: Pods,
+}
+
+/// Open listeners of earlier doors, so that an address that stays is never closed: source, address as configured, socket.
+#[derive(Clone, Default)]
+pub struct Listeners(Vec<(Source, SocketAddr, Arc<TcpListener>)>);
+
+/// The addresses really listened on; they differ from the configured ones where the port was 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LocalAddrs {
+    pub grpc: Option<SocketAddr>,
+    pub http: Option<SocketAddr>,
+}
+
+impl Otlp {
+    /// Opens the configured doors. Must run inside a tokio runtime.
+    ///
+    /// `hosts` is `http.hosts`: pages of these hosts may send. Errors: a port that is taken, a certificate that does not load, a
+    /// door off loopback without auth; the caller exits 69.
+    pub fn bind(
+        config: &config::Otlp,
+        hosts: &[String],
+        budget: Budget,
+        counters: Arc<dyn Counters>,
+    ) -> Result<Bound, BindError> {
+        Otlp::bind_again(config, hosts, budget, counters, &Listeners::default())
+    }
+
+    /// The same beside doors that are still served: `open` are their listeners, which are used again where the address stays.
+    pub fn bind_again(
+        config: &config::Otlp,
+        hosts: &[String],
+        budget: Budget,
+        counters: Arc<dyn Counters>,
+        open: &Listeners,
+    ) -> Result<Bound, BindError> {
+        if config.auth == Auth::Mtls && config.tls.as_ref().is_none_or(|tls| tls.client_ca_file.is_none()) {
+            return Err(BindError::NoClientCa);
+        }
+        let mut doors = Vec::new();
+        for (key, source, address, alpn) in [
+            (GRPC_KEY, Source::OtlpGrpc, config.grpc, &[tls::ALPN_HTTP2][..]),
+            (HTTP_KEY, Source::OtlpHttp, config.http, &[tls::ALPN_HTTP1, tls::ALPN_HTTP2]),
+        ] {
+            let Some(address) = address else { continue };
+            if config.auth == Auth::Unset && !address.ip().to_canonical().is_loopback() {
+                return Err(BindError::Unprotected { key, address });
+            }
+            let tls = config.tls.as_ref().map(|files| tls::Server::load(files, alpn)).transpose()?;
+            let known = open.0.iter().find(|(of, at, _)| (*of, *at) == (source, address));
+            let listener = match known {
+                Some((_, _, listener)) => listener.clone(),
+                None => Arc::new(listen(key, address)?),
+            };
+            doors.push(Door { listener, address, source, tls, max_age: config.max_connection_age });
+        }
+        Ok(Bound {
+            doors,
+            auth: config.auth.clone(),
+            origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
+            max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
+            // The other half of the descriptors is for the WAL, scraping and destinations.
+            max_connections: u64::from(config.max_connections).min(raise_limit() / 2) as usize,
+            budget,
+            counters,
+            pods: Pods::default(),
+        })
+    }
+}
+
+impl Bound {
+    /// Names the pods behind what comes in.
+    pub fn with_pods(self, pods: Pods) -> Bound {
+        Bound { pods, ..self }
+    }
+
+    pub fn local_addrs(&self) -> LocalAddrs {
+        let of = |source| {
+            self.doors.iter().find(|door| door.source == source).and_then(|door| door.listener.local_addr().ok())
+        };
+        LocalAddrs { grpc: of(Source::OtlpGrpc), http: of(Source::OtlpHttp) }
+    }
+
+    pub fn listeners(&self) -> Listeners {
+        Listeners(self.doors.iter().map(|door| (door.source, door.address, door.listener.clone())).collect())
+    }
+
+    /// Answers calls until `shutdown` resolves; then accepts no more, and gives calls in flight [`DRAIN`] to finish.
+    pub async fn serve<I: Intake>(self, intake: I, shutdown: impl Future<Output = ()>) {
+        let shutdown = async {
+            shutdown.await;
+            DRAIN
+        };
+        self.serve_until(intake, shutdown).await;
+    }
+
+    /// The same, where `shutdown` says how long calls in flight may take.
+    pub async fn serve_until<I: Intake>(self, intake: I, shutdown: impl Future<Output = Duration>) {
+        let limits = Limits::new(self.max_connections, self.budget.limit());
+        let shared = Arc::new(Shared {
+            intake,
+            budget: self.budget,
+            counters: self.counters,
+            gate: auth::Gate::new(self.auth),
+            pods: self.pods,
+            max_request: self.max_request,
+            origins: self.origins,
+        });
+        let (stop, stopped) = signal::channel(None);
+        let mut watchers = JoinSet::new();
+        let mut doors = JoinSet::new();
+        for door in self.doors {
+            if let Some(tls) = door.tls.clone() {
+                watchers.spawn(tls.watch());
+            }
+            doors.spawn(connection::serve(door, limits.clone(), shared.clone(), stopped.clone()));
+        }
+        let _ = stop.send(Some(shutdown.await));
+        while doors.join_next().await.is_some() {}
+    }
+}

@@ -1,0 +1,182 @@
+//! What both doors do with a request once its bytes are here: check, count, hand to the intake.
+//!
+//! Like the counter behind two entrances: whoever comes in, the parcel is weighed and stamped in the same way. Weakness: the
+//! check reads every byte on the thread that read the socket; a 16 MiB request keeps that thread for some milliseconds.
+
+use super::auth::Gate;
+use super::body::Meter;
+use super::counters::{Answered, Counters, reason};
+use super::errors::Fault;
+use bytes::Bytes;
+use model::envelope::{Kind, Sidecar};
+use model::otlp::{Repair, Request, check, repaired};
+use model::signal::Signal;
+use model::wire::{put_bytes, put_varint};
+use pods::Pods;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use store::budget::Budget;
+use store::enrich;
+use store::intake::{Intake, Offered};
+use telemetry::source::Source;
+
+/// What was taken of a request: all of it, or all but some records that no backend can store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Taken {
+    pub(super) rejected: u32,
+    pub(super) why: String,
+}
+
+/// For spans that [`model::ids`] leaves out.
+const WITHOUT_ID: &str =
+    "a span's traceId must be 32 hex digits (16 bytes) and its spanId 16 (8 bytes), neither of them zero";
+
+impl Taken {
+    /// The `Export…ServiceResponse`; its partial success has the same shape for every signal.
+    pub(super) fn response(self) -> Vec<u8> {
+        let mut partial = Vec::new();
+        if self.rejected > 0 {
+            partial.push(1 << 3);
+            put_varint(&mut partial, self.rejected.into());
+            put_bytes(&mut partial, 2, self.why.as_bytes());
+        }
+        let mut response = Vec::new();
+        put_bytes(&mut response, 1, &partial);
+        response
+    }
+}
+
+/// Headers of one request, names and values together, in bytes.
+pub const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// What every call of every connection needs.
+pub(super) struct Shared<I> {
+    pub(super) intake: I,
+    pub(super) budget: Budget,
+    pub(super) counters: Arc<dyn Counters>,
+    pub(super) gate: Gate,
+    /// Who is behind an address; empty without Kubernetes.
+    pub(super) pods: Pods,
+    /// Largest request, before and after decompression, in bytes.
+    pub(super) max_request: usize,
+    /// Hosts whose pages may send, lower case, without port.
+    pub(super) origins: Vec<String>,
+}
+
+/// One call being answered; counts itself when it ends, however it ends.
+pub(super) struct Call<'a> {
+    counters: &'a dyn Counters,
+    source: Source,
+    pub(super) signal: Option<Signal>,
+    started: Instant,
+    pub(super) wire_bytes: u64,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn start<I>(shared: &'a Shared<I>, source: Source, signal: Option<Signal>) -> Call<'a> {
+        Call { counters: &*shared.counters, source, signal, started: Instant::now(), wire_bytes: 0 }
+    }
+
+    pub(super) fn answered(&self, code: u16) {
+        let Call { source, signal, wire_bytes, .. } = *self;
+        self.counters.answered(Answered { source, signal, code, took: self.started.elapsed(), wire_bytes });
+    }
+
+    pub(super) fn refused(&self, fault: &Fault) {
+        self.counters.refused(self.source, self.signal, fault.reason(), fault.records());
+    }
+
+    pub(super) fn refused_because(&self, reason: &'static str) {
+        self.counters.refused(self.source, self.signal, reason, 1);
+    }
+}
+
+impl<I: Intake> Shared<I> {
+    /// Resolves once the request is safe on the disk. The bytes stay charged to the budget until then.
+    /// `repair`: what was done to it before it was protobuf.
+    pub(super) async fn offer(
+        &self,
+        source: Source,
+        signal: Signal,
+        peer: IpAddr,
+        bytes: Bytes,
+        repair: Option<Repair>,
+        mut meter: Meter,
+    ) -> Result<Taken, Fault> {
+        let Judged { kind, items, bytes, repair } = judge(signal, bytes, repair, self.max_request, &mut meter).await?;
+        let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
+        if items == 0 {
+            return Ok(taken); // nothing to keep: fine at once, as other receivers say it
+        }
+        let length = bytes.len() as u64;
+        meter.shrink_to(length);
+        let received_at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+        self.pods.listed().await;
+        let resources = enrich::otlp::resources(&self.pods, signal, peer, &bytes);
+        let sidecar = Sidecar { received_at, peer: peer.to_canonical().to_string(), resources, ..Sidecar::default() };
+        let offered = Offered { signal, kind, items, sidecar, body: vec![bytes], source, origin: None };
+        match self.intake.accept(offered).await {
+            Ok(()) => {
+                self.counters.accepted(source, signal, items, length);
+                Ok(taken)
+            }
+            Err(refusal) => Err(Fault::Refused(refusal, items)),
+        }
+    }
+
+    /// Counts the records that were left out, and words it for the sender.
+    fn report(&self, source: Source, signal: Signal, repair: Repair) -> Taken {
+        self.counters.repaired(source);
+        let causes =
+            [(repair.malformed, reason::MALFORMED, &*repair.first_error), (repair.without_id, reason::IDS, WITHOUT_ID)];
+        let mut why = Vec::new();
+        for (records, reason, text) in causes.into_iter().filter(|(records, ..)| *records > 0) {
+            self.counters.refused(source, Some(signal), reason, records);
+            why.push(text);
+        }
+        Taken { rejected: repair.malformed + repair.without_id, why: why.join("; ") }
+    }
+}
+
+/// A request that can be kept.
+struct Judged {
+    kind: Kind,
+    items: u32,
+    bytes: Bytes,
+    repair: Option<Repair>,
+}
+
+/// Is this an export request of its signal, and how many records does it hold? What a backend would refuse it for is repaired.
+async fn judge(
+    signal: Signal,
+    mut bytes: Bytes,
+    mut repair: Option<Repair>,
+    max: usize,
+    meter: &mut Meter,
+) -> Result<Judged, Fault> {
+    let (kind, request) = match signal {
+        Signal::Logs => (Kind::OtlpLogs, Request::Logs),
+        Signal::Traces => (Kind::OtlpTraces, Request::Traces),
+        Signal::Metrics => (Kind::OtlpMetrics, Request::Metrics),
+        Signal::Profiles => return Err(Fault::Unserved("profiles are not taken here".into())),
+    };
+    let mut checked = check(request, &bytes);
+    if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
+        meter.shrink_to(bytes.len() as u64);
+        meter.grow(bytes.len() as u64).await?;
+        if let Some(body) = repaired(request, &bytes, max, repair.get_or_insert_default()) {
+            meter.grow(body.len().saturating_sub(2 * bytes.len()) as u64).await?;
+            bytes = body.into();
+            checked = check(request, &bytes);
+        }
+    }
+    let items = checked.map_err(|error| Fault::Malformed(format!("not an OTLP request: {error}")))?.items;
+    match repair {
+        // Not one record can be read: it is something else, such as a request of another signal.
+        Some(repair) if items == 0 && repair.malformed > 0 => {
+            Err(Fault::Malformed(format!("not an OTLP request: {}", repair.first_error)))
+        }
+        repair => Ok(Judged { kind, items, bytes, repair }),
+    }
+}

@@ -1,0 +1,152 @@
+//! Keeps a connection to the probe, whatever becomes of it.
+//!
+//! Like a lamp lighter on his round: a lamp that is out is lit again, at once if it was the wind, after a longer and longer while if
+//! somebody keeps blowing it out. Weakness: a probe that speaks nonsense once a minute is asked once a minute, for ever.
+
+use super::inbox::Inbox;
+use super::session::{self, Desk, End};
+use super::status::Board;
+use config::Config;
+use model::pprof::Limits;
+use pods::Pods;
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use store::Store;
+use store::budget::Budget;
+use store::enrich::lines::{Lines, PATIENCE};
+use telemetry::Telemetry;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+
+/// Pauses after a probe that is not there: it may be starting.
+const ABSENT_FIRST: Duration = Duration::from_millis(200);
+const ABSENT_MAX: Duration = Duration::from_secs(5);
+/// Pauses after one that does not keep to the protocol.
+const BROKEN_FIRST: Duration = Duration::from_secs(1);
+const BROKEN_MAX: Duration = Duration::from_secs(60);
+/// A connection that held this long has made up for what was before.
+const GOOD_AFTER: Duration = Duration::from_secs(60);
+
+/// What the client needs.
+pub struct Setup {
+    pub socket: PathBuf,
+    pub node: String,
+    pub sources: super::files::Sources,
+    /// Length of a window of stacks as configured.
+    pub window: Option<Duration>,
+    pub store: Store,
+    pub budget: Budget,
+    pub telemetry: Telemetry,
+    /// Names for what comes; none on a bare node.
+    pub lines: Lines,
+    pub stop: watch::Receiver<bool>,
+}
+
+/// Starts the client, if the configuration expects a probe; `board` shows how it goes. Errors: a refused thread.
+pub fn start(
+    config: &Config,
+    board: &Board,
+    store: &Store,
+    budget: &Budget,
+    telemetry: &Telemetry,
+    pods: &Pods,
+    stop: &watch::Receiver<bool>,
+) -> std::io::Result<Option<JoinHandle<()>>> {
+    let Some(probe) = &config.probe else { return Ok(None) };
+    let logs = config.logs.clone().unwrap_or_default();
+    let files = logs.files.iter().map(|(name, files)| (name.clone(), files.encoding()));
+    let sources = files.chain(logs.pods.map(|_| ("pods".to_owned(), None))).collect();
+    Setup {
+        socket: probe.socket.clone(),
+        node: config.node.name.clone(),
+        sources,
+        window: config.profiles.as_ref().and_then(|p| p.cpu.as_ref()).map(|cpu| cpu.window),
+        store: store.clone(),
+        budget: budget.clone(),
+        telemetry: telemetry.clone(),
+        lines: Lines::new(pods.clone(), PATIENCE),
+        stop: stop.clone(),
+    }
+    .start_on(board.clone())
+    .map(Some)
+}
+
+impl Setup {
+    pub fn start(self) -> std::io::Result<(Board, JoinHandle<()>)> {
+        let board = Board::new(&self.socket, self.telemetry.clone());
+        Ok((board.clone(), self.start_on(board)?))
+    }
+
+    /// One thread with its own event loop: turning stacks into profiles never shares a thread with intake.
+    fn start_on(self, board: Board) -> std::io::Result<JoinHandle<()>> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(board)))
+    }
+
+    async fn run(self, board: Board) {
+        let Setup { socket, node, sources, window, store, budget, telemetry, lines, mut stop } = self;
+        let limits = Limits::default();
+        let said = Default::default();
+        let mut desk = Desk { store, telemetry, board, node, sources, window, limits, lines, said };
+        let (mut absent, mut broken) = (Pause::new(ABSENT_FIRST, ABSENT_MAX), Pause::new(BROKEN_FIRST, BROKEN_MAX));
+        while !*stop.borrow() {
+            let begun = Instant::now();
+            let (end, greeted) = match UnixStream::connect(&socket).await {
+                Ok(stream) => {
+                    let budget = budget.clone();
+                    session::run(&mut desk, |from| Inbox::new(from, budget), stream, stop.clone()).await
+                }
+                Err(e) => (End::Gone(format!("no probe answers at {}: {e}", socket.display())), false),
+            };
+            if greeted {
+                absent.reset();
+                if begun.elapsed() >= GOOD_AFTER {
+                    broken.reset();
+                }
+            }
+            let (text, pause) = match end {
+                End::Stopped => break,
+                End::Gone(text) => (text, absent.next()),
+                End::Refused(text) => (format!("the log took frames back: {text}"), absent.next()),
+                End::Broken(text) => {
+                    let pause = broken.next();
+                    tracing::error!(
+                        why = text,
+                        pause_s = pause.as_secs(),
+                        "the probe does not keep to the door's protocol"
+                    );
+                    (format!("the probe does not keep to the protocol: {text}"), pause)
+                }
+            };
+            if desk.board.gone(Some(&text)) {
+                tracing::warn!(why = text, "not connected to the probe; trying again");
+            }
+            tokio::select! { _ = stop.wait_for(|s| *s) => {} () = tokio::time::sleep(pause) => {} }
+        }
+        desk.board.gone(None);
+    }
+}
+
+/// A pause that doubles.
+struct Pause {
+    first: Duration,
+    most: Duration,
+    next: Duration,
+}
+
+impl Pause {
+    fn new(first: Duration, most: Duration) -> Pause {
+        Pause { first, most, next: first }
+    }
+
+    fn next(&mut self) -> Duration {
+        let now = self.next;
+        self.next = (now * 2).min(self.most);
+        now
+    }
+
+    fn reset(&mut self) {
+        self.next = self.first;
+    }
+}

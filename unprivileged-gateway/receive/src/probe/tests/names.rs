@@ -1,0 +1,87 @@
+//! What the door's frames are called where a Kubernetes watch is at work.
+
+use super::*;
+use pods::sample;
+use std::sync::Arc;
+
+const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
+const CONTAINER: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+
+fn names(sidecar: &Sidecar) -> String {
+    sidecar.enrichment.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+fn open(line: &mut Line<'_>, file: u32, uid: &str) {
+    let path = format!("shop_cart_{uid}/web/0.log").into_bytes();
+    line.say(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
+}
+
+fn pod(uid: &str) -> Arc<pods::object::Pod> {
+    let mut pod = sample(uid, "10.0.0.1");
+    pod.meta.labels.insert("app.kubernetes.io/name".into(), "cart".into());
+    pod.containers[0].id = format!("containerd://{CONTAINER}");
+    pod.into()
+}
+
+#[test]
+fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place() {
+    let (_house, mut probe, gateway) = street();
+    gateway.pods.replace_all(Vec::new());
+    let mut line = probe.greet(1);
+    open(&mut line, 1, UID);
+    line.bytes(1, 1, 0, "first\n");
+    line.bytes(2, 1, 6, "second\n");
+    // A window is taken while the line waits, so the gateway has seen both.
+    line.stacks(1, 1);
+    assert_eq!(line.durable(), (Index::Profiles, 1));
+    assert!(gateway.held(Signal::Logs).is_empty());
+    gateway.pods.put(pod(UID));
+    line.until(Index::Logs, 2);
+    let held = gateway.held(Signal::Logs);
+    assert_eq!(gateway.text(), "first\nsecond\n");
+    let expected = "host.name=machine app=cart container_runtime=containerd k8s.node.name=n1";
+    assert_eq!([names(&held[0].0), names(&held[1].0)], [expected, expected]);
+    gateway.end();
+}
+
+#[test]
+fn without_an_api_server_nothing_waits() {
+    let (_house, mut probe, gateway) = street();
+    let mut line = probe.greet(1);
+    open(&mut line, 1, UID);
+    let begun = Instant::now();
+    line.bytes(1, 1, 0, "x\n");
+    line.until(Index::Logs, 1);
+    assert!(begun.elapsed() < PATIENCE, "the line has waited for a pod that cannot come");
+    assert_eq!(names(&gateway.held(Signal::Logs)[0].0), "host.name=machine");
+    gateway.end();
+}
+
+#[test]
+fn stacks_are_called_by_their_container() {
+    let (_house, mut probe, gateway) = street();
+    gateway.pods.put(pod(UID));
+    let mut annotated = sample("other", "10.0.0.2");
+    annotated.meta.annotations.insert("profiles.grafana.com/service_name".into(), "checkout".into());
+    gateway.pods.put(annotated.into());
+    let mut line = probe.greet(1);
+    let homes = [(CONTAINER, UID), ("restarted-since", "other"), ("ffffffffffffffff", "nobody")];
+    for (seq, (container, uid)) in (1..).zip(homes) {
+        let (head, table) = window(seq, 1);
+        let head = Stacks { container: container.into(), pod_uid: uid.into(), ..head };
+        line.say(seq, &Message::Stacks(head), &table.encode());
+    }
+    line.until(Index::Profiles, 3);
+    let held: Vec<String> = gateway.held(Signal::Profiles).iter().map(|(sidecar, _)| names(sidecar)).collect();
+    let pod = format!("pod=cart-{UID}");
+    assert_eq!(
+        held,
+        [
+            format!("__name__=process_cpu service_name=ebpf/shop/web node=n1 namespace=shop {pod} container=web"),
+            "__name__=process_cpu service_name=checkout node=n1 namespace=shop pod=cart-other container=web".to_owned(),
+            "__name__=process_cpu service_name=ebpf/container/ffffffffffff node=n1 container_id=ffffffffffff pod_uid=nobody"
+                .to_owned(),
+        ]
+    );
+    gateway.end();
+}

@@ -1,0 +1,242 @@
+//! Reads the body of a scrape target within its size limit and the memory that scraping may use.
+//!
+//! Small bodies are charged to the memory budget. One that outgrows a sixteenth of it moves to one of [`LARGE_AT_ONCE`] slots outside of the
+//! budget, so it delays neither small targets nor senders. Targets whose last scrape failed share one of these slots.
+//! Limitation: a compressed body is in memory in both forms until it is decompressed.
+
+use super::Fault;
+use super::connection::{Line, Step};
+use bytes::{Buf, Bytes};
+use http::{Response, header};
+use http_body::Body;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use model::quantity::print_size;
+use net::http::chain;
+use std::future::poll_fn;
+use std::io::Read;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use store::budget::{Budget, Permit, Share, Short};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+/// Steps of unpacking. Unit: bytes.
+const STEP_MIN: u64 = 4 << 10;
+const STEP_MAX: u64 = 256 << 10;
+const LARGE_AT_ONCE: usize = 2;
+/// Address space that a large body reserves at most, so that it is not copied as it grows. Unit: bytes.
+const RESERVE_MAX: u64 = 1 << 30;
+/// How much of an error's body is shown, and how long it is waited for.
+const EXCERPT_BYTES: usize = 256;
+const EXCERPT_WAIT: Duration = Duration::from_millis(500);
+
+/// What the bodies of all targets share.
+pub(super) struct Memory {
+    budget: Budget,
+    large: Arc<Semaphore>,
+    large_of_failed: Arc<Semaphore>,
+}
+
+impl Memory {
+    pub(super) fn new(budget: Budget) -> Memory {
+        Memory { budget, large: Arc::new(Semaphore::new(LARGE_AT_ONCE)), large_of_failed: Arc::new(Semaphore::new(1)) }
+    }
+
+    fn is_large(&self, bytes: u64) -> bool {
+        bytes > self.budget.limit() / 16
+    }
+}
+
+/// The right of one body to its memory.
+#[derive(Debug)]
+pub struct Room {
+    pub(super) permit: Permit,
+    /// Empty while the body is small.
+    slots: Vec<OwnedSemaphorePermit>,
+}
+
+impl Room {
+    fn is_large(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    /// Waits for a slot of large bodies, and gives the budget back.
+    async fn enlarge(&mut self, memory: &Memory, line: &mut Line) {
+        if self.is_large() {
+            return;
+        }
+        (line.step, line.is_large) = (Step::Room, true);
+        for slots in line.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
+            // Neither semaphore is ever closed.
+            self.slots.extend(slots.clone().acquire_owned().await);
+        }
+        self.permit.shrink_to(0);
+    }
+
+    /// Makes room for `buffer` to grow to `bytes`, if that is large.
+    async fn reserve(&mut self, buffer: &mut Vec<u8>, (bytes, max): (u64, u64), memory: &Memory, line: &mut Line) {
+        if memory.is_large(bytes) {
+            self.enlarge(memory, line).await;
+            // Pages that are not written to cost nothing. Without them the buffer grows in steps.
+            let _ = buffer.try_reserve_exact((max.min(RESERVE_MAX) as usize + 1).saturating_sub(buffer.len()));
+        }
+    }
+}
+
+/// The beginning of an error's body, on one line.
+pub(super) async fn excerpt(response: Response<Incoming>, deadline: Instant) -> Option<String> {
+    let wait = EXCERPT_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 2);
+    let first = timeout(wait, response.into_body().frame()).await.ok()??.ok()?.into_data().ok()?;
+    let mut bytes = Vec::new();
+    match first[..] {
+        // The stream may be cut; what was decompressed up to there is shown.
+        [0x1f, 0x8b, ..] => {
+            _ = flate2::read::GzDecoder::new(&first[..]).take(EXCERPT_BYTES as u64).read_to_end(&mut bytes)
+        }
+        _ => bytes.extend(first.iter().take(EXCERPT_BYTES)),
+    }
+    let text = String::from_utf8_lossy(&bytes).replace(char::is_control, " ");
+    Some(text.split_whitespace().collect::<Vec<_>>().join(" ")).filter(|text| !text.is_empty())
+}
+
+/// The whole body, decompressed. `limit`: of the job; 0: the size of the memory budget.
+pub(super) async fn read(
+    response: Response<Incoming>,
+    limit: u64,
+    memory: &Memory,
+    line: &mut Line,
+    deadline: Instant,
+) -> Result<(Bytes, Room), Fault> {
+    let max = if limit == 0 { memory.budget.limit() } else { limit };
+    let packing = response.headers().get(header::CONTENT_ENCODING).map(|value| value.as_bytes().to_ascii_lowercase());
+    let packed = match packing.as_deref() {
+        None | Some(b"" | b"identity") => false,
+        Some(b"gzip" | b"x-gzip") => true,
+        Some(other) => {
+            let other = String::from_utf8_lossy(other);
+            return Err(Fault::new("broken", format!("the body is packed as {other:?}, and only gzip was asked for")));
+        }
+    };
+    let body = response.into_body();
+    if body.size_hint().lower() > max {
+        return Err(too_large(max));
+    }
+    let mut room = Room { permit: memory.budget.permit(Share::Scrape), slots: Vec::new() };
+    // Before a byte is read, so that it holds none of the budget while it waits.
+    if line.is_large || memory.is_large(body.size_hint().lower()) {
+        room.enlarge(memory, line).await;
+    }
+    let mut bytes = gather(body, max, &mut room, memory, line).await?;
+    if packed {
+        bytes = unpack(bytes, max, &mut room, memory, line, deadline).await?;
+    }
+    line.is_large = memory.is_large(bytes.len() as u64);
+    Ok((bytes, room))
+}
+
+fn too_large(max: u64) -> Fault {
+    let text = format!(
+        "the body is larger than {}: raise `limits.body` of the job, which is `memory.budget` where it is not set",
+        print_size(max)
+    );
+    Fault::new("body_limit", text)
+}
+
+async fn gather(
+    mut body: Incoming,
+    max: u64,
+    room: &mut Room,
+    memory: &Memory,
+    line: &mut Line,
+) -> Result<Bytes, Fault> {
+    let mut taken = 0;
+    let (mut first, mut all) = (Bytes::new(), Vec::new());
+    loop {
+        let next = poll_fn(|context| {
+            // While the budget is short the body is not even looked at: its bytes stay in the target's window.
+            if !body.is_end_stream() && !room.is_large() && !room.permit.gate_is_open(context) {
+                line.step = Step::Room;
+                return Poll::Pending;
+            }
+            line.step = Step::Body(taken);
+            Pin::new(&mut body).poll_frame(context)
+        });
+        let Some(frame) = next.await else { break };
+        let frame = frame
+            .map_err(|e| Fault::new("broken", format!("the body broke off after {taken} bytes: {}", chain(&e))))?;
+        let Ok(data) = frame.into_data() else { continue };
+        taken += data.len() as u64;
+        if taken > max {
+            return Err(too_large(max));
+        }
+        if !room.is_large() {
+            room.permit.owe(data.len() as u64);
+        }
+        room.reserve(&mut all, (taken, max), memory, line).await;
+        match first.is_empty() && all.is_empty() {
+            // Most bodies come in one piece, which is never copied.
+            true => first = data,
+            false => {
+                all.extend_from_slice(&std::mem::take(&mut first));
+                all.extend_from_slice(&data);
+            }
+        }
+    }
+    Ok(if all.is_empty() { first } else { Bytes::from(all) })
+}
+
+async fn unpack(
+    packed: Bytes,
+    max: u64,
+    room: &mut Room,
+    memory: &Memory,
+    line: &mut Line,
+    deadline: Instant,
+) -> Result<Bytes, Fault> {
+    let taken = packed.len() as u64;
+    let mut size = promised(&packed).clamp(STEP_MIN, STEP_MAX);
+    let mut decoder = flate2::bufread::MultiGzDecoder::new(packed.reader());
+    let mut out = Vec::new();
+    loop {
+        // One byte more than allowed, to tell "exactly full" from "too large".
+        let more = size.min(max.saturating_add(1) - out.len() as u64);
+        let bytes = out.len() as u64 + more;
+        room.reserve(&mut out, (bytes, max), memory, line).await;
+        if !room.is_large() {
+            line.step = Step::Room;
+            let patience = deadline.saturating_duration_since(Instant::now());
+            room.permit.grow(more, patience).await.map_err(|short: Short| {
+                let reason = if matches!(short, Short::Busy { .. }) { Fault::BUSY } else { "memory" };
+                Fault::new(reason, short.to_string())
+            })?;
+        }
+        line.step = Step::Body(taken);
+        out.reserve_exact(more as usize);
+        let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(more).read_to_end(&mut out)));
+        match read {
+            Err(_) => return Err(unreadable("the decoder gave up")),
+            Ok(Err(e)) => return Err(unreadable(e)),
+            Ok(Ok(_)) if out.len() as u64 > max => return Err(too_large(max)),
+            Ok(Ok(read)) if (read as u64) < more => break,
+            Ok(Ok(_)) => {}
+        }
+        size = STEP_MAX;
+        tokio::task::yield_now().await;
+    }
+    drop(decoder);
+    room.permit.shrink_to(out.len() as u64);
+    Ok(Bytes::from(out))
+}
+
+/// What the last four bytes of a gzip file say about its size, and one more, so that an honest body is read in one step.
+fn promised(packed: &[u8]) -> u64 {
+    packed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
+}
+
+fn unreadable(why: impl std::fmt::Display) -> Fault {
+    Fault::new("broken", format!("the packed body cannot be read: {why}"))
+}

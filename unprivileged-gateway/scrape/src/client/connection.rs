@@ -1,0 +1,125 @@
+//! What stays of a conversation with a target: an open connection without buffers, and how far the last question came.
+
+use super::Fault;
+use super::connection_limit::Place;
+use futures_util::FutureExt;
+use model::quantity::print_duration;
+use rustls::ClientConfig;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::time::Instant;
+
+/// A connection that was idle for longer is closed rather than used: firewalls forget it, and a late error costs a scrape.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// A socket, with TLS around it or not.
+pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+
+/// Scheme, host and port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Door {
+    pub(super) https: bool,
+    /// `host:port`.
+    pub(super) address: Arc<str>,
+}
+
+impl Door {
+    /// The address, if it is one rather than a name.
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        self.address.parse::<SocketAddr>().ok().map(|address| address.ip())
+    }
+}
+
+/// `http://10.0.0.1:9100`.
+impl fmt::Display for Door {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.https { "https" } else { "http" }, self.address)
+    }
+}
+
+/// An open connection.
+pub(super) struct Open {
+    pub(super) stream: Box<dyn Wire>,
+    pub(super) door: Door,
+    /// With which it was opened: renewed certificates ask for a new connection.
+    pub(super) keys: Option<Arc<ClientConfig>>,
+    pub(super) place: Place,
+}
+
+/// What stays between two questions to one target. Keep one a target, and hand it to each [`super::Client::ask`].
+#[derive(Default)]
+pub struct Line {
+    idle: Option<Box<(Open, Instant)>>,
+    pub(super) step: Step,
+    /// The last question had no answer: the next one waits in the line of the ailing.
+    pub(super) failed: bool,
+    /// The last body was too large for the shared memory budget.
+    pub(super) is_large: bool,
+}
+
+impl Line {
+    /// The idle connection, if it leads to this door and nobody has hung up.
+    pub(super) fn reuse(&mut self, door: &Door, keys: Option<&Arc<ClientConfig>>) -> Option<Open> {
+        let (mut open, since) = *self.idle.take()?;
+        let same_keys = match (&open.keys, keys) {
+            (None, None) => true,
+            (Some(then), Some(now)) => Arc::ptr_eq(then, now),
+            _ => false,
+        };
+        // An idle connection has nothing to say: an end or a byte means that it is no good.
+        let mut quiet = || open.stream.read(&mut [0]).now_or_never().is_none();
+        (open.door == *door && same_keys && since.elapsed() < IDLE_MAX && quiet()).then_some(open)
+    }
+
+    pub(super) fn keep(&mut self, open: Open) {
+        self.idle = Some(Box::new((open, Instant::now())));
+    }
+
+    /// The time is up: who is to blame, and what was missing.
+    pub(super) fn late(&self, timeout: Duration) -> Fault {
+        let reason = match self.step {
+            // Whoever had no answer last time stays down until there is a place to ask again.
+            Step::Queue if self.failed => "timeout",
+            Step::Queue | Step::Room => Fault::BUSY,
+            _ => "timeout",
+        };
+        Fault::new(reason, format!("timed out after {}: {}", print_duration(timeout), self.step.missing()))
+    }
+}
+
+/// How far a question has come; says what was missing when the time was up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Waiting for a free connection of ours.
+    #[default]
+    Queue,
+    Name,
+    Connect,
+    Handshake,
+    /// Asked, and nothing has come.
+    Answer,
+    /// So many bytes of the body have come, before decompression.
+    Body(u64),
+    /// The memory budget has no room for more.
+    Room,
+}
+
+impl Step {
+    fn missing(self) -> String {
+        match self {
+            Step::Queue => {
+                "no connection was free: too many others wait for their targets; raise the limit of open files".into()
+            }
+            Step::Name => "its name was not resolved".into(),
+            Step::Connect => "no connection was made".into(),
+            Step::Handshake => "the TLS handshake did not end".into(),
+            Step::Answer => "connected, but no answer began".into(),
+            Step::Body(bytes) => format!("the answer did not end: {bytes} bytes had come"),
+            Step::Room => "no room in the memory budget for the answer; raise memory.budget".into(),
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! How many connections to targets may be open: a cloakroom with a side entrance.
+//!
+//! Every open connection, idle or not, holds a place. Whoever failed last time waits at the side entrance, which leads to a quarter of
+//! the places: three thousand targets that never answer can fill that quarter, and the others do not notice. A connection stays open
+//! after its question only while a quarter of all places is free. Weakness: the first time that a target fails it stands with the good.
+
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Open files that everything else may need: the log, senders, the page.
+const FILES_OF_OTHERS: u64 = 1024;
+/// More connections than this are of no use: they would be one machine's whole range of ports to one address.
+const PLACES_MAX: u64 = 60_000;
+
+pub(super) struct Sockets {
+    all: Arc<Semaphore>,
+    ailing: Arc<Semaphore>,
+    total: usize,
+}
+
+/// The right to one open connection.
+pub(super) struct Place {
+    _one: Option<OwnedSemaphorePermit>,
+    /// Held only by those who came through the side entrance, and given back when they are well again.
+    ailing: Option<OwnedSemaphorePermit>,
+}
+
+impl Sockets {
+    /// `files`: what the process may have open.
+    pub(super) fn new(files: u64) -> Sockets {
+        let total = files.saturating_sub(FILES_OF_OTHERS).max(files / 2).clamp(4, PLACES_MAX) as usize;
+        Sockets { all: Arc::new(Semaphore::new(total)), ailing: Arc::new(Semaphore::new(total / 4)), total }
+    }
+
+    /// Waits for a place. `failed`: the last question to this target had no answer.
+    pub(super) async fn place(&self, failed: bool) -> Place {
+        // Neither semaphore is ever closed.
+        let ailing = if failed { self.ailing.clone().acquire_owned().await.ok() } else { None };
+        Place { _one: self.all.clone().acquire_owned().await.ok(), ailing }
+    }
+
+    /// May a connection stay open until its next question?
+    pub(super) fn may_keep(&self, place: &mut Place) -> bool {
+        place.ailing = None;
+        self.all.available_permits() >= self.total / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn those_who_never_answer_fill_a_quarter_and_no_more() {
+        let sockets = Sockets::new(16);
+        assert_eq!(sockets.total, 8);
+        let ailing = [sockets.place(true).await, sockets.place(true).await];
+        assert!(sockets.place(true).now_or_never().is_none(), "the third waits");
+        let mut well = Vec::new();
+        for _ in 0..6 {
+            well.push(sockets.place(false).now_or_never().expect("there is room for the others"));
+        }
+        assert!(!sockets.may_keep(&mut well[0]), "no place is free");
+        drop(ailing);
+        assert!(sockets.may_keep(&mut well[0]));
+    }
+}

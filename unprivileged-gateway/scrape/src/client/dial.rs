@@ -1,0 +1,150 @@
+//! From a name to an open connection: address, socket, proxy, TLS.
+
+use super::connection::{Step, Wire};
+use super::{Fault, Way, secret_header};
+use discovery::Access;
+use http::HeaderValue;
+use model::base64;
+use net::dns::Names;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+/// How long one of several addresses of a name is tried before the next.
+const ONE_ADDRESS: Duration = Duration::from_secs(2);
+/// Most bytes of a proxy's answer to CONNECT.
+const PROXY_HEAD_MAX: usize = 8 << 10;
+
+/// A connection over which HTTP/1.1 can be spoken with the door, or with the proxy before it.
+pub(super) async fn dial(
+    names: &Names,
+    way: &Way,
+    keys: Option<Arc<ClientConfig>>,
+    step: &mut Step,
+) -> Result<Box<dyn Wire>, Fault> {
+    let address = &way.door.address;
+    let mut wire: Box<dyn Wire> = match proxy(&way.access)? {
+        None => Box::new(socket(names, address, step).await?),
+        Some(proxy) => {
+            let host = proxy.host_str().unwrap_or_default();
+            let port = proxy.port_or_known_default().unwrap_or(80);
+            let mut wire: Box<dyn Wire> = Box::new(socket(names, &format!("{host}:{port}"), step).await?);
+            if proxy.scheme() == "https" {
+                *step = Step::Handshake;
+                wire = secured(wire, super::tls_cache::system()?, host, host).await?;
+            }
+            if keys.is_some() {
+                tunnel(&mut wire, address, &way.access).await?;
+            }
+            wire
+        }
+    };
+    if let Some(keys) = keys {
+        *step = Step::Handshake;
+        let host = split(address)?.0;
+        let expected = way.access.tls.server_name.as_deref().filter(|_| way.home).unwrap_or(host);
+        wire = secured(wire, keys, expected, address).await?;
+    }
+    Ok(wire)
+}
+
+async fn secured(
+    wire: Box<dyn Wire>,
+    keys: Arc<ClientConfig>,
+    name: &str,
+    shown: &str,
+) -> Result<Box<dyn Wire>, Fault> {
+    let fault = |why: &dyn std::fmt::Display| Fault::new("tls", format!("no TLS with {shown}: {why}"));
+    let name = ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(|e| fault(&e))?;
+    let stream = TlsConnector::from(keys).connect(name, wire).await.map_err(|e| fault(&plain(&e)))?;
+    Ok(Box::new(stream))
+}
+
+async fn socket(names: &Names, address: &str, step: &mut Step) -> Result<TcpStream, Fault> {
+    let addresses = match address.parse::<SocketAddr>() {
+        Ok(address) => vec![address],
+        Err(_) => {
+            *step = Step::Name;
+            let (host, port) = split(address)?;
+            let found = names.addresses(host).await.map_err(|why| Fault::new("name", why))?;
+            found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
+        }
+    };
+    *step = Step::Connect;
+    let mut last = None;
+    for (at, address) in addresses.iter().enumerate() {
+        let connect = TcpStream::connect(address);
+        let connected = match at + 1 < addresses.len() {
+            true => timeout(ONE_ADDRESS, connect).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
+            false => connect.await,
+        };
+        match connected {
+            Ok(stream) => {
+                // Without it the last piece of a question may wait for an acknowledgement; a socket that cannot do it still works.
+                let _ = stream.set_nodelay(true);
+                return Ok(stream);
+            }
+            Err(e) => last = Some(Fault::new("connect", format!("no connection to {address}: {}", plain(&e)))),
+        }
+    }
+    Err(last.unwrap_or_else(|| Fault::new("name", format!("{address} has no address"))))
+}
+
+/// `host:port`; an IPv6 address keeps its brackets.
+fn split(address: &str) -> Result<(&str, u16), Fault> {
+    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    parts
+        .filter(|(host, _)| !host.is_empty())
+        .ok_or_else(|| Fault::new("name", format!("{address:?} is not HOST:PORT")))
+}
+
+/// "Connection refused" without the number that only programs know.
+fn plain(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
+fn proxy(access: &Access) -> Result<Option<reqwest::Url>, Fault> {
+    let Some(text) = &access.proxy else { return Ok(None) };
+    let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
+    // The text may hold a password and is not repeated.
+    url.map(Some).ok_or_else(|| Fault::new("connect", "the job's proxy is not an http:// or https:// URL"))
+}
+
+/// From `http://USER:PASSWORD@proxy`.
+pub(super) fn proxy_authorization(access: &Access) -> Result<Option<HeaderValue>, Fault> {
+    let Some(proxy) = proxy(access)?.filter(|proxy| !proxy.username().is_empty()) else { return Ok(None) };
+    let pair = format!("{}:{}", proxy.username(), proxy.password().unwrap_or_default());
+    secret_header(&format!("Basic {}", base64::encode(pair.as_bytes()))).map(Some)
+}
+
+/// Asks the proxy for a way through to `address`.
+async fn tunnel(wire: &mut Box<dyn Wire>, address: &str, access: &Access) -> Result<(), Fault> {
+    let fault =
+        |why: &dyn std::fmt::Display| Fault::new("connect", format!("the proxy gives no way to {address}: {why}"));
+    let badge = proxy_authorization(access)?;
+    let badge = badge.as_ref().and_then(|value| value.to_str().ok());
+    let badge = badge.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
+    let question = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{badge}\r\n");
+    wire.write_all(question.as_bytes()).await.map_err(|e| fault(&plain(&e)))?;
+    // Byte by byte: what follows the head belongs to the target.
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        if head.len() >= PROXY_HEAD_MAX {
+            return Err(fault(&"its answer has no end"));
+        }
+        head.push(wire.read_u8().await.map_err(|e| fault(&plain(&e)))?);
+    }
+    let first = String::from_utf8_lossy(head.split(|byte| *byte == b'\r').next().unwrap_or_default()).into_owned();
+    match first.split(' ').nth(1) {
+        Some("200") => Ok(()),
+        _ => Err(fault(&first)),
+    }
+}

@@ -1,0 +1,339 @@
+//! Asking a target over HTTP/1.1: one question, one bounded answer.
+//!
+//! A meter reader at a door. He knocks, shows only the badge that was issued for this door, writes what he is told on paper that he
+//! paid for beforehand, and leaves when his time is up, whatever he has by then. If both sides like, the door stays on the latch until
+//! his next round ([`Line`]); between rounds that costs a socket and no buffer, so ten thousand doors may be on the latch.
+//!
+//! The order of one question: a place for a connection ([`connection_limit`]), a connection ([`dial`]) with certificates from [`tls_cache`], head and
+//! body ([`body`]). Weakness: HTTP/2 is not spoken; every server of it also speaks what we do.
+
+mod authorization;
+mod body;
+mod connection;
+mod connection_limit;
+mod dial;
+pub mod negotiate;
+#[cfg(test)]
+mod tests;
+mod tls_cache;
+
+pub use body::Room;
+pub use connection::Line;
+
+use bytes::Bytes;
+use connection::{Door, Step};
+use discovery::{Access, Settings, Target};
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::Empty;
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use net::dns::Names;
+use net::http::chain;
+use std::sync::Arc;
+use std::time::Duration;
+use store::budget::Budget;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// Most redirects in a row.
+const REDIRECTS_MAX: usize = 10;
+/// Most bytes of an answer's head, and of what is read ahead of a body.
+const READ_AHEAD: usize = 64 << 10;
+const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
+
+/// Asks targets. Cheap to clone; one serves the whole gateway.
+#[derive(Clone)]
+pub struct Client(Arc<Inner>);
+
+struct Inner {
+    memory: body::Memory,
+    names: Names,
+    keys: tls_cache::Keyring,
+    badges: authorization::Badges,
+    sockets: connection_limit::Sockets,
+}
+
+/// What a target answered with status 200.
+#[derive(Debug)]
+pub struct Answer {
+    /// As sent; empty if it was not.
+    pub content_type: String,
+    /// Unpacked.
+    pub body: Bytes,
+    /// The right to the memory of the body: drop it with the body.
+    pub room: Room,
+}
+
+/// Why there is no answer. Nothing of it was used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Fault {
+    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`, `broken`, and [`Fault::BUSY`].
+    pub reason: &'static str,
+    /// For people: what happened, and where.
+    pub text: String,
+}
+
+impl Fault {
+    /// This gateway had no connection or no memory free in time: nothing is known of the target.
+    pub const BUSY: &'static str = "busy";
+
+    pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> Fault {
+        Fault { reason, text: text.into() }
+    }
+}
+
+/// Where a question goes and what it may show there.
+struct Way {
+    door: Door,
+    /// Path and query.
+    path: String,
+    access: Arc<Access>,
+    timeout: Duration,
+    /// Still at the place that discovery gave: credentials and client certificates may be shown.
+    home: bool,
+}
+
+/// What one exchange led to.
+enum Reply {
+    Answer(Answer),
+    /// The value of `Location`.
+    Elsewhere(String),
+}
+
+impl Client {
+    /// `budget` pays for bodies. Raises the process's limit of open files as far as it may.
+    pub fn new(budget: Budget, names: Names) -> Client {
+        let sockets = connection_limit::Sockets::new(net::bind::raise_limit());
+        Client(Arc::new(Inner {
+            memory: body::Memory::new(budget),
+            names,
+            keys: tls_cache::Keyring::default(),
+            badges: authorization::Badges::default(),
+            sockets,
+        }))
+    }
+
+    /// One GET of the target within its timeout. `line`: what stayed of the last question to the same target.
+    ///
+    /// The timeout is wall time up to the last byte. Errors name the step that failed. Anything but status 200
+    /// is one.
+    pub async fn ask(
+        &self,
+        target: &Target,
+        settings: &Settings,
+        accept: &str,
+        line: &mut Line,
+    ) -> Result<Answer, Fault> {
+        let begun = Instant::now();
+        let deadline = begun + target.timeout;
+        line.step = Step::Queue;
+        let asked = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
+        let answer = asked.unwrap_or_else(|| Err(line.late(target.timeout)));
+        line.failed = answer.is_err();
+        answer
+    }
+
+    async fn follow(
+        &self,
+        target: &Target,
+        settings: &Settings,
+        accept: &str,
+        line: &mut Line,
+        deadline: Instant,
+    ) -> Result<Answer, Fault> {
+        let mut way = Way {
+            door: Door { https: target.https, address: target.address.clone() },
+            path: target.path.to_string(),
+            access: settings.access.clone(),
+            timeout: target.timeout,
+            home: true,
+        };
+        if settings.only_addresses && way.door.ip().is_none() {
+            let text =
+                format!("{} is not an IP address: targets that pods name themselves are not looked up", way.door);
+            return Err(Fault::new("name", text));
+        }
+        for _ in 0..=REDIRECTS_MAX {
+            let reply = self.once(&way, settings, accept, line, deadline).await;
+            if way.home && matches!(&reply, Err(fault) if fault.reason == "unauthorized") {
+                self.0.badges.refused(&way.access).await;
+            }
+            match reply? {
+                Reply::Answer(answer) => return Ok(answer),
+                Reply::Elsewhere(to) if settings.follow_redirects => way = way.redirected(&to)?,
+                Reply::Elsewhere(to) => {
+                    return Err(Fault::new(
+                        "redirect",
+                        format!("it sends us to {to:?}, and the job follows no redirects"),
+                    ));
+                }
+            }
+        }
+        Err(Fault::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
+    }
+
+    /// One exchange: over the line that is still open, or over a new one.
+    async fn once(
+        &self,
+        way: &Way,
+        settings: &Settings,
+        accept: &str,
+        line: &mut Line,
+        deadline: Instant,
+    ) -> Result<Reply, Fault> {
+        let keys = match way.door.https {
+            true => Some(self.0.keys.config(&way.access, way.home)?),
+            false => None,
+        };
+        let badge = if way.home { self.0.badges.header(&way.access).await? } else { None };
+        if let Some(open) = line.reuse(&way.door, keys.as_ref()) {
+            line.step = Step::Answer;
+            let request = way.request(accept, badge.as_ref())?;
+            let asked = self.exchange(open, request, settings, line, deadline).await;
+            // The other side may have hung up in the very moment that we asked; a GET can be asked again.
+            if !(asked.is_err() && line.step == Step::Answer) {
+                return asked;
+            }
+        }
+        let request = way.request(accept, badge.as_ref())?;
+        line.step = Step::Queue;
+        let place = self.0.sockets.place(line.failed).await;
+        let stream = dial::dial(&self.0.names, way, keys.clone(), &mut line.step).await?;
+        line.step = Step::Answer;
+        let open = connection::Open { stream, door: way.door.clone(), keys, place };
+        self.exchange(open, request, settings, line, deadline).await
+    }
+
+    async fn exchange(
+        &self,
+        open: connection::Open,
+        request: Request<Empty<Bytes>>,
+        settings: &Settings,
+        line: &mut Line,
+        deadline: Instant,
+    ) -> Result<Reply, Fault> {
+        let connection::Open { stream, door, keys, mut place } = open;
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(READ_AHEAD);
+        let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|e| broken(&e))?;
+        let talk = async {
+            let response = sender.send_request(request).await.map_err(|e| broken(&e))?;
+            let stays = stays_open(&response);
+            let reply = self.read(response, settings, line, deadline).await?;
+            drop(sender);
+            Ok::<_, Fault>((reply, stays))
+        };
+        // The connection does the reading and writing; when the talk is over it hands the socket back, without its buffers. Its own
+        // errors reach the talk, which knows better what they interrupted.
+        let ((reply, stays), back) = tokio::try_join!(talk, async { Ok(connection.without_shutdown().await.ok()) })?;
+        if let Some(parts) = back.filter(|parts| stays && parts.read_buf.is_empty())
+            && self.0.sockets.may_keep(&mut place)
+        {
+            line.keep(connection::Open { stream: parts.io.into_inner(), door, keys, place });
+        }
+        Ok(reply)
+    }
+
+    async fn read(
+        &self,
+        response: Response<Incoming>,
+        settings: &Settings,
+        line: &mut Line,
+        deadline: Instant,
+    ) -> Result<Reply, Fault> {
+        line.step = Step::Body(0);
+        let status = response.status();
+        let text = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+        if let (true, Some(to)) = (is_redirect(status), text(header::LOCATION)) {
+            return Ok(Reply::Elsewhere(to.chars().take(500).collect()));
+        }
+        if status != StatusCode::OK {
+            let reason = if status == StatusCode::UNAUTHORIZED { "unauthorized" } else { "status" };
+            let excerpt = body::excerpt(response, deadline).await.map(|text| format!(": {text}")).unwrap_or_default();
+            return Err(Fault::new(reason, format!("server returned HTTP status {status}{excerpt}")));
+        }
+        let content_type = text(header::CONTENT_TYPE).unwrap_or_default().to_owned();
+        let (body, room) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
+        Ok(Reply::Answer(Answer { content_type, body, room }))
+    }
+}
+
+/// The result of `work` by the deadline. A gateway that notices the deadline late first reads what has arrived meanwhile.
+async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    const LATE: Duration = Duration::from_millis(100);
+    let mut work = Box::pin(work);
+    match timeout_at(deadline, &mut work).await {
+        Err(_) if deadline.elapsed() >= LATE => timeout(LATE, work).await.ok(),
+        done => done.ok(),
+    }
+}
+
+fn broken(error: &hyper::Error) -> Fault {
+    Fault::new("broken", format!("the exchange broke off: {}", chain(error)))
+}
+
+fn is_redirect(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308)
+}
+
+/// Will the other side take another question on this connection?
+fn stays_open<B>(response: &Response<B>) -> bool {
+    let said = response.headers().get(header::CONNECTION).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let says = |word: &str| said.split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
+    match response.version() {
+        http::Version::HTTP_10 => says("keep-alive"),
+        _ => !says("close"),
+    }
+}
+
+impl Way {
+    /// The request line and the headers. `badge`: the credential.
+    fn request(&self, accept: &str, badge: Option<&HeaderValue>) -> Result<Request<Empty<Bytes>>, Fault> {
+        let through_proxy = self.access.proxy.is_some() && !self.door.https;
+        let uri = if through_proxy { format!("{}{}", self.door, self.path) } else { self.path.clone() };
+        let mut request = Request::get(uri)
+            .header(header::HOST, &*self.door.address)
+            .header(header::USER_AGENT, AGENT)
+            .header(header::ACCEPT, accept)
+            .header(header::ACCEPT_ENCODING, "gzip")
+            .header("X-Prometheus-Scrape-Timeout-Seconds", seconds(self.timeout));
+        if let Some(badge) = badge {
+            request = request.header(header::AUTHORIZATION, badge.clone());
+        }
+        if through_proxy && let Some(value) = dial::proxy_authorization(&self.access)? {
+            request = request.header(header::PROXY_AUTHORIZATION, value);
+        }
+        request.body(Empty::new()).map_err(|e| Fault::new("name", format!("{}{} is no URL: {e}", self.door, self.path)))
+    }
+
+    /// Where `Location` points. Beyond scheme, host and port of the target nothing is shown any more.
+    fn redirected(self, to: &str) -> Result<Way, Fault> {
+        let bad = |why: &dyn std::fmt::Display| Fault::new("redirect", format!("it sends us to {to:?}: {why}"));
+        let here = reqwest::Url::parse(&format!("{}{}", self.door, self.path)).map_err(|e| bad(&e))?;
+        let there = here.join(to).map_err(|e| bad(&e))?;
+        let (https, host) = match (there.scheme(), there.host_str()) {
+            ("http", Some(host)) => (false, host),
+            ("https", Some(host)) => (true, host),
+            _ => return Err(bad(&"only http and https are spoken here")),
+        };
+        let port = there.port_or_known_default().unwrap_or(if https { 443 } else { 80 });
+        let query = there.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let home = self.home && here.origin() == there.origin();
+        let address = if home { self.door.address.clone() } else { format!("{host}:{port}").into() };
+        let path = format!("{}{query}", there.path());
+        Ok(Way { door: Door { https, address }, path, home, ..self })
+    }
+}
+
+/// `10` or `0.5`, as Prometheus writes it.
+fn seconds(timeout: Duration) -> String {
+    timeout.as_secs_f64().to_string()
+}
+
+fn secret_header(text: &str) -> Result<HeaderValue, Fault> {
+    let mut value = HeaderValue::from_str(text)
+        .map_err(|_| Fault::new("credential", "the credential holds characters that no header can carry"))?;
+    value.set_sensitive(true);
+    Ok(value)
+}

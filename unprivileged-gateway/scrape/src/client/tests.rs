@@ -1,0 +1,372 @@
+//! The client at doors that behave, and at doors that do not: sockets on loopback that say exactly what a test tells them.
+
+use super::*;
+use config::{Secret, SecretSource};
+use discovery::{Credential, Limits, Tls};
+use model::labels::Labels;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+/// What a door does with the next question on any connection.
+#[derive(Clone)]
+enum Say {
+    Bytes(Vec<u8>),
+    /// Says this and hangs up.
+    Last(Vec<u8>),
+    /// Says this and then nothing, for ever.
+    Silence(Vec<u8>),
+    /// Says this again and again.
+    Endless(Vec<u8>, Vec<u8>),
+}
+
+/// A door, the heads of the questions it got, and how many connections it accepted.
+struct Host {
+    address: SocketAddr,
+    asked: Arc<Mutex<Vec<String>>>,
+    connections: Arc<Mutex<usize>>,
+}
+
+impl Host {
+    async fn new(mut script: Vec<Say>) -> Host {
+        script.reverse();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let host = Host { address: listener.local_addr().unwrap(), asked: Arc::default(), connections: Arc::default() };
+        let (asked, connections, script) = (host.asked.clone(), host.connections.clone(), Arc::new(Mutex::new(script)));
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                *connections.lock().unwrap() += 1;
+                tokio::spawn(serve(socket, asked.clone(), script.clone()));
+            }
+        });
+        host
+    }
+
+    fn asked(&self) -> Vec<String> {
+        self.asked.lock().unwrap().clone()
+    }
+
+    fn target(&self) -> Target {
+        target(&self.address.to_string(), Duration::from_secs(20))
+    }
+}
+
+async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Arc<Mutex<Vec<Say>>>) {
+    loop {
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            match socket.read_u8().await {
+                Ok(byte) => head.push(byte),
+                Err(_) => return,
+            }
+        }
+        asked.lock().unwrap().push(String::from_utf8(head).unwrap());
+        let Some(next) = script.lock().unwrap().pop() else { return };
+        let (first, then) = match next {
+            Say::Bytes(bytes) => (bytes, None),
+            Say::Last(bytes) => {
+                let _ = socket.write_all(&bytes).await;
+                return;
+            }
+            Say::Silence(bytes) => (bytes, Some(None)),
+            Say::Endless(first, again) => (first, Some(Some(again))),
+        };
+        if socket.write_all(&first).await.is_err() {
+            return;
+        }
+        match then {
+            None => continue,
+            Some(None) => std::future::pending().await,
+            Some(Some(again)) => while socket.write_all(&again).await.is_ok() {},
+        }
+    }
+}
+
+fn target(address: &str, timeout: Duration) -> Target {
+    let labels = Labels::new([("__address__", address)]);
+    let found = discovery::relabel::job(
+        "t",
+        Settings { timeout, ..Settings::default() },
+        preset(timeout),
+        &Default::default(),
+        [labels],
+    );
+    (*found.targets[0]).clone()
+}
+
+fn preset(timeout: Duration) -> discovery::Preset {
+    discovery::Preset::new("t", &Settings { timeout, ..Settings::default() })
+}
+
+fn client() -> Client {
+    Client::new(Budget::new(64 << 20), Names::system())
+}
+
+fn ok(headers: &str, body: &[u8]) -> Vec<u8> {
+    [format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n{headers}\r\n", body.len()).as_bytes(), body].concat()
+}
+
+fn gzip(body: &[u8]) -> Vec<u8> {
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    packed.write_all(body).unwrap();
+    packed.finish().unwrap()
+}
+
+/// Asks once with default settings.
+async fn ask(say: Say) -> Result<(String, usize), Fault> {
+    ask_with(say, Settings::default()).await
+}
+
+async fn ask_with(say: Say, settings: Settings) -> Result<(String, usize), Fault> {
+    let host = Host::new(vec![say]).await;
+    let answer = client().ask(&host.target(), &settings, "*/*", &mut Line::default()).await?;
+    Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.permit.bytes() as usize))
+}
+
+#[tokio::test]
+async fn one_connection_serves_many_questions_and_each_says_what_prometheus_says() {
+    let host =
+        Host::new(vec![Say::Bytes(ok("Content-Type: text/plain\r\n", b"a 1\n")), Say::Bytes(ok("", b"a 2\n"))]).await;
+    let (client, target, mut line) = (client(), host.target(), Line::default());
+    let first = client.ask(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    assert_eq!((first.content_type.as_str(), &first.body[..]), ("text/plain", &b"a 1\n"[..]));
+    let second = client.ask(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    assert_eq!(&second.body[..], b"a 2\n");
+    assert_eq!(*host.connections.lock().unwrap(), 1);
+    let head = &host.asked()[0].to_lowercase();
+    for wanted in [
+        "get /metrics http/1.1\r\n",
+        &format!("host: {}\r\n", host.address),
+        "accept: text/plain\r\n",
+        "accept-encoding: gzip\r\n",
+        "x-prometheus-scrape-timeout-seconds: 20\r\n",
+        "user-agent: bulkhead/",
+    ] {
+        assert!(head.contains(wanted), "{wanted} is missing in {head}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
+    let host = Host::new(vec![Say::Last(ok("", b"a 1\n")), Say::Last(ok("", b"a 2\n"))]).await;
+    let (client, target, mut line) = (client(), host.target(), Line::default());
+    for wanted in ["a 1\n", "a 2\n"] {
+        let answer = client.ask(&target, &Settings::default(), "*/*", &mut line).await.unwrap();
+        assert_eq!(answer.body, wanted.as_bytes());
+    }
+}
+
+#[tokio::test]
+async fn a_packed_body_is_unpacked_and_paid_for_exactly() {
+    let text = "a_metric{label=\"value\"} 1\n".repeat(40_000);
+    let answer = ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
+    assert_eq!(answer, Ok((text.clone(), text.len())));
+    // Chunked, in pieces that are no lines.
+    let chunks: String =
+        text.as_bytes().chunks(7777).map(|c| format!("{:x}\r\n{}\r\n", c.len(), String::from_utf8_lossy(c))).collect();
+    let answer =
+        ask(Say::Bytes(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n").into())).await;
+    assert_eq!(answer, Ok((text.clone(), text.len())));
+}
+
+#[tokio::test]
+async fn bodies_that_are_no_answers_fail_with_their_reason() {
+    let limited = Settings { limits: Limits { body: 1000, ..Limits::default() }, ..Settings::default() };
+    let fault = |result: Result<(String, usize), Fault>| result.expect_err("no answer");
+    let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+    let endless =
+        Say::Endless(chunked.clone(), b"100\r\n".iter().copied().chain([b'x'; 256]).chain(*b"\r\n").collect());
+
+    let too_large = fault(ask_with(endless.clone(), limited.clone()).await);
+    assert_eq!(too_large.reason, "body_limit");
+    assert!(too_large.text.contains("larger than 1kB"), "{too_large}");
+    let announced = b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n".to_vec();
+    assert_eq!(
+        fault(ask_with(Say::Silence(announced), limited.clone()).await).reason,
+        "body_limit",
+        "before a byte is read"
+    );
+    let packed = Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
+    assert_eq!(fault(ask_with(packed, limited).await).reason, "body_limit");
+
+    let bomb = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await);
+    assert!(bomb.reason == "body_limit" && bomb.text.contains("limits.body"), "{bomb}");
+    let error = fault(ask(Say::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await);
+    assert_eq!(error.text, "server returned HTTP status 500 Internal Server Error: no database");
+
+    let short = fault(ask(Say::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
+    assert_eq!(short.reason, "broken");
+    assert!(short.text.contains("broke off after 4 bytes"), "{short}");
+    let not_packed = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
+    assert!(not_packed.text.contains("packed body cannot be read"), "{not_packed}");
+    let cut: Vec<u8> = gzip(&[b'x'; 5000]).into_iter().take(20).collect();
+    assert_eq!(fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
+    assert_eq!(fault(ask(Say::Bytes(ok("Content-Encoding: br\r\n", b"x"))).await).reason, "broken");
+    assert_eq!(fault(ask(Say::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
+    let status =
+        fault(ask(Say::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await);
+    assert_eq!(
+        (status.reason, status.text.as_str()),
+        ("status", "server returned HTTP status 503 Service Unavailable")
+    );
+    assert_eq!(
+        fault(ask(Say::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
+        "status",
+        "only 200 is a scrape"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_is_too_slow_is_told_how_far_it_came() {
+    let slow = |say| async { ask(say).await.expect_err("too slow") };
+    let silent = slow(Say::Silence(Vec::new())).await;
+    assert_eq!(
+        (silent.reason, silent.text.as_str()),
+        ("timeout", "timed out after 20s: connected, but no answer began")
+    );
+    let stalled = slow(Say::Silence(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n".to_vec())).await;
+    assert_eq!(stalled.text, "timed out after 20s: the answer did not end: 4 bytes had come");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_without_memory_blames_itself() {
+    let host = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
+    let budget = Budget::new(1 << 20);
+    let _all = budget.take(store::budget::Share::Ingest, 1 << 20, Duration::ZERO).await.unwrap();
+    let client = Client::new(budget, Names::system());
+    let fault = client.ask(&host.target(), &Settings::default(), "*/*", &mut Line::default()).await.unwrap_err();
+    assert_eq!(fault.reason, Fault::BUSY, "{fault}");
+}
+
+#[tokio::test]
+async fn nobody_at_home_is_said_with_the_address() {
+    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let target = target(&free.to_string(), Duration::from_secs(5));
+    let fault = client().ask(&target, &Settings::default(), "*/*", &mut Line::default()).await.unwrap_err();
+    assert_eq!((fault.reason, fault.text), ("connect", format!("no connection to {free}: Connection refused")));
+}
+
+fn with_token(redirects: bool) -> Settings {
+    let token = SecretSource::Inline(Secret::new("hunter2"));
+    let credential = Credential::Token { scheme: "Bearer".to_owned(), token };
+    let access = Access { credential, tls: Tls::default(), proxy: None };
+    Settings { access: access.into(), follow_redirects: redirects, ..Settings::default() }
+}
+
+fn moved(to: &str) -> Say {
+    Say::Bytes(format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n").into())
+}
+
+#[tokio::test]
+async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
+    let elsewhere = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
+    let home = Host::new(vec![moved("/other?x=1"), moved(&format!("http://{}/there", elsewhere.address))]).await;
+    let answer = client().ask(&home.target(), &with_token(true), "*/*", &mut Line::default()).await.unwrap();
+    assert_eq!(&answer.body[..], b"a 1\n");
+    let asked = home.asked();
+    assert!(asked[1].starts_with("GET /other?x=1 "), "{}", asked[1]);
+    assert!(asked.iter().all(|head| head.contains("Bearer hunter2")));
+    assert!(elsewhere.asked()[0].starts_with("GET /there "));
+    assert!(!elsewhere.asked()[0].contains("hunter2"), "a credential left its target");
+}
+
+#[tokio::test]
+async fn a_job_without_redirects_goes_nowhere() {
+    let elsewhere = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
+    let home = Host::new(vec![moved(&format!("http://{}/there", elsewhere.address))]).await;
+    let fault = client().ask(&home.target(), &with_token(false), "*/*", &mut Line::default()).await.unwrap_err();
+    assert_eq!(fault.reason, "redirect");
+    assert!(elsewhere.asked().is_empty());
+    let round = Host::new(vec![moved("/"); 20]).await;
+    let fault = client().ask(&round.target(), &with_token(true), "*/*", &mut Line::default()).await.unwrap_err();
+    assert_eq!(fault.text, "more than 10 redirects in a row");
+}
+
+#[tokio::test]
+async fn a_target_that_a_pod_named_itself_is_not_looked_up() {
+    let settings = Settings { only_addresses: true, ..Settings::default() };
+    let target = target("localhost:1", Duration::from_secs(5));
+    let fault = client().ask(&target, &settings, "*/*", &mut Line::default()).await.unwrap_err();
+    assert_eq!(fault.reason, "name");
+}
+
+#[tokio::test]
+async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
+    let token = |text: &str| Say::Last(ok("", format!(r#"{{ "access_token": "{text}" }}"#).as_bytes()));
+    // Its questions have a body, which this host does not read: it hangs up after each answer.
+    let counter = Host::new(vec![token("first"), token("second")]).await;
+    let refusal = b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n".to_vec();
+    let home = Host::new(vec![Say::Bytes(ok("", b"a 1\n")), Say::Bytes(refusal), Say::Bytes(ok("", b"a 2\n"))]).await;
+    let secret = |text: &str| SecretSource::Inline(Secret::new(text));
+    let who = net::oauth2::OAuth2 {
+        client_id: secret("me"),
+        client_secret: secret("hunter2"),
+        token_url: format!("http://{}/token", counter.address),
+        scopes: Vec::new(),
+        endpoint_params: Vec::new(),
+    };
+    let access = Access { credential: Credential::OAuth2(Box::new(who)), ..Access::default() };
+    let settings = Settings { access: access.into(), ..Settings::default() };
+    let (client, target, mut line) = (client(), home.target(), Line::default());
+    for good in [true, false, true] {
+        assert_eq!(client.ask(&target, &settings, "*/*", &mut line).await.is_ok(), good);
+    }
+    let shown: Vec<bool> = home.asked().iter().map(|head| head.contains("Bearer first")).collect();
+    assert_eq!(shown, [true, true, false]);
+    assert!(home.asked()[2].contains("Bearer second"));
+}
+
+/// The event loop has no time until the answer has come and the target's time is over by any clock on the wall.
+#[tokio::test]
+async fn an_answer_that_came_in_time_counts_however_late_we_look() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let target = target(&listener.local_addr().unwrap().to_string(), Duration::from_millis(300));
+    let (asked, was_asked) = tokio::sync::oneshot::channel();
+    let (answered, was_answered) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let (mut socket, _) = listener.accept().unwrap();
+        let mut head = [0; 4096];
+        let _ = std::io::Read::read(&mut socket, &mut head).unwrap();
+        asked.send(()).unwrap();
+        socket.write_all(&ok("", b"a 1\n")).unwrap();
+        answered.send(socket).unwrap();
+    });
+    let begun = std::time::Instant::now();
+    let busy = async {
+        was_asked.await.unwrap();
+        let socket = was_answered.recv().unwrap();
+        while begun.elapsed() < 2 * target.timeout {
+            std::hint::spin_loop();
+        }
+        socket
+    };
+    let (client, settings, mut line) = (client(), Settings::default(), Line::default());
+    let (answer, _socket) = tokio::join!(client.ask(&target, &settings, "*/*", &mut line), busy);
+    assert_eq!(&answer.expect("it was there").body[..], b"a 1\n");
+}
+
+#[tokio::test]
+async fn a_page_without_end_fails_at_its_limit_and_a_large_one_holds_none_of_the_budget() {
+    let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+    let endless = Say::Endless(chunked, [&b"1000\r\n"[..], &[b'x'; 4096], b"\r\n"].concat());
+    let host = Host::new(vec![endless, Say::Bytes(ok("", &vec![b'x'; 3 << 20]))]).await;
+    let (budget, mut line) = (Budget::new(1 << 20), Line::default());
+    let client = Client::new(budget.clone(), Names::system());
+    let fault = client.ask(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap_err();
+    assert_eq!(fault.reason, "body_limit", "{fault}");
+    let raised = Settings { limits: Limits { body: 4 << 20, ..Limits::default() }, ..Settings::default() };
+    let answer = client.ask(&host.target(), &raised, "*/*", &mut line).await.unwrap();
+    assert_eq!((answer.body.len(), budget.used()), (3 << 20, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_passes_although_there_is_always_more_to_read() {
+    let reading = async {
+        for _ in 0..1_000 {
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+    };
+    assert_eq!(until(Instant::now() + Duration::from_secs(2), reading).await, None);
+}

@@ -1,0 +1,143 @@
+//! Certificates towards targets, read again when their files change.
+//!
+//! A key cabinet with one hook a job. The key on a hook is cut from the job's files; every few seconds the next who takes it looks
+//! whether the files are still the same, and has it cut anew if not. A connection that was opened with the old key is not used again.
+//! Whoever is sent elsewhere gets the *bare* key, which has no certificate of ours in it. Weakness: a job that has gone leaves its hook
+//! until the next new one.
+
+use super::Fault;
+use discovery::{Access, Pem, Tls};
+use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, Stamp};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::time::Instant;
+
+/// Largest PEM file that is read. Unit: bytes.
+const PEM_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct Keyring(Mutex<HashMap<(usize, bool), Hook>>);
+
+struct Hook {
+    /// Whose key it is: an address may be used again once its owner is gone.
+    access: Weak<Access>,
+    config: Arc<ClientConfig>,
+    seen: Vec<Option<Stamp>>,
+    looked: Instant,
+}
+
+impl Keyring {
+    /// The configuration for the next connection. `home`: with our own certificate, if the job has one.
+    pub(super) fn config(&self, access: &Arc<Access>, home: bool) -> Result<Arc<ClientConfig>, Fault> {
+        let key = (Arc::as_ptr(access) as usize, home);
+        let mut hooks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = hooks.get_mut(&key).filter(|hook| std::ptr::eq(hook.access.as_ptr(), Arc::as_ptr(access)));
+        if let Some(hook) = known {
+            if hook.looked.elapsed() < CHECK_EVERY {
+                return Ok(hook.config.clone());
+            }
+            hook.looked = Instant::now();
+            if hook.seen == stamps(&access.tls) {
+                return Ok(hook.config.clone());
+            }
+        }
+        // Stamped before reading: a change in between is seen the next time.
+        let seen = stamps(&access.tls);
+        let config = Arc::new(cut(&access.tls, home)?);
+        hooks.retain(|_, hook| hook.access.strong_count() > 0);
+        let hook = Hook { access: Arc::downgrade(access), config: config.clone(), seen, looked: Instant::now() };
+        hooks.insert(key, hook);
+        Ok(config)
+    }
+}
+
+fn stamps(tls: &Tls) -> Vec<Option<Stamp>> {
+    let files = [&tls.ca, &tls.cert, &tls.key].into_iter().flatten().filter_map(|pem| match pem {
+        Pem::File(path) => Some(path),
+        Pem::Text(_) => None,
+    });
+    files.map(|path| Stamp::of(path)).collect()
+}
+
+/// What trusts this system's authorities and shows nothing.
+pub(super) fn system() -> Result<Arc<ClientConfig>, Fault> {
+    cut(&Tls::default(), false).map(Arc::new)
+}
+
+fn cut(tls: &Tls, home: bool) -> Result<ClientConfig, Fault> {
+    let fault =
+        |why: &dyn std::fmt::Display| Fault::new("tls", format!("the job's TLS settings cannot be used: {why}"));
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone());
+    let builder = builder.with_protocol_versions(&versions(tls)?).map_err(|e| fault(&e))?;
+    let builder = match tls.insecure {
+        true => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider))),
+        false => builder.with_root_certificates(roots(tls)?),
+    };
+    let mut config = match (&tls.cert, &tls.key) {
+        (Some(cert), Some(key)) if home => {
+            let key = PrivateKeyDer::from_pem_slice(&bytes("private key", key)?)
+                .map_err(|e| fault(&format!("private key: {e}")))?;
+            builder.with_client_auth_cert(certificates("client certificate", cert)?, key).map_err(|e| fault(&e))?
+        }
+        _ => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![ALPN_HTTP1.to_vec()];
+    Ok(config)
+}
+
+fn versions(tls: &Tls) -> Result<Vec<&'static SupportedProtocolVersion>, Fault> {
+    let number = |text: &Option<String>, open: u8| match text.as_deref() {
+        None | Some("") => Ok(open),
+        // Older ones are not spoken; as the least version they ask for nothing.
+        Some("TLS10" | "TLS11") => Ok(11),
+        Some("TLS12") => Ok(12),
+        Some("TLS13") => Ok(13),
+        Some(other) => Err(Fault::new("tls", format!("{other:?} is no version of TLS; write TLS12 or TLS13"))),
+    };
+    let (least, most) = (number(&tls.min_version, 12)?, number(&tls.max_version, 13)?);
+    let all = [(12, &version::TLS12), (13, &version::TLS13)];
+    let spoken: Vec<_> =
+        all.into_iter().filter(|(n, _)| (least..=most).contains(n)).map(|(_, version)| version).collect();
+    if spoken.is_empty() {
+        return Err(Fault::new("tls", "the job's versions of TLS leave none that is spoken here (TLS12, TLS13)"));
+    }
+    Ok(spoken)
+}
+
+fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, Fault> {
+    // Read once: some hundred certificates, the same for every job.
+    static SYSTEM: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+    let store = |certificates| {
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(certificates);
+        Arc::new(store)
+    };
+    let store = match &tls.ca {
+        Some(pem) => store(certificates("CA", pem)?),
+        None => SYSTEM.get_or_init(|| store(rustls_native_certs::load_native_certs().certs)).clone(),
+    };
+    match store.is_empty() {
+        false => Ok(store),
+        true => Err(Fault::new("tls", "no authority to trust: install ca-certificates, or give the job a CA")),
+    }
+}
+
+fn certificates(what: &str, pem: &Pem) -> Result<Vec<CertificateDer<'static>>, Fault> {
+    let bytes = bytes(what, pem)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+    let found = found.map_err(|e| Fault::new("tls", format!("the {what} is not PEM: {e}")))?;
+    if found.is_empty() { Err(Fault::new("tls", format!("the {what} holds no certificate"))) } else { Ok(found) }
+}
+
+fn bytes(what: &str, pem: &Pem) -> Result<Vec<u8>, Fault> {
+    let path = match pem {
+        Pem::Text(text) => return Ok(text.expose().as_bytes().to_vec()),
+        Pem::File(path) => path,
+    };
+    let read = config::text_file::read_pem(path, PEM_BYTES_MAX);
+    read.map_err(|e| Fault::new("tls", format!("the {what} in {} cannot be read: {e}", path.display())))
+}

@@ -1,0 +1,214 @@
+//! What is done at a target for its metrics: ask, read, lay into the log.
+//!
+//! The meter reader's own work. What he is told goes through `model::scrape`, which remembers the series of each target and writes one
+//! record of remote-write series; the record is the log's once it is synced. If the log refuses it, the reader tears the page out of his
+//! notebook too ([`Memory::undo`]): what was not written has neither begun nor ended.
+//!
+//! Weakness: a large body is read on a thread of its own, a small one between two other tasks of the event loop; see [`INLINE_BYTES`].
+
+use crate::client::{Answer, Client, Fault, Line, negotiate};
+use crate::scrape_loop::{Errand, Failure, Visit};
+use bytes::Bytes;
+use discovery::{Settings, Target};
+use model::envelope::{Kind, Sidecar};
+use model::scrape::{Format, How, Limits, Memory, Stamp, Sums, frames};
+use model::signal::Signal;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
+use store::intake::{Intake, Offered, Refusal};
+use telemetry::Telemetry;
+use telemetry::source::Source;
+
+/// Bodies up to this size are read where they arrive: about a millisecond. Unit: bytes.
+const INLINE_BYTES: usize = 128 << 10;
+
+/// Fetches metrics into the log.
+pub struct Metrics<I> {
+    pub client: Client,
+    pub intake: I,
+    pub telemetry: Telemetry,
+    /// See [`crate::Targets`].
+    pub beginnings: Arc<AtomicBool>,
+}
+
+/// Remembered of a target from one scrape to the next.
+pub struct Notes {
+    line: Line,
+    series: Memory,
+}
+
+impl Default for Notes {
+    fn default() -> Notes {
+        Notes { line: Line::default(), series: blank() }
+    }
+}
+
+/// No series yet. The seed keeps targets from making up series that look alike to us.
+fn blank() -> Memory {
+    static SEED: LazyLock<u64> = LazyLock::new(|| fastrand::u64(..));
+    Memory::new(*SEED)
+}
+
+/// The series of one scrape.
+struct Page {
+    body: Vec<u8>,
+    sums: Sums,
+}
+
+impl<I: Intake> Errand for Metrics<I> {
+    type Memory = Notes;
+
+    async fn ask(&self, visit: &Visit, notes: &mut Notes) -> Result<(), Failure> {
+        let (target, settings) = (&visit.watched.target, &visit.watched.settings);
+        let counters = self.telemetry.scrapes();
+        if let Some(since) = visit.since {
+            counters.interval(target.interval, since);
+        }
+        let begun = Instant::now();
+        let answer = match &visit.watched.forbidden {
+            Some(why) => Err(Fault::new("target_limit", &**why)),
+            None => {
+                let accept = negotiate::accept(settings);
+                self.client.ask(target, settings, &accept, &mut notes.line).await
+            }
+        };
+        let stamp = Stamp { at_ms: visit.at_ms, duration: *visit.took.get_or_init(|| begun.elapsed()) };
+        let how = how(settings, self.beginnings.load(Ordering::Relaxed));
+        let read = match answer {
+            Ok(answer) => read(&how, target, answer, settings, stamp, &mut notes.series).await,
+            Err(fault) => Err(fault),
+        };
+        let (page, error) = match read {
+            Ok(page) => (page, None),
+            Err(fault) => {
+                let mut body = Vec::new();
+                let sums = notes.series.failed(&how, &target.labels, stamp, &mut body);
+                (Page { body, sums }, Some(fault))
+            }
+        };
+        counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|fault| fault.reason));
+        let written = self.write(visit, page).await;
+        if written.is_err() {
+            notes.series.undo();
+        }
+        match error {
+            Some(fault) => Err(fault.into()),
+            None => written.map_err(|text| Failure::Ours("refused", text)),
+        }
+    }
+
+    async fn end(&self, visit: &Visit, mut notes: Notes) {
+        let mut body = Vec::new();
+        let sums = notes.series.ended(
+            &how(&visit.watched.settings, false),
+            &visit.watched.target.labels,
+            visit.at_ms,
+            &mut body,
+        );
+        // What the log refuses is counted; nobody is left to whom it could be said.
+        let _ = self.write(visit, Page { body, sums }).await;
+    }
+}
+
+impl<I: Intake> Metrics<I> {
+    /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
+    async fn write(&self, visit: &Visit, page: Page) -> Result<(), String> {
+        if page.sums.items == 0 {
+            return Ok(());
+        }
+        let (body, mut left) = (Bytes::from(page.body), page.sums.items);
+        for frame in frames(&body, left) {
+            let parts = frame.parts.into_iter().map(|part| body.slice(part)).collect();
+            if let Err(refusal) = self.append(visit, parts, frame.items).await {
+                self.telemetry.dropped(Signal::Metrics, &format!("scrape_{}", refusal.reason), left.into());
+                return Err(format!("{left} samples are dropped: {refusal}"));
+            }
+            left = left.saturating_sub(frame.items);
+        }
+        Ok(())
+    }
+
+    async fn append(&self, visit: &Visit, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
+        let length = body.iter().map(|part| part.len() as u64).sum();
+        let offered = Offered {
+            signal: Signal::Metrics,
+            kind: Kind::Series,
+            items,
+            sidecar: Sidecar {
+                received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
+                peer: visit.watched.target.url(),
+                ..Sidecar::default()
+            },
+            body,
+            source: Source::Scrape,
+            origin: None,
+        };
+        let begun = Instant::now();
+        self.intake.accept(offered).await?;
+        self.telemetry.scrapes().laid_down(begun.elapsed());
+        self.telemetry.accepted(Source::Scrape, Signal::Metrics, items.into(), length);
+        Ok(())
+    }
+}
+
+/// What the settings of a job say to whoever reads its bodies.
+pub fn how(settings: &Settings, beginnings: bool) -> How {
+    let limits = &settings.limits;
+    How {
+        rules: settings.metric_relabel.clone(),
+        limits: Limits {
+            samples: limits.samples,
+            labels: limits.labels,
+            label_name: limits.label_name,
+            label_value: limits.label_value,
+            body: limits.body,
+            buckets: limits.buckets,
+        },
+        honor_labels: settings.honor_labels,
+        honor_timestamps: settings.honor_timestamps,
+        track_timestamps_staleness: settings.track_timestamps_staleness,
+        native_histograms: settings.native_histograms,
+        classic_histograms: settings.classic_histograms,
+        beginnings,
+    }
+}
+
+/// The record of a body. On an error `series` is as it was.
+async fn read(
+    how: &How,
+    target: &Arc<Target>,
+    answer: Answer,
+    settings: &Settings,
+    stamp: Stamp,
+    series: &mut Memory,
+) -> Result<Page, Fault> {
+    let format = negotiate::format(&answer.content_type, settings.fallback)?;
+    if answer.body.len() <= INLINE_BYTES {
+        return parse(how, target, &answer, format, stamp, series);
+    }
+    let (how, target, mut moved) = (how.clone(), target.clone(), std::mem::replace(series, blank()));
+    let work = tokio::task::spawn_blocking(move || {
+        let page = parse(&how, &target, &answer, format, stamp, &mut moved);
+        (page, moved)
+    });
+    let (page, back) =
+        work.await.map_err(|_| Fault::new("broken", "reading the body ended by a bug; the next scrape begins anew"))?;
+    *series = back;
+    page
+}
+
+fn parse(
+    how: &How,
+    target: &Target,
+    answer: &Answer,
+    format: Format,
+    stamp: Stamp,
+    series: &mut Memory,
+) -> Result<Page, Fault> {
+    let mut body = Vec::with_capacity(2 * answer.body.len());
+    let sums = series
+        .scraped(how, &target.labels, &answer.body, format, stamp, &mut body)
+        .map_err(|failure| Fault::new(failure.reason, failure.text))?;
+    Ok(Page { body, sums })
+}

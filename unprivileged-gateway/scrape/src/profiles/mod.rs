@@ -1,0 +1,35 @@
+//! Profiles that programs offer: fetched at an interval, as Go's `net/http/pprof` serves them.
+//!
+//! The milk round beside the meter reading: the same timetable, the same streets, the same way of knocking ([`crate`]), but what
+//! stands at the door is taken along whole. [`pull`] is what is done there, [`response`] looks into the bottles: what counts from the start
+//! of a process becomes the difference since the last round, and what a backend would refuse for its size becomes several.
+//!
+//! Weakness: a type that is measured while we wait (`cpu`) keeps its connection open for nearly all of the interval.
+
+mod pull;
+mod response;
+mod static_jobs;
+
+use crate::Parts;
+use crate::client::Client;
+use crate::scrape_loop::{Roll, Rounds};
+use config::Pull;
+use discovery::Board;
+use net::dns::Names;
+use std::sync::Arc;
+use telemetry::now_ns;
+
+/// Pins up the programs that the configuration lists. Pods are pinned up by whoever watches them.
+pub fn list(config: Option<&Pull>, board: &Board) {
+    board.publish("static", config.map(static_jobs::jobs).unwrap_or_default());
+}
+
+/// Asks everybody on `board`.
+pub fn rounds(parts: &Parts<'_>, board: &Board) -> impl Future<Output = ()> + Send + use<> {
+    let client = Client::new(parts.budget.clone(), Names::system());
+    let errand = pull::Puller { client, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
+    let clock = Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX));
+    let (board, owner, roll) = (board.clone(), parts.owner.clone(), Roll::default());
+    owner.watch(board.clone(), roll.lag_check());
+    Rounds { board, owner, errand: Arc::new(errand), clock, roll }.run(parts.stopped.clone())
+}

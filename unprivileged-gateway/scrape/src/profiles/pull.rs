@@ -1,0 +1,109 @@
+//! What is done at a target for its profiles: ask, look, lay into the log.
+
+use super::response::{profiles, summed};
+use crate::client::{Client, Line};
+use crate::scrape_loop::{Errand, Failure, Visit};
+use bytes::Bytes;
+use discovery::Target;
+use discovery::annotated_profiles::Profile;
+use model::envelope::{Kind, Sidecar};
+use model::pprof::Before;
+use model::signal::Signal;
+use store::intake::{Intake, Offered};
+use telemetry::Telemetry;
+use telemetry::source::Source;
+
+/// Fetches profiles into the log.
+pub(super) struct Puller<I> {
+    pub(super) client: Client,
+    pub(super) intake: I,
+    pub(super) telemetry: Telemetry,
+}
+
+/// Remembered of a target from one profile to the next.
+#[derive(Default)]
+pub(super) struct Notes {
+    line: Line,
+    before: Before,
+}
+
+impl<I: Intake> Errand for Puller<I> {
+    type Memory = Notes;
+
+    async fn ask(&self, visit: &Visit, notes: &mut Notes) -> Result<(), Failure> {
+        let watched = &visit.watched;
+        let bad = |text: &str| Failure::Target(text.to_owned());
+        if let Some(why) = &watched.forbidden {
+            return Err(Failure::Target(why.to_string()));
+        }
+        let profile = type_of(&watched.job).ok_or_else(|| bad("its job names no type of profile"))?;
+        let mut target = Target::clone(&watched.target);
+        if profile.is_timed() {
+            // It measures first and answers then.
+            target.timeout += target.interval;
+        }
+        let answer = self.client.ask(&target, &watched.settings, "application/octet-stream", &mut notes.line).await;
+        let answer = answer?;
+        let mut before = std::mem::take(&mut notes.before);
+        let work = tokio::task::spawn_blocking(move || {
+            let made = profiles(profile, &answer.content_type, &answer.body, &mut before);
+            drop(answer);
+            (made, before)
+        });
+        let (made, before) =
+            work.await.map_err(|_| bad("looking into its profile ended by a bug; the next one begins anew"))?;
+        notes.before = before;
+        for body in made.map_err(Failure::Target)? {
+            self.keep(visit, profile, body).await.map_err(|text| Failure::Ours("refused", text))?;
+        }
+        Ok(())
+    }
+
+    /// Nothing ends a profile: there will be no more of them.
+    async fn end(&self, _: &Visit, _: Notes) {}
+}
+
+impl<I: Intake> Puller<I> {
+    /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
+    async fn keep(&self, visit: &Visit, profile: Profile, body: Bytes) -> Result<(), String> {
+        let target = &visit.watched.target;
+        let mut labels: Vec<(String, String)> =
+            target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        labels.push(("__name__".to_owned(), profile.name().to_owned()));
+        if !summed(profile).is_empty() {
+            // Pyroscope would take the difference once more.
+            labels.push(("__delta__".to_owned(), "false".to_owned()));
+        }
+        let length = body.len() as u64;
+        let offered = Offered {
+            signal: Signal::Profiles,
+            kind: Kind::Pprof,
+            items: 1,
+            sidecar: Sidecar {
+                received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
+                peer: target.url(),
+                enrichment: labels,
+                ..Sidecar::default()
+            },
+            body: vec![body],
+            source: Source::Scrape,
+            origin: None,
+        };
+        match self.intake.accept(offered).await {
+            Ok(()) => {
+                self.telemetry.accepted(Source::Scrape, Signal::Profiles, 1, length);
+                Ok(())
+            }
+            Err(refusal) => {
+                self.telemetry.dropped(Signal::Profiles, &format!("scrape_{}", refusal.reason), 1);
+                Err(format!("a profile is dropped: {refusal}"))
+            }
+        }
+    }
+}
+
+/// `profiles/TYPE` or `profiles/TYPE/NAME`.
+fn type_of(job: &str) -> Option<Profile> {
+    let word = job.strip_prefix("profiles/")?.split('/').next()?;
+    Profile::ALL.into_iter().find(|profile| profile.word() == word)
+}

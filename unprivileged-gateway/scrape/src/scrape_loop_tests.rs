@@ -1,0 +1,312 @@
+//! The loop under a clock that is only played: hours pass in milliseconds, and nothing depends on how busy this machine is.
+
+use super::*;
+use discovery::relabel::{self, Preset};
+use discovery::{Alone, Job, Jobs, Limits, Settings};
+use model::labels::Labels;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+/// What happened at the doors: (virtual ms, instance, event).
+type Diary = Arc<Mutex<Vec<(i64, String, String)>>>;
+
+#[derive(Default)]
+struct Doors {
+    diary: Diary,
+    /// Instances whose visits last this long.
+    slow: BTreeMap<String, Duration>,
+    /// Instances whose visits end by a bug.
+    bad: Vec<String>,
+}
+
+impl Doors {
+    fn write(&self, visit: &Visit, event: String) {
+        let instance = visit.watched.target.labels.get("instance").to_owned();
+        self.diary.lock().unwrap().push((visit.at_ms, instance, event));
+    }
+}
+
+impl Errand for Doors {
+    /// How often it was asked.
+    type Memory = u32;
+
+    async fn ask(&self, visit: &Visit, memory: &mut u32) -> Result<(), Failure> {
+        *memory += 1;
+        let path = &visit.watched.target.path;
+        self.write(visit, format!("{path} {memory}"));
+        let instance = visit.watched.target.labels.get("instance");
+        if let Some(slow) = self.slow.get(instance) {
+            sleep(*slow).await;
+        }
+        assert!(!self.bad.iter().any(|bad| bad == instance), "a bug");
+        Err(Failure::Target("down".to_owned()))
+    }
+
+    async fn end(&self, visit: &Visit, memory: u32) {
+        self.write(visit, format!("ends after {memory}"));
+    }
+}
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// When the played clock begins.
+const START_MS: i64 = 1_700_000_000_000;
+
+/// `id` with targets; `path` is no label of a series.
+fn job(id: &str, path: &str, addresses: &[&str]) -> Arc<Job> {
+    job_with(id, path, addresses, Settings { interval: INTERVAL, ..Settings::default() })
+}
+
+fn job_with(id: &str, path: &str, addresses: &[&str], settings: Settings) -> Arc<Job> {
+    let preset = Preset { path: path.to_owned(), ..Preset::new("api", &settings) };
+    let found = addresses.iter().map(|address| Labels::new([("__address__", *address)]));
+    Arc::new(relabel::job(id, settings, preset, &Default::default(), found))
+}
+
+struct Play {
+    board: Board,
+    diary: Diary,
+    roll: Roll,
+    stop: watch::Sender<bool>,
+    loop_: tokio::task::JoinHandle<()>,
+}
+
+impl Play {
+    fn new(doors: Doors, owner: Arc<dyn Owner>) -> Play {
+        let begun = Instant::now();
+        let clock: Clock = Arc::new(move || START_MS + begun.elapsed().as_millis() as i64);
+        let (board, roll, diary) = (Board::default(), Roll::default(), doors.diary.clone());
+        let rounds = Rounds { board: board.clone(), owner, errand: doors.into(), clock, roll: roll.clone() };
+        let (stop, stopped) = watch::channel(false);
+        Play { board, diary, roll, stop, loop_: tokio::spawn(rounds.run(stopped)) }
+    }
+
+    fn pin(&self, jobs: &[&Arc<Job>]) {
+        self.board.publish("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
+    }
+
+    async fn pass(&self, seconds: u64) {
+        sleep(Duration::from_secs(seconds)).await;
+    }
+
+    /// Events so far, and forgets them.
+    fn read(&self) -> Vec<(i64, String, String)> {
+        std::mem::take(&mut *self.diary.lock().unwrap())
+    }
+
+    fn events(&self) -> Vec<String> {
+        self.read().into_iter().map(|(_, instance, event)| format!("{instance}{event}")).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_target_is_asked_at_its_own_stroke_and_carries_its_time() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let addresses: Vec<String> = (0..500).map(|n| format!("10.0.{}.{}:1", n / 250, n % 250)).collect();
+    let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
+    let job = job("static/a", "/", &addresses);
+    play.pin(&[&job]);
+    play.pass(300).await;
+    let diary = play.read();
+    assert_eq!(diary.len(), 5000, "500 targets, ten rounds");
+    for target in &job.targets {
+        let times: Vec<i64> =
+            diary.iter().filter(|(_, i, _)| i == target.labels.get("instance")).map(|(at, ..)| *at).collect();
+        assert!(times.iter().all(|at| *at as u64 % 30_000 == target.key % 30_000), "{times:?}");
+        assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 30_000));
+    }
+    // Spread over the interval: no second has three times its share.
+    let mut seconds = [0; 30];
+    diary.iter().take(500).for_each(|(at, ..)| seconds[(at / 1000 % 30) as usize] += 1);
+    assert!(seconds.iter().all(|count| *count < 50), "{seconds:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_not() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let both = job("static/a", "/", &["a:1", "b:1"]);
+    play.pin(&[&both]);
+    play.pass(30).await;
+    let last = play.read();
+    let at = |name: &str| last.iter().find(|(_, instance, _)| instance == name).unwrap().0;
+    play.pin(&[&job("static/a", "/", &["a:1"])]);
+    play.pass(29).await;
+    assert_eq!(play.events(), ["a:1/ 2"], "not yet");
+    play.pass(60).await;
+    let diary = play.read();
+    let ends: Vec<_> = diary.iter().filter(|(_, instance, _)| instance == "b:1").collect();
+    assert_eq!(
+        ends,
+        [&(at("b:1") + 30_000, "b:1".to_owned(), "ends after 1".to_owned())],
+        "with the time of its next stroke"
+    );
+
+    play.pin(&[&both]);
+    play.pass(30).await;
+    play.pin(&[&job("static/a", "/", &["a:1"])]);
+    play.pass(30).await;
+    play.pin(&[&both]);
+    play.read();
+    play.pass(120).await;
+    assert!(play.events().contains(&"b:1/ 2".to_owned()), "it went on where it was");
+    assert!(play.events().iter().all(|event| !event.contains("ends")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_path_or_another_job_goes_on_with_what_was_remembered() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    play.pin(&[&job("static/a", "/old", &["a:1"])]);
+    play.pass(30).await;
+    play.pin(&[&job("static/a", "/new", &["a:1"])]);
+    play.pass(60).await;
+    play.pin(&[&job("serviceMonitor/x/y/0", "/new", &["a:1"])]);
+    play.pass(120).await;
+    let events = play.events();
+    assert_eq!(events[..3], ["a:1/old 1", "a:1/new 2", "a:1/new 3"]);
+    assert!(events.iter().all(|event| !event.contains("ends")), "{events:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_is_asked_twice_at_once_and_a_bug_costs_one_visit() {
+    let slow = BTreeMap::from([("slow:1".to_owned(), Duration::from_secs(45))]);
+    let doors = Doors { slow, bad: vec!["bad:1".to_owned()], ..Doors::default() };
+    let play = Play::new(doors, Arc::new(Alone));
+    play.pin(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
+    play.pass(180).await;
+    let events = play.events();
+    let count = |name: &str| events.iter().filter(|event| event.starts_with(name)).count();
+    assert_eq!((count("slow"), count("bad"), count("good")), (3, 6, 6), "{events:?}");
+    assert_eq!(play.roll.missed(), BTreeMap::from([("running", 3)]));
+    assert!(events.contains(&"slow:1/ 3".to_owned()));
+    assert_eq!(events.iter().filter(|event| *event == "bad:1/ 1").count(), 6, "what a bug touched is begun anew");
+    let watched = play.roll.watched();
+    let good = watched.iter().find(|w| w.target.labels.get("instance") == "good:1").unwrap();
+    assert_eq!(good.last().error.as_deref(), Some("down"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stroke_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_of_the_target() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let job = job("static/a", "/", &["a:1"]);
+    let begun = Instant::now();
+    play.pin(&[&job]);
+    play.pass(1).await;
+    // Jumps over the next stroke: nobody looks at the clock before 4 s after it.
+    let oversleep = async || {
+        let now_ms = START_MS + begun.elapsed().as_millis() as i64;
+        let next_ms = crate::schedule::stroke(job.targets[0].key, INTERVAL, now_ms);
+        tokio::time::advance(Duration::from_millis((next_ms + 4000 - now_ms) as u64)).await;
+        play.pass(1).await;
+    };
+    oversleep().await;
+    let last = play.roll.watched()[0].last();
+    assert_eq!((last.begun_ms, last.error, last.skipped.is_some()), (None, None, true));
+    assert_eq!((play.events().len(), play.roll.missed()), (0, BTreeMap::from([("late", 1)])));
+    oversleep().await;
+    assert_eq!(play.events(), ["a:1/ 1"], "left out once, it is asked although it is as late");
+    assert_eq!(play.roll.watched()[0].last().skipped, None);
+}
+
+/// Owns what stands in it.
+struct Ring(watch::Sender<u64>, Mutex<Vec<u64>>);
+
+impl Owner for Ring {
+    fn owns(&self, key: u64) -> bool {
+        self.1.lock().unwrap().contains(&key)
+    }
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.0.subscribe()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
+    let job = job("static/a", "/", &["a:1", "b:1"]);
+    let keys: Vec<u64> = job.targets.iter().map(|target| target.key).collect();
+    let ring = Arc::new(Ring(watch::channel(0).0, Mutex::new(keys.clone())));
+    let play = Play::new(Doors::default(), ring.clone());
+    play.pin(&[&job]);
+    play.pass(30).await;
+    assert_eq!(play.events().len(), 2);
+    ring.1.lock().unwrap().remove(0);
+    ring.0.send_modify(|n| *n += 1);
+    play.pass(300).await;
+    let moved = job.targets[0].labels.get("instance");
+    assert!(play.events().iter().all(|event| !event.starts_with(moved)));
+    assert_eq!(play.roll.tally().moved, 1);
+    assert_eq!(play.roll.watched().len(), 1);
+}
+
+/// The path is part of a target's key and not of its series' labels.
+#[tokio::test(start_paused = true)]
+async fn a_target_that_comes_again_under_another_nodes_key_is_left_without_an_end() {
+    let (before, after) = (job("static/a", "/old", &["a:1"]), job("static/a", "/new", &["a:1"]));
+    let ring = Arc::new(Ring(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
+    let play = Play::new(Doors::default(), ring);
+    play.pin(&[&before]);
+    play.pass(30).await;
+    play.pin(&[&after]);
+    play.pass(300).await;
+    assert_eq!(play.events(), ["a:1/old 1"]);
+    assert_eq!(play.roll.tally().moved, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_that_stands_still_is_seen_to_be_behind() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    play.pin(&[&job("static/a", "/", &["a:1", "b:1"])]);
+    play.pass(300).await;
+    play.pin(&[&job("static/a", "/", &["a:1"])]);
+    // An entry of the calendar may outlive its target: that is no reason to be late.
+    for _ in 0..600 {
+        sleep(Duration::from_millis(100)).await;
+        assert!(!play.roll.is_behind(Instant::now()));
+    }
+    play.loop_.abort();
+    play.pass(59).await;
+    assert!(!play.roll.is_behind(Instant::now()));
+    play.pass(10).await;
+    assert!(play.roll.is_behind(Instant::now()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_targets_forbid_the_whole_job_and_no_other() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let limited =
+        Settings { interval: INTERVAL, limits: Limits { targets: 1, ..Limits::default() }, ..Settings::default() };
+    play.pin(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
+    play.pass(1).await;
+    let forbidden: Vec<bool> = play.roll.watched().iter().map(|watched| watched.forbidden.is_some()).collect();
+    assert_eq!(forbidden, [true, true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_gateway_ends_no_series() {
+    let play = Play::new(Doors::default(), Arc::new(Alone));
+    play.pin(&[&job("static/a", "/", &["a:1"])]);
+    play.pass(30).await;
+    play.stop.send_replace(true);
+    play.loop_.await.unwrap();
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(play.diary.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_visit_under_way_is_finished_before_the_end() {
+    let slow =
+        ["slow:1", "slower:1"].map(|name| name.to_owned()).into_iter().zip([900, 60_000].map(Duration::from_millis));
+    let play = Play::new(Doors { slow: slow.collect(), ..Doors::default() }, Arc::new(Alone));
+    play.pin(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
+    for target in ["slow:1", "slower:1"] {
+        while !play.diary.lock().unwrap().iter().any(|(_, instance, _)| instance == target) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+    let begun = Instant::now();
+    play.stop.send_replace(true);
+    play.loop_.await.unwrap();
+    assert_eq!(begun.elapsed(), LAST_VISITS, "not for ever");
+    let finished = |w: &Arc<Watched>| w.last().begun_ms.is_some();
+    let watched = play.roll.watched();
+    let finished: Vec<&str> = watched.iter().filter(|w| finished(w)).map(|w| w.target.labels.get("instance")).collect();
+    assert_eq!(finished, ["slow:1"]);
+}

@@ -1,0 +1,130 @@
+//! What the lines of a container's log are told by the watch.
+//!
+//! Namespace, pod and container stand in the file's path, so a line is never without them. The watch adds what the path cannot say: the
+//! application, the node, the runtime, and for a static pod the uid by which the API knows it. A file's first bytes may come before the
+//! watch has heard of the pod; they wait a moment, since lines with and without `app` would be two streams.
+//!
+//! Weakness: whoever waits holds up the lines behind. So one wait in vain is the last for a while.
+
+use super::names;
+use model::chunk::{POD_NAME, POD_UID, Pod};
+use pods::Pods;
+use std::time::{Duration, Instant};
+
+/// How long bytes wait for the pod's metadata, from when they came (DESIGN 5).
+pub const PATIENCE: Duration = Duration::from_secs(2);
+/// After a wait in vain nobody waits for this long.
+const DISAPPOINTED: Duration = Duration::from_secs(60);
+
+/// Names for lines of one probe.
+pub struct Lines {
+    pods: Pods,
+    patience: Duration,
+    /// Nobody waits before.
+    hopeful_from: Option<Instant>,
+}
+
+impl Lines {
+    /// `patience`: usually [`PATIENCE`].
+    pub fn new(pods: Pods, patience: Duration) -> Lines {
+        Lines { pods, patience, hopeful_from: None }
+    }
+
+    pub fn pods(&self) -> &Pods {
+        &self.pods
+    }
+
+    /// What is known now, as pairs for [`model::envelope::Sidecar::enrichment`]; nothing of a pod that is not known.
+    pub fn known(&self, file: &Pod) -> Vec<(String, String)> {
+        let Some(pod) = self.pods.by_uid(&file.uid) else { return Vec::new() };
+        let container = pod.containers.iter().find(|c| c.name == file.container);
+        let runtime = container.and_then(|c| c.id.split_once("://")).map(|(runtime, _)| runtime.to_owned());
+        let runtime = runtime.or_else(|| self.pods.runtime_of(&pod.node).map(|runtime| runtime.to_string()));
+        let is_static = pod.meta.uid != file.uid;
+        let pairs = [
+            ("app", names::app(&pod).map(str::to_owned)),
+            ("container_runtime", runtime),
+            ("k8s.node.name", Some(pod.node.to_string())),
+            (POD_NAME, is_static.then(|| pod.meta.key.name.to_string())),
+            (POD_UID, is_static.then(|| pod.meta.uid.clone())),
+        ];
+        let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        pairs.filter(|(_, value)| !value.is_empty()).collect()
+    }
+
+    /// Whether bytes that came at `since` should wait a little longer for their pod. `first`: they begin their file; later ones belong to
+    /// a pod that had its time.
+    pub fn wait(&mut self, file: &Pod, first: bool, since: Instant) -> bool {
+        if !(self.pods.is_expected() || first && self.pods.is_watched()) || self.pods.by_uid(&file.uid).is_some() {
+            return false;
+        }
+        let now = Instant::now();
+        if self.hopeful_from.is_some_and(|from| now < from) {
+            return false;
+        }
+        let late = now.saturating_duration_since(since) >= self.patience;
+        if late {
+            self.hopeful_from = Some(now + DISAPPOINTED);
+        }
+        !late
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pods::sample;
+    use std::sync::Arc;
+
+    fn file(uid: &str) -> Pod {
+        let [namespace, pod, uid, container] = ["shop", "cart", uid, "web"].map(str::to_owned);
+        Pod { namespace, pod, uid, container, restart: 0 }
+    }
+
+    fn known(lines: &Lines, uid: &str) -> String {
+        let pairs = lines.known(&file(uid));
+        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn lines_are_told_what_their_path_does_not_say() {
+        let pods = Pods::default();
+        let lines = Lines::new(pods.clone(), PATIENCE);
+        assert_eq!(known(&lines, "a"), "");
+        let mut pod = sample("a", "10.0.0.1");
+        pod.meta.labels.insert("app.kubernetes.io/name".into(), "cart".into());
+        pods.put(Arc::new(pod));
+        assert_eq!(known(&lines, "a"), "app=cart container_runtime=containerd k8s.node.name=n1");
+    }
+
+    #[test]
+    fn a_static_pod_gets_the_uid_by_which_the_api_knows_it() {
+        let pods = Pods::default();
+        let lines = Lines::new(pods.clone(), PATIENCE);
+        let mut pod = sample("api-uid", "10.0.0.1");
+        pod.mirror = Some("0123abcd".into());
+        pod.containers[0].id = String::new();
+        pods.put(Arc::new(sample("other", "10.0.0.2")));
+        pods.put(Arc::new(pod));
+        let expected = "container_runtime=containerd k8s.node.name=n1 k8s.pod.name=cart-api-uid k8s.pod.uid=api-uid";
+        assert_eq!(known(&lines, "0123abcd"), expected, "its container has no id yet, but the node's runtime is known");
+    }
+
+    #[test]
+    fn only_the_first_bytes_of_a_file_wait_and_only_where_a_watch_works() {
+        let (pods, now) = (Pods::default(), Instant::now());
+        let mut lines = Lines::new(pods.clone(), PATIENCE);
+        assert!(!lines.wait(&file("late"), true, now), "there is no API server");
+        pods.replace_all(Vec::new());
+        assert!(lines.wait(&file("late"), true, now));
+        assert!(!lines.wait(&file("late"), false, now));
+        pods.watched(false);
+        assert!(!lines.wait(&file("late"), true, now), "the API server is gone");
+        pods.watched(true);
+        pods.put(Arc::new(sample("late", "10.0.0.1")));
+        assert!(!lines.wait(&file("late"), true, now), "it has come");
+        let long_ago = now.checked_sub(PATIENCE).expect("the machine runs for longer");
+        assert!(!lines.wait(&file("never"), true, long_ago));
+        assert!(!lines.wait(&file("another"), true, now), "one wait in vain is enough for a while");
+    }
+}

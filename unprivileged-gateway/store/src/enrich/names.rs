@@ -1,0 +1,132 @@
+//! What a pod is called in telemetry.
+//!
+//! The attributes that the collector's `k8sattributes` takes from a pod by default, under its names, and for logs the name of the
+//! application as well: Loki's label `app`.
+
+use model::attributes::put;
+use model::signal::Signal;
+use pods::object::{Container, Pod};
+
+/// Pod label that names the application (Kubernetes, "Recommended Labels").
+const APP: &str = "app.kubernetes.io/name";
+/// Deployments give it to their pods; it is the end of their ReplicaSet's name.
+const TEMPLATE: &str = "pod-template-hash";
+
+/// What the names of a pod take, mostly.
+const USUAL_BYTES: usize = 448;
+
+/// Attributes that we may add, in the order in which they are written.
+const ALL: [&str; 10] = [
+    "k8s.namespace.name",
+    "k8s.pod.name",
+    "k8s.pod.uid",
+    "k8s.pod.start_time",
+    "k8s.deployment.name",
+    "k8s.node.name",
+    "container.image.name",
+    "container.image.tag",
+    "k8s.container.name",
+    "k8s.pod.label.app.kubernetes.io/name",
+];
+
+/// Some of [`ALL`], a bit each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Names(u16);
+
+impl Names {
+    pub(super) fn note(&mut self, name: &[u8]) {
+        if let Some(at) = ALL.iter().position(|known| known.as_bytes() == name) {
+            self.0 |= 1 << at;
+        }
+    }
+}
+
+/// What is known of a pod and does not stand in `without`, for [`model::attributes::Table`].
+pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signal, without: Names) -> Vec<u8> {
+    let image = container.map(|c| Image::of(&c.image)).unwrap_or_default();
+    let values = [
+        Some(&*pod.meta.key.namespace),
+        Some(&*pod.meta.key.name),
+        Some(pod.meta.uid.as_str()),
+        pod.started.as_deref(),
+        deployment(pod),
+        Some(&*pod.node),
+        Some(image.name),
+        Some(image.tag),
+        container.map(|c| c.name.as_str()),
+        app(pod).filter(|_| signal == Signal::Logs),
+    ];
+    let mut out = Vec::with_capacity(USUAL_BYTES);
+    for (at, (name, value)) in ALL.iter().zip(values).enumerate() {
+        if let Some(value) = value.filter(|value| !value.is_empty() && without.0 >> at & 1 == 0) {
+            put(&mut out, name, value);
+        }
+    }
+    out
+}
+
+/// What the pod says it is a part of.
+pub(super) fn app(pod: &Pod) -> Option<&str> {
+    pod.meta.labels.get(APP).map(String::as_str).filter(|app| !app.is_empty())
+}
+
+/// The deployment behind a pod's ReplicaSet, whose name is the deployment's, a dash and a hash.
+fn deployment(pod: &Pod) -> Option<&str> {
+    let (kind, name) = pod.controller.as_ref()?;
+    let hash = pod.meta.labels.get(TEMPLATE)?;
+    name.strip_suffix(hash.as_str())?.strip_suffix('-').filter(|_| kind == "ReplicaSet")
+}
+
+/// `registry:5000/shop/cart`, `1.4`: as the container runtime's clients read a reference.
+#[derive(Debug, Default, PartialEq)]
+struct Image<'a> {
+    name: &'a str,
+    /// `latest` if the reference has neither tag nor digest.
+    tag: &'a str,
+}
+
+impl Image<'_> {
+    fn of(reference: &str) -> Image<'_> {
+        let (tagged, digest) =
+            reference.split_once('@').map_or((reference, None), |(name, digest)| (name, Some(digest)));
+        // A colon in front of a slash belongs to the registry's port.
+        match tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
+            Some((name, tag)) => Image { name, tag },
+            None if digest.is_some() || tagged.is_empty() => Image { name: tagged, tag: "" },
+            None => Image { name: tagged, tag: "latest" },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_a_name_and_a_tag() {
+        let table = [
+            ("nginx", "nginx", "latest"),
+            ("nginx:1.27", "nginx", "1.27"),
+            ("registry:5000/shop/cart", "registry:5000/shop/cart", "latest"),
+            ("registry:5000/shop/cart:v2@sha256:00", "registry:5000/shop/cart", "v2"),
+            ("ghcr.io/x/y@sha256:00", "ghcr.io/x/y", ""),
+            ("", "", ""),
+        ];
+        for (reference, name, tag) in table {
+            assert_eq!(Image::of(reference), Image { name, tag }, "{reference}");
+        }
+    }
+
+    #[test]
+    fn a_deployment_is_known_by_its_replica_set() {
+        let pod = |controller: Option<(&str, &str)>, hash: Option<&str>| {
+            let mut pod = Pod { controller: controller.map(|(k, n)| (k.into(), n.into())), ..Pod::default() };
+            pod.meta.labels.extend(hash.map(|hash| (TEMPLATE.to_owned(), hash.to_owned())));
+            deployment(&pod).map(str::to_owned)
+        };
+        assert_eq!(pod(Some(("ReplicaSet", "cart-web-5d9f")), Some("5d9f")).as_deref(), Some("cart-web"));
+        assert_eq!(pod(Some(("ReplicaSet", "cart-web")), None), None, "one that nobody deployed");
+        assert_eq!(pod(Some(("StatefulSet", "cart-5d9f")), Some("5d9f")), None);
+        assert_eq!(pod(None, Some("5d9f")), None);
+    }
+}

@@ -1,0 +1,40 @@
+//! The container behind a window of stacks.
+//!
+//! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Weakness: a container that
+//! has been restarted since is known by its pod alone, which is enough if it is the only one in there.
+
+use pods::Pods;
+use pods::object::Pod;
+use std::sync::Arc;
+
+/// Annotations that say what a pod's profiles are to be called, the strongest first (alloy-parity 7.1).
+const SERVICE: [&str; 3] =
+    ["profiles.grafana.com/service_name", "pyroscope.io/service_name", "resource.opentelemetry.io/service.name"];
+
+/// A container's names. Weakness of the rest: see the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Container {
+    pub namespace: Arc<str>,
+    pub pod: Arc<str>,
+    pub container: String,
+    /// What an annotation calls its service.
+    pub service: Option<String>,
+}
+
+/// Who runs in a container. `uid`: of its pod; either may be empty. None: nobody knows, or the pod has several containers and the id is
+/// none of them.
+pub fn container(pods: &Pods, id: &str, uid: &str) -> Option<Container> {
+    let known = |text: &str| !text.is_empty();
+    let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));
+    let pod: Arc<Pod> = by_id.or_else(|| Some(uid).filter(|uid| known(uid)).and_then(|uid| pods.by_uid(uid)))?;
+    let mut lasting = pod.containers.iter().filter(|c| !c.init);
+    let only = lasting.next().filter(|_| lasting.next().is_none());
+    let container = pod.containers.iter().find(|c| pods::bare(&c.id) == id && known(id)).or(only)?;
+    let service = SERVICE.iter().find_map(|name| pod.meta.annotations.get(*name)).filter(|name| known(name));
+    Some(Container {
+        namespace: pod.meta.key.namespace.clone(),
+        pod: pod.meta.key.name.clone(),
+        container: container.name.clone(),
+        service: service.cloned(),
+    })
+}

@@ -1,0 +1,330 @@
+//! The store: one write-ahead log a signal, and the one way in.
+//!
+//! Image: a row of letter boxes, each emptied by its own postman. Whoever drops a letter waits at the box until the postman has
+//! locked it away; one walk serves everybody who stood there. [`Store::offer`] copies a request into its log's open group and
+//! waits; the log's [`commit`] thread writes and syncs the group once and wakes all who were in it.
+//!
+//! Weakness: a disk whose sync never returns holds its waiters. What they may pile up meanwhile is bounded by
+//! `offer::PENDING_MAX`; beyond it the senders are told to keep their data.
+
+mod append;
+pub mod budget;
+mod commit;
+pub mod destination_config;
+pub mod enrich;
+pub mod frame_codec;
+pub mod frame_json;
+mod indexer;
+pub mod intake;
+mod ledger;
+pub mod log_json;
+pub mod operations;
+pub mod process;
+pub mod quarantine;
+pub mod reader;
+mod relay;
+pub mod watch;
+
+pub use append::{Laid, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Taken};
+pub use commit::Committer;
+pub use destination_config::{VIEW, destinations_of};
+pub use ledger::{AT_MOST, Health, Ledger};
+pub use quarantine::{QuarantineItem, Quarantined};
+pub use relay::Relayed;
+pub use watch::watch;
+
+use crate::process::Stages;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use config::Config;
+use model::signal::Signal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use telemetry::{Processed, Telemetry, now_ns};
+use wal::{DestinationId, Folder, FolderError, Log, LogOptions, Space};
+
+/// Recent commits kept in memory for readers that keep up, a log. Unit: bytes.
+const TAIL_BYTES: usize = 4 << 20;
+/// How long a start waits for a process that is just ending to release the folder.
+const LET_GO: Duration = Duration::from_secs(1);
+/// Name of the fifth log.
+use wal::QUARANTINE;
+
+/// Why the store could not be opened. The exit code is 74 for all of them.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    #[error("the {log} log in {path} cannot be opened: {source}")]
+    Open { log: String, path: String, source: wal::OpenError },
+    #[error("the {log} log could not write down its destinations: {source}")]
+    Register { log: String, source: wal::CommitFailed },
+    #[error("storage folder {path}: {source}")]
+    Io { path: String, source: std::io::Error },
+}
+
+/// One signal's log with its commit thread and the ledgers of its destinations.
+pub struct SignalLog {
+    pub signal: Signal,
+    pub log: Log,
+    pub committer: Committer,
+    ledgers: ArcSwap<Ledgers>,
+    /// Destinations that take nothing new (`intake: false`): every frame is born done for them.
+    draining: ArcSwap<Vec<DestinationId>>,
+    /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
+    wanted: AtomicBool,
+    /// Another gateway gets the frames as they lie.
+    travels: AtomicBool,
+}
+
+/// Of every registered destination, those that left the configuration included.
+pub type Ledgers = BTreeMap<DestinationId, Arc<Ledger>>;
+
+struct Inner {
+    folder: Folder,
+    space: Arc<Space>,
+    /// One place a signal; filled when something takes it for the first time, and never emptied.
+    logs: BTreeMap<Signal, OnceLock<SignalLog>>,
+    quarantine: Quarantined,
+    librarian: indexer::Librarian,
+    path: String,
+    telemetry: Telemetry,
+    /// What offers pass before they are laid.
+    stages: ArcSwapOption<Stages>,
+}
+
+/// A cheap handle to all logs.
+#[derive(Clone)]
+pub struct Store(Arc<Inner>);
+
+impl Store {
+    /// Opens the folder, recovers every served log, writes down the destinations and starts the commit threads.
+    ///
+    /// Nothing is accepted before this start's registrations are synced (DESIGN 4, "Registration").
+    pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
+        let path: &Path = &config.storage.path;
+        let shown = path.display().to_string();
+        let folder = folder(path)?;
+        let (served, later): (Vec<Signal>, Vec<Signal>) = Signal::ALL.into_iter().partition(|s| serves(config, *s));
+        let mut names: Vec<&str> = served.iter().map(|s| s.name()).collect();
+        names.push(QUARANTINE);
+        let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
+        let space = Space::with_later(config.storage.max, &names, &later);
+        let place = Place { path: &shown, folder: &folder, space: &space, telemetry: &telemetry };
+        let logs: BTreeMap<Signal, OnceLock<SignalLog>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
+        for signal in served {
+            let _ = logs[&signal].set(place.signal(signal, config)?);
+        }
+        let log = place.open(QUARANTINE, Duration::ZERO)?;
+        log.register(&[Quarantined::keeper()], now_ns())
+            .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
+        let io = |source| StoreError::Io { path: shown.clone(), source };
+        let quarantine =
+            Quarantined::start(log, &config.node.name, config.storage.commit_window, telemetry.clone()).map_err(io)?;
+        let open = logs.values().filter_map(OnceLock::get);
+        let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
+        let librarian = indexer::Librarian::start(path.to_owned(), all).map_err(io)?;
+        let stages = ArcSwapOption::empty();
+        Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, librarian, path: shown, telemetry, stages })))
+    }
+
+    /// Makes the registered destinations those of `config`, synced before it returns; a signal that nothing took so far gets its log.
+    /// Whoever sends for a destination that is gone, renamed or another one now must have ended before.
+    pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
+        let Inner { folder, space, logs, path, telemetry, librarian, .. } = &*self.0;
+        for (signal, place) in logs {
+            match place.get() {
+                Some(log) => log.register(config, telemetry)?,
+                None if serves(config, *signal) => {
+                    space.admit(signal.name());
+                    let log = Place { path, folder, space, telemetry }.signal(*signal, config)?;
+                    librarian.add(log.log.clone());
+                    let _ = place.set(log);
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// From the next offer on everything that enters here passes these; offers under way pass those before.
+    pub fn process(&self, stages: Option<Arc<Stages>>) {
+        stages.iter().for_each(|stages| stages.announce(&self.0.telemetry));
+        self.0.stages.store(stages);
+    }
+
+    /// What the stages let fall since the start: it is in no log, and every destination's account knows of it.
+    pub fn processed(&self) -> Processed {
+        self.0.telemetry.processed_so_far()
+    }
+
+    /// Whether anything takes this signal now.
+    pub fn takes(&self, signal: Signal) -> bool {
+        self.log(signal).is_some_and(|log| log.wanted.load(Ordering::Relaxed))
+    }
+
+    pub fn log(&self, signal: Signal) -> Option<&SignalLog> {
+        self.0.logs.get(&signal)?.get()
+    }
+
+    pub fn logs(&self) -> impl Iterator<Item = &SignalLog> {
+        self.0.logs.values().filter_map(OnceLock::get)
+    }
+
+    pub fn space(&self) -> &Space {
+        &self.0.space
+    }
+
+    pub fn quarantine(&self) -> &Quarantined {
+        &self.0.quarantine
+    }
+
+    pub fn folder(&self) -> &Folder {
+        &self.0.folder
+    }
+
+    /// Commits what waits and ends the commit threads. Call when nothing is accepted or sent any more.
+    pub fn close(&self) {
+        self.0.librarian.stop();
+        self.logs().for_each(|l| l.committer.stop());
+        self.0.quarantine.stop();
+    }
+}
+
+/// Where logs are opened.
+struct Place<'a> {
+    path: &'a str,
+    folder: &'a Folder,
+    space: &'a Arc<Space>,
+    telemetry: &'a Telemetry,
+}
+
+impl Place<'_> {
+    fn open(&self, name: &'static str, retain: Duration) -> Result<Log, StoreError> {
+        let disk = self.folder.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
+        let nonce = Box::new(|| fastrand::u64(..));
+        let mut options = LogOptions::new(name, self.folder.node(), self.folder.epoch(), self.space.clone(), nonce);
+        options.tail_bytes = TAIL_BYTES;
+        options.retain_ns = u64::try_from(retain.as_nanos()).unwrap_or(u64::MAX);
+        let begun = std::time::Instant::now();
+        let (log, recovery) = Log::open(Arc::new(disk), options, now_ns()).map_err(|source| StoreError::Open {
+            log: name.into(),
+            path: self.path.to_owned(),
+            source,
+        })?;
+        self.telemetry.recovered(name, begun.elapsed());
+        report(name, &recovery, self.telemetry);
+        Ok(log)
+    }
+
+    fn signal(&self, signal: Signal, config: &Config) -> Result<SignalLog, StoreError> {
+        let log = self.open(signal.name(), retain(config, signal))?;
+        let committer =
+            Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
+                .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
+        let (ledgers, draining) = Default::default();
+        let (wanted, travels) = Default::default();
+        let served = SignalLog { signal, log, committer, ledgers, draining, wanted, travels };
+        served.register(config, self.telemetry)?;
+        Ok(served)
+    }
+}
+
+impl SignalLog {
+    pub fn ledgers(&self) -> Arc<Ledgers> {
+        self.ledgers.load_full()
+    }
+
+    pub fn ledger(&self, id: &DestinationId) -> Option<Arc<Ledger>> {
+        self.ledgers.load().get(id).cloned()
+    }
+
+    /// Nothing is accepted for a new destination before its registration is synced (DESIGN 4, "Registration").
+    fn register(&self, config: &Config, telemetry: &Telemetry) -> Result<(), StoreError> {
+        let (signal, wanted) = (self.signal, destinations_of(config, self.signal));
+        let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
+        self.log
+            .register(&wanted, now_ns())
+            .map_err(|source| StoreError::Register { log: signal.name().into(), source })?;
+        let known = self.ledgers();
+        // An account goes on unless its destination has become another one, or was given up and came back.
+        let goes_on = |d: &wal::DestinationStats| {
+            let ledger = known.get(&d.id).filter(|_| before.contains(&d.id))?;
+            let same = || **ledger.account().info() == destination_config::info_of(config, &d.id, signal);
+            (!d.configured || same()).then(|| ledger.clone())
+        };
+        let ledger = |d: wal::DestinationStats| {
+            let ledger = goes_on(&d).unwrap_or_else(|| {
+                let account = telemetry.register(destination_config::info_of(config, &d.id, signal));
+                let before = telemetry.processed_so_far().remove(&signal).unwrap_or_default();
+                Arc::new(Ledger::new(d.id.clone(), signal, &self.log, account, before))
+            });
+            (d.id, ledger)
+        };
+        self.ledgers.store(Arc::new(self.log.stats().destinations.into_iter().map(ledger).collect()));
+        self.draining.store(Arc::new(destination_config::draining(config, signal)));
+        self.wanted.store(!wanted.is_empty(), Ordering::Relaxed);
+        let travels = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
+        self.travels.store(travels, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// The folder, once its last owner has let go: the kernel takes a moment to end a process that was killed.
+fn folder(path: &Path) -> Result<Folder, FolderError> {
+    let begun = std::time::Instant::now();
+    loop {
+        match Folder::open(path, &mut || fastrand::u64(..)) {
+            Err(FolderError::InUse { .. }) if begun.elapsed() < LET_GO => std::thread::sleep(LET_GO / 20),
+            result => return result,
+        }
+    }
+}
+
+/// What recovery found, said once and counted.
+fn report(name: &'static str, recovery: &wal::Recovery, telemetry: &Telemetry) {
+    tracing::info!(
+        log = name,
+        segments = recovery.segments,
+        tail_frames = recovery.tail_frames,
+        state = ?recovery.state,
+        "recovered"
+    );
+    for range in &recovery.torn {
+        tracing::error!(
+            log = name,
+            from = range.from,
+            to = range.to,
+            "unreadable at the tail; it may have been acknowledged"
+        );
+        telemetry.damaged(name, "torn_tail_records", range.to.saturating_sub(range.from));
+    }
+    for range in &recovery.damaged {
+        tracing::error!(
+            log = name,
+            from = range.from,
+            to = range.to,
+            "unreadable below a synced offset: acknowledged records are damaged"
+        );
+        telemetry.damaged(name, "damaged_records", range.to.saturating_sub(range.from));
+    }
+    if let Some(why) = &recovery.closed {
+        tracing::error!(log = name, why, "intake is closed; records on disk are read and sent");
+    }
+}
+
+/// A signal is served if something takes it: a destination, or the local view.
+fn serves(config: &Config, signal: Signal) -> bool {
+    !destinations_of(config, signal).is_empty()
+}
+
+/// How long delivered records stay. Without a destination the local view's window is what keeps them at all.
+fn retain(config: &Config, signal: Signal) -> Duration {
+    let asked = config.storage.retain.get(&signal).copied().unwrap_or_default();
+    match &config.local_view {
+        Some(view) if destinations_of(config, signal).iter().all(|d| d.kind == VIEW.0) => asked.max(view.window),
+        _ => asked,
+    }
+}

@@ -1,0 +1,250 @@
+//! The sorting table between every source and the log.
+//!
+//! Whatever enters here passes it once ([`Stages::work`], called by [`crate::Store::lay`] and nowhere else): what `process` lets
+//! fall never reaches the disk, and what it blacks out is black there too. Frames that other gateways pass on were sorted where they
+//! entered and go by another door. What falls is counted when the rest is laid, so that an attempt which the log refuses counts nothing.
+//!
+//! A source that numbers its records keeps its numbers: if everything of a piece falls, an empty frame with its place is laid, and nobody
+//! is asked for it again. Weakness: what was decided of a line that goes on in the next piece of its file is known to this process alone;
+//! after a restart or a change of the stages the rest of such a line is judged by itself.
+
+use crate::intake::{Offered, Refusal, RefusalClass};
+use crate::reader::file_lines;
+use bytes::Bytes;
+use config::Config;
+use model::chunk::{FileLabels, Source};
+use model::envelope::{FileRef, Kind};
+use model::process::lines::{Open, Piece};
+use model::process::{Chain, Dropped, Failed, Hasher, Over};
+use model::signal::Signal;
+use pods::Pods;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use telemetry::Telemetry;
+use wal::{FileKey, PAYLOAD_BYTES_MAX};
+
+/// What stages may put into a request beyond its size. No batch of the journal can grow beyond it. Unit: bytes.
+const GROWN_BYTES: usize = 48 << 20;
+/// What is left for the envelope. Unit: bytes.
+const ENVELOPE_BYTES: usize = 4 << 20;
+/// Files with an open line that are remembered.
+const OPEN_FILES_MAX: usize = 65_536;
+/// Bytes of a key that are read.
+const KEY_BYTES_MAX: u64 = 4096;
+
+/// The compiled section `process`.
+pub struct Stages {
+    chain: Chain,
+    labels: Arc<FileLabels>,
+    pods: Pods,
+    /// By container or file: what is being written there at the moment.
+    open: Mutex<HashMap<String, Going>>,
+}
+
+/// A line that goes on in the next piece of its file, or in the file that a rotation puts in its place.
+#[derive(Clone, Copy)]
+struct Going {
+    file: FileKey,
+    /// Where in the file the next byte should come from.
+    at: u64,
+    rotated: bool,
+    open: Open,
+}
+
+impl Going {
+    /// What a piece is to know of the one before it.
+    fn behind(self, file: FileKey, offset: u64) -> Open {
+        let same = file == self.file;
+        let follows = if self.rotated { !same && offset == 0 } else { same && offset == self.at };
+        if follows { self.open } else { Open::default() }
+    }
+}
+
+/// What became of an offer.
+#[derive(Default)]
+pub struct Worked {
+    /// None: it goes on as it came.
+    pub offered: Option<Offered>,
+    /// Nothing is left of it.
+    pub is_gone: bool,
+    dropped: Dropped,
+    going: Option<(String, Going)>,
+}
+
+impl Stages {
+    /// None: the configuration has none. Errors: a key that cannot be read, as a sentence.
+    pub fn new(config: &Config, pods: &Pods) -> Result<Option<Arc<Stages>>, String> {
+        let mut stages = Vec::new();
+        for stage in &config.process {
+            let hasher = hasher(stage.key_file().as_deref())
+                .map_err(|e| format!("the key of stage `{}` of `process` cannot be used: {e}", stage.name))?;
+            stages.extend(stage.compiled(hasher));
+        }
+        if stages.is_empty() {
+            return Ok(None);
+        }
+        // `check` has said all of it already, with lines and cures.
+        let say = |bad: Vec<model::process::Bad>| {
+            bad.first().map_or_else(String::new, |bad| {
+                format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)
+            })
+        };
+        let chain = Chain::new(&stages).map_err(say)?;
+        // Every label can be asked for, whichever of them a stream carries.
+        let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
+        Ok(Some(Arc::new(Stages { chain, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
+    }
+
+    /// Every rule that may drop something appears at zero.
+    pub fn announce(&self, telemetry: &Telemetry) {
+        for (over, name) in self.chain.droppers() {
+            telemetry.processed(signal_of(over), name, 0);
+        }
+    }
+
+    /// Sends an offer through the stages of its signal. Errors: they would make it too large; a smaller piece may pass.
+    pub fn work(&self, offered: &Offered) -> Result<Worked, Refusal> {
+        let Some(over) = over(offered.signal).filter(|over| self.chain.is_for(*over)) else {
+            return Ok(Worked::default());
+        };
+        let raw = match &offered.body[..] {
+            [only] => Cow::Borrowed(&only[..]),
+            several => Cow::Owned(several.concat()),
+        };
+        let max = (raw.len() + GROWN_BYTES).min(PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
+        let worked = match offered.kind {
+            Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics => self.request(over, offered, &raw, max),
+            Kind::Series => self.chain.series(&raw, max).map(|passed| worked(offered, passed.body, passed.dropped)),
+            Kind::LogChunk => self.lines(offered, &raw, max),
+            Kind::Pprof | Kind::Quarantined | Kind::Ingest => return Ok(Worked::default()),
+        };
+        worked.map_err(refused)
+    }
+
+    /// Names of the stages that let something of an offer fall.
+    pub fn droppers<'a>(&'a self, worked: &'a Worked) -> impl Iterator<Item = &'a str> {
+        worked.dropped.iter().map(|(stage, _)| self.chain.name(*stage))
+    }
+
+    fn request(&self, over: Over, offered: &Offered, raw: &[u8], max: usize) -> Result<Worked, Failed> {
+        let passed = self.chain.otlp(over, raw, &offered.sidecar.resources, max)?;
+        let mut worked = worked(offered, passed.body, passed.dropped);
+        if let (Some(now), Some(resources)) = (&mut worked.offered, passed.resources) {
+            now.sidecar.resources = resources;
+        }
+        Ok(worked)
+    }
+
+    fn lines(&self, offered: &Offered, raw: &[u8], max: usize) -> Result<Worked, Failed> {
+        let Some(file) = &offered.sidecar.file else { return Ok(Worked::default()) };
+        let id = FileKey { id: file.id, generation: file.generation };
+        let source = Source::new(file, &offered.sidecar.enrichment);
+        let (key, known) = (source.key(file), self.known(&source));
+        let open = self.open().get(&key).map(|going| going.behind(id, file.offset)).unwrap_or_default();
+        let piece = Piece { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
+        let passed = self.chain.lines(&piece, max)?;
+        let is_written = !passed.labels.is_empty();
+        let mut worked = worked(offered, passed.body, passed.dropped);
+        if worked.offered.is_some() || is_written {
+            let now = worked.offered.get_or_insert_with(|| again(offered, offered.body.clone(), offered.items));
+            let len = file.len.or((now.body != offered.body).then_some(raw.len() as u64));
+            now.sidecar.file = Some(FileRef { len, labels: passed.labels, ..file.clone() });
+        }
+        let (at, rotated) =
+            (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
+        let open = match &file.end {
+            None => passed.open,
+            Some(_) if rotated => passed.open.handed_on(),
+            Some(_) => Open::default(),
+        };
+        worked.going = Some((key, Going { file: id, at, rotated, open }));
+        Ok(worked)
+    }
+
+    /// What can be asked of lines: their labels, what else is known of them, and their pod's own labels.
+    fn known(&self, source: &Source) -> Vec<(String, String)> {
+        let (mut known, metadata) = self.labels.of(source, None);
+        known.extend(metadata);
+        if let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) {
+            let own = pod.meta.labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+            let new: Vec<_> = own.filter(|(name, _)| !known.iter().any(|(held, _)| held == name)).collect();
+            known.extend(new);
+        }
+        known
+    }
+
+    /// The offer is laid: what fell is counted, and an open line remembered.
+    pub fn laid(&self, worked: Worked, signal: Signal, telemetry: &Telemetry) {
+        for (stage, records) in worked.dropped {
+            telemetry.processed(signal, self.chain.name(stage), records.into());
+        }
+        let Some((key, going)) = worked.going else { return };
+        let mut all = self.open();
+        if going.open.is_none() {
+            all.remove(&key);
+        } else if all.len() < OPEN_FILES_MAX || all.contains_key(&key) {
+            all.insert(key, going);
+        }
+    }
+
+    fn open(&self) -> std::sync::MutexGuard<'_, HashMap<String, Going>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn over(signal: Signal) -> Option<Over> {
+    match signal {
+        Signal::Logs => Some(Over::Logs),
+        Signal::Traces => Some(Over::Traces),
+        Signal::Metrics => Some(Over::Metrics),
+        Signal::Profiles => None,
+    }
+}
+
+fn signal_of(over: Over) -> Signal {
+    match over {
+        Over::Logs => Signal::Logs,
+        Over::Traces => Signal::Traces,
+        Over::Metrics => Signal::Metrics,
+    }
+}
+
+fn worked(offered: &Offered, body: Option<Vec<u8>>, dropped: Dropped) -> Worked {
+    let fallen = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
+    let is_gone = body.as_ref().is_some_and(Vec::is_empty);
+    let items = if is_gone { 0 } else { offered.items.saturating_sub(fallen) };
+    let offered = body.map(|body| again(offered, vec![Bytes::from(body)], items));
+    Worked { offered, is_gone, dropped, going: None }
+}
+
+fn again(offered: &Offered, body: Vec<Bytes>, items: u32) -> Offered {
+    let Offered { signal, kind, source, .. } = *offered;
+    Offered { signal, kind, items, sidecar: offered.sidecar.clone(), body, source, origin: offered.origin.clone() }
+}
+
+fn refused(failed: Failed) -> Refusal {
+    let message = format!("this request cannot pass `process`: {failed}; send less at once");
+    Refusal { class: RefusalClass::Invalid, reason: "too_large", message, retry_after: None }
+}
+
+/// With a key nobody can find a short secret by trying all of them.
+fn hasher(key: Option<&Path>) -> std::io::Result<Hasher> {
+    let number = |digest: &[u8]| digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    let Some(path) = key else {
+        return Ok(Hasher(Arc::new(move |text| number(ring::digest::digest(&ring::digest::SHA256, text).as_ref()))));
+    };
+    let mut key = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| std::io::Read::read_to_end(&mut std::io::Read::take(file, KEY_BYTES_MAX), &mut key))
+        .map_err(|e| std::io::Error::new(e.kind(), format!("{}: {e}", path.display())))?;
+    if key.is_empty() {
+        return Err(std::io::Error::other(format!("{} is empty; write 32 random bytes into it", path.display())));
+    }
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &key);
+    Ok(Hasher(Arc::new(move |text| number(ring::hmac::sign(&key, text).as_ref()))))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,414 @@
+//! The lost-letters cupboard: what a backend refused for good, kept readable until an operator looks at it.
+//!
+//! It is the fifth log, in the same format with its own commit thread. An item is written and synced before the cursor that passes it
+//! moves. The cupboard holds 1/50 of `storage.max`; when it is full the oldest go out, counted as dropped.
+//!
+//! Payload of a frame: envelope (kind 7) | header length u32 LE | header (MessagePack map, [`Header`]) | the refused bytes.
+//!
+//! What an operator has dealt with is crossed off in the same log: a note with the hashes of the pieces' frames ([`Quarantined::cross_off`]),
+//! which holds wherever the two lie. Weakness: a piece that is crossed off keeps its room until all older ones are, too.
+
+mod summary;
+#[cfg(test)]
+mod tests;
+
+pub use summary::Summary;
+
+use crate::Committer;
+use crate::intake::{Refusal, RefusalClass};
+use bytes::Bytes;
+use model::envelope::{self, Kind, Sidecar};
+use model::signal::Signal;
+use serde::{Deserialize, Serialize};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use telemetry::{Telemetry, now_ns};
+use wal::inspect::LogView;
+use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused, Stream};
+
+/// The only reader that holds quarantined items back from deletion: the operator.
+const KEEPER: (&str, &str) = ("operator", "keep");
+/// Records dropped at a time when the cupboard is full. Unit: bytes.
+const MAKE_ROOM: usize = 1 << 20;
+/// How often room is made for one piece, and commits that are awaited for it.
+const MAKE_ROOM_MAX: u32 = 4;
+/// Pieces that are laid down before their sync is awaited. Unit: bytes.
+const GROUP_BYTES: u64 = 4 << 20;
+/// What a start left behind is counted without being asked for up to this size. Unit: bytes.
+const COUNTED_AT_START_MAX: u64 = 1 << 30;
+
+/// Format of a note that crosses pieces off; its bytes are the hashes of their frames.
+const NOTE: &str = "dealt_with";
+
+const UNSYNCED: &str = "the quarantine log could not be synced";
+
+/// What is known about a refused piece.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    pub destination: String,
+    pub signal: String,
+    /// The record in the signal's log it came from.
+    pub seq: u64,
+    pub reason: String,
+    /// The backend's own words.
+    pub text: String,
+    /// Label sets of the streams in it, separated by spaces.
+    pub labels: String,
+    pub items: u64,
+    /// `frame`: a WAL payload; `otlp`: an OTLP request; `loki`: a snappy push body; `line`: one log line.
+    pub format: String,
+    /// Unix nanoseconds.
+    pub at: u64,
+    /// `node.name` of the gateway that laid it aside: another one may have taken it over.
+    #[serde(default)]
+    pub node: String,
+}
+
+/// Whether a piece is synced. A copy of it is another piece.
+#[derive(Debug, Default)]
+struct Once(AtomicBool);
+
+impl Clone for Once {
+    fn clone(&self) -> Once {
+        Once::default()
+    }
+}
+
+/// A piece on its way into quarantine.
+#[derive(Clone, Debug)]
+pub struct QuarantineItem {
+    header: Header,
+    pub reason: &'static str,
+    pub items: u64,
+    payload: Bytes,
+    /// It is synced: [`Quarantined::keep_all`] passes it over when it is called again.
+    is_kept: Once,
+}
+
+impl QuarantineItem {
+    pub fn new(
+        id: &DestinationId,
+        signal: Signal,
+        seq: u64,
+        reason: &'static str,
+        text: &str,
+        format: &str,
+    ) -> QuarantineItem {
+        let header = Header {
+            destination: id.to_string(),
+            signal: signal.name().into(),
+            seq,
+            reason: reason.into(),
+            text: text.into(),
+            format: format.into(),
+            at: now_ns(),
+            ..Header::default()
+        };
+        QuarantineItem { header, reason, items: 1, payload: Bytes::new(), is_kept: Once::default() }
+    }
+
+    /// The backend's own words, or which limit it is over.
+    pub fn text(&self) -> &str {
+        &self.header.text
+    }
+
+    /// Whose record it is, as far as that is known.
+    pub fn labels(&self) -> &str {
+        &self.header.labels
+    }
+
+    /// Bytes of the refused piece.
+    pub fn bytes(&self) -> u64 {
+        self.payload.len() as u64
+    }
+
+    pub fn with_labels(mut self, labels: String) -> QuarantineItem {
+        self.header.labels = labels;
+        self
+    }
+
+    pub fn with_payload(mut self, payload: Bytes, items: u64) -> QuarantineItem {
+        self.payload = payload;
+        self.items = items;
+        self.header.items = items;
+        self
+    }
+}
+
+/// Reads a quarantine frame's payload. None: not one, or a note.
+pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
+    read(payload).filter(|(header, _)| header.format != NOTE)
+}
+
+/// Hashes of the frames that a note crosses off. None: no note.
+pub fn crossed_off(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
+    let (_, hashes) = read(payload).filter(|(header, _)| header.format == NOTE)?;
+    Some(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)))
+}
+
+fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
+    let (Kind::Quarantined, _, raw) = envelope::open(payload).ok()? else { return None };
+    let length = u32::from_le_bytes(raw.get(..4)?.try_into().ok()?) as usize;
+    let header = rmp_serde::from_slice(raw.get(4..4usize.checked_add(length)?)?).ok()?;
+    Some((header, raw.get(4 + length..)?))
+}
+
+struct Inner {
+    log: wal::Log,
+    summary: Mutex<Summary>,
+    /// Ours.
+    node: String,
+    committer: Committer,
+    telemetry: Telemetry,
+}
+
+/// A cheap handle to the quarantine log.
+#[derive(Clone)]
+pub struct Quarantined(Arc<Inner>);
+
+impl Quarantined {
+    pub(super) fn start(
+        log: wal::Log,
+        node: &str,
+        window: Duration,
+        telemetry: Telemetry,
+    ) -> std::io::Result<Quarantined> {
+        let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone())?;
+        Ok(Quarantined(Arc::new(Inner { log, summary: Mutex::default(), node: node.to_owned(), committer, telemetry })))
+    }
+
+    /// The destination that stands for the operator in the quarantine log.
+    pub fn keeper() -> wal::Destination {
+        wal::Destination {
+            kind: KEEPER.0.into(),
+            name: KEEPER.1.into(),
+            from: wal::From::Oldest,
+            was: None,
+            on_remove: wal::OnRemove::Keep,
+        }
+    }
+
+    pub fn log(&self) -> &wal::Log {
+        &self.0.log
+    }
+
+    pub(super) fn stop(&self) {
+        self.0.committer.stop();
+    }
+
+    /// Resolves when the item is synced.
+    ///
+    /// Errors: the quarantine log is full even after its oldest items went, or its disk fails; the caller keeps the piece.
+    pub async fn keep(&self, item: &QuarantineItem) -> Result<(), Refusal> {
+        let seq = self.append_item(item).await?;
+        self.nudge();
+        self.synced(seq).await
+    }
+
+    /// Lays down all items and waits for one sync, or for one each 4 MiB. Resolves when all are synced.
+    ///
+    /// Errors: as [`Quarantined::keep`]. Some may be kept by then; call again with the same items, and only the others are laid down.
+    pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
+        let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept.0.load(Relaxed)).collect();
+        let mut rest = rest.into_iter().peekable();
+        while rest.peek().is_some() {
+            let (mut laid, mut bytes, mut failed) = (Vec::new(), 0, None);
+            while bytes < GROUP_BYTES
+                && let Some(item) = rest.next()
+            {
+                match self.append_item(item).await {
+                    Ok(seq) => laid.push((item, seq)),
+                    Err(refusal) => {
+                        failed = Some(refusal);
+                        break;
+                    }
+                }
+                bytes += item.bytes();
+            }
+            self.nudge();
+            for (item, seq) in laid {
+                match self.synced(seq).await {
+                    Ok(()) => item.is_kept.0.store(true, Relaxed),
+                    Err(refusal) => failed = Some(refusal),
+                }
+            }
+            if let Some(refusal) = failed {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    async fn append_item(&self, item: &QuarantineItem) -> Result<u64, Refusal> {
+        let header = Header { node: self.0.node.clone(), ..item.header.clone() };
+        let items = u32::try_from(item.items).unwrap_or(u32::MAX);
+        let head = head(&header)?;
+        self.append(frame(&[&head, &item.payload], items, item.header.at)).await
+    }
+
+    /// What was appended is to be synced now.
+    fn nudge(&self) {
+        self.0.committer.nudge(self.0.log.pending().bytes, true);
+    }
+
+    /// Crosses off pieces by the hashes of their frames; resolves when that is synced. Makes no room: that would cost others.
+    ///
+    /// Errors: the log is full, or its disk fails; the pieces are still there.
+    pub async fn cross_off(&self, frames: &[u128]) -> Result<(), Refusal> {
+        let now = now_ns();
+        let head = head(&Header { format: NOTE.into(), at: now, ..Header::default() })?;
+        let hashes: Vec<u8> = frames.iter().flat_map(|hash| hash.to_le_bytes()).collect();
+        let seq = match self.0.log.append(frame(&[&head, &hashes], 0, now)) {
+            Ok(Appended::New { seq } | Appended::Held { seq }) => seq,
+            Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
+            Err(e) => return Err(refusal("full", e.to_string())),
+        };
+        self.summary().cross_off(frames.iter().copied());
+        self.nudge();
+        self.synced(seq).await
+    }
+
+    /// Everything older than the piece or note number `seq` is dealt with. Its room is given back with whole segments.
+    pub fn pass(&self, seq: u64, items: u64) {
+        self.0.log.advance(&Quarantined::keeper().id(), seq, items, seq);
+    }
+
+    /// Lays a frame down, in the place of the oldest ones if there is no room. Gives its number, or that of what holds it already.
+    pub async fn lay(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+        // Another node's notes come this way.
+        if let Some(hashes) = frame.parts.first().and_then(|part| crossed_off(part)) {
+            self.summary().cross_off(hashes);
+        }
+        let seq = self.append(frame).await?;
+        self.nudge();
+        Ok(seq)
+    }
+
+    async fn append(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+        let mut tries = 0;
+        loop {
+            match self.0.log.append(frame) {
+                Ok(Appended::New { seq } | Appended::Held { seq }) => return Ok(seq),
+                Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
+                Err(Refused::Full { .. }) if tries < MAKE_ROOM_MAX => {
+                    tries += 1;
+                    let upto = self.make_room();
+                    self.0.committer.nudge(usize::MAX, true);
+                    self.passed(upto).await;
+                }
+                Err(e) => return Err(refusal("full", e.to_string())),
+            }
+        }
+    }
+
+    /// Waits until the operator's cursor is synced at `upto`, which deletes what lies below it, and nothing else waits for its sync: only
+    /// synced pieces can be dropped. Gives up after a few commits.
+    async fn passed(&self, upto: u64) {
+        let keeper = Quarantined::keeper().id();
+        for _ in 0..MAKE_ROOM_MAX {
+            // A commit that had begun before the cursor moved does not carry it.
+            let mut rounds = self.0.committer.rounds();
+            let is_synced = self.0.log.cursor_synced(&keeper).is_some_and(|cursor| cursor.seq >= upto);
+            if is_synced && self.0.log.pending().frames == 0 {
+                return;
+            }
+            let _ = rounds.changed().await;
+        }
+    }
+
+    async fn synced(&self, seq: u64) -> Result<(), Refusal> {
+        let mut rounds = self.0.committer.rounds();
+        loop {
+            match self.0.log.outcome(seq) {
+                Outcome::Synced => return Ok(()),
+                Outcome::Refused => return Err(refusal("closed", UNSYNCED.into())),
+                Outcome::Pending => drop(rounds.changed().await),
+            }
+        }
+    }
+
+    /// Resolves when all of another node's numbers below `upto` are on the disk. Errors: they are not, and will not be.
+    pub async fn reached(&self, stream: &Stream, upto: u64) -> Result<(), Refusal> {
+        let mut rounds = self.0.committer.rounds();
+        loop {
+            match self.0.log.reach(stream) {
+                reach if reach.synced >= upto => return Ok(()),
+                reach if reach.laid < upto => return Err(refusal("closed", UNSYNCED.into())),
+                _ => drop(rounds.changed().await),
+            }
+        }
+    }
+
+    /// Pieces that an operator has not dealt with. Unit: records.
+    pub fn kept(&self) -> u64 {
+        self.0.log.stats().destinations.iter().map(|keeper| keeper.waiting.items).max().unwrap_or_default()
+    }
+
+    /// Totals and crossed off pieces, as far as they have been read.
+    pub fn summary(&self) -> MutexGuard<'_, Summary> {
+        self.0.summary.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads what was added since the last call, so that a look at quarantine finds it counted.
+    pub fn count(&self) {
+        let counted = self.summary().upto();
+        if counted < self.0.log.stats().synced_seq
+            && let Ok(view) = LogView::live(&self.0.log)
+        {
+            self.summary().update(&view);
+        }
+    }
+
+    /// The same, unless so much is to be read that the destinations would feel it: then the first look at quarantine takes its time.
+    pub(super) fn count_some(&self) {
+        let bytes = self.0.log.waiting(&Quarantined::keeper().id()).bytes;
+        if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
+            self.count();
+        }
+    }
+
+    /// The oldest items go out, counted: nobody holds them any more. Returns the number of the oldest one that stays.
+    fn make_room(&self) -> u64 {
+        let id = DestinationId::new(KEEPER.0, KEEPER.1);
+        let from = self.0.log.cursor(&id).map_or(0, |c| c.seq);
+        let Ok(batch) = self.0.log.reader(from).read(MAKE_ROOM) else { return from };
+        let Some(last) = batch.frames.last() else { return from };
+        self.count();
+        let summary = self.summary();
+        for frame in batch.frames.iter().filter(|frame| !summary.is_dealt_with(frame)) {
+            if let Some((header, _)) = open(&frame.payload) {
+                tracing::error!(
+                    destination = header.destination,
+                    seq = header.seq,
+                    "quarantine is full: its oldest item is dropped"
+                );
+                if let Some(signal) = Signal::ALL.into_iter().find(|s| s.name() == header.signal) {
+                    self.0.telemetry.dropped(signal, "quarantine_full", header.items);
+                }
+            }
+        }
+        self.0.log.advance(&id, last.seq + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last.seq + 1);
+        last.seq + 1
+    }
+}
+
+/// What lies in front of a piece's bytes.
+fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
+    let known = rmp_serde::to_vec_named(header)
+        .map_err(|e| refusal("encoding", format!("quarantine header cannot be encoded: {e}")))?;
+    let mut head = envelope::header(Kind::Quarantined, &Sidecar { received_at: header.at, ..Sidecar::default() });
+    head.extend_from_slice(&(known.len() as u32).to_le_bytes());
+    head.extend_from_slice(&known);
+    Ok(head)
+}
+
+fn frame<'a>(parts: &'a [&'a [u8]], items: u32, appended_at: u64) -> NewFrame<'a> {
+    let raw_len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
+    NewFrame { parts, items, codec: Codec::Raw, raw_len, appended_at, ..NewFrame::default() }
+}
+
+fn refusal(reason: &'static str, message: String) -> Refusal {
+    Refusal { class: RefusalClass::Unavailable, reason, message, retry_after: Some(Duration::from_secs(1)) }
+}

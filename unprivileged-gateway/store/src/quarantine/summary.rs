@@ -1,0 +1,121 @@
+//! Totals of the quarantine log, and which of its pieces an operator has dealt with.
+//!
+//! The totals are those of the pieces from the operator's cursor to the end that no note crosses off. An update reads only what was added
+//! since the last one; after a new note, everything is counted once more. Memory: one [`Count`] for each MiB or 1,024 pieces, and 16 bytes
+//! for each piece that was crossed off since quarantine was last empty.
+
+use super::{crossed_off, open};
+use crate::log_json::{frames, quarantine_start};
+use std::collections::{BTreeSet, VecDeque};
+use wal::Frame;
+use wal::inspect::LogView;
+
+/// Pieces counted together: as many as are read again when the cursor stops between them.
+const PIECES_MAX: u64 = 1_024;
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Totals of some pieces that follow each other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Count {
+    /// Number of the first.
+    from: u64,
+    pub pieces: u64,
+    pub records: u64,
+    /// Of the rejected data, without what is known about it.
+    pub bytes: u64,
+}
+
+impl Count {
+    fn add(&mut self, other: Count) {
+        self.pieces += other.pieces;
+        self.records += other.records;
+        self.bytes += other.bytes;
+    }
+}
+
+/// What is known of a quarantine log. The default knows nothing yet.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// Everything below this number has been read.
+    upto: u64,
+    counts: VecDeque<Count>,
+    dealt_with: BTreeSet<u128>,
+    /// Pieces were crossed off that may have been counted.
+    is_stale: bool,
+}
+
+impl Summary {
+    /// Reads what was added since the last call.
+    pub fn update(&mut self, view: &LogView) {
+        let start = quarantine_start(view);
+        if start >= view.next_seq {
+            // Notes concern pieces before them.
+            (self.counts, self.dealt_with) = Default::default();
+        }
+        loop {
+            for frame in frames(view, self.upto.max(start)) {
+                self.add(&frame);
+            }
+            if !std::mem::take(&mut self.is_stale) {
+                break;
+            }
+            (self.upto, self.counts) = (0, VecDeque::new());
+        }
+        self.begin_at(start, view);
+    }
+
+    /// These pieces are dealt with, by the hashes of their frames.
+    pub fn cross_off(&mut self, frames: impl IntoIterator<Item = u128>) {
+        for hash in frames {
+            self.is_stale |= self.dealt_with.insert(hash);
+        }
+    }
+
+    pub fn is_dealt_with(&self, frame: &Frame) -> bool {
+        self.dealt_with.contains(&frame.hash)
+    }
+
+    /// Everything below this number has been read.
+    pub fn upto(&self) -> u64 {
+        self.upto
+    }
+
+    pub fn total(&self) -> Count {
+        let mut total = Count::default();
+        self.counts.iter().for_each(|count| total.add(*count));
+        total
+    }
+
+    fn add(&mut self, frame: &Frame) {
+        self.upto = frame.seq + 1;
+        if let Some(hashes) = crossed_off(&frame.payload) {
+            return self.cross_off(hashes);
+        }
+        let one = self.count(frame);
+        match self.counts.back_mut().filter(|last| last.pieces < PIECES_MAX && last.bytes < BYTES_MAX) {
+            Some(last) => last.add(one),
+            None => self.counts.push_back(one),
+        }
+    }
+
+    fn count(&self, frame: &Frame) -> Count {
+        let nothing = Count { from: frame.seq, ..Count::default() };
+        match open(&frame.payload).filter(|_| !self.is_dealt_with(frame)) {
+            Some((header, bytes)) => Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing },
+            None => nothing,
+        }
+    }
+
+    /// Leaves out what lies below the operator's cursor.
+    fn begin_at(&mut self, start: u64, view: &LogView) {
+        while self.counts.get(1).is_some_and(|next| next.from <= start) {
+            self.counts.pop_front();
+        }
+        let end = self.counts.get(1).map_or(self.upto, |next| next.from);
+        if self.counts.front().is_some_and(|first| first.from < start) {
+            let mut rest = Count { from: start, ..Count::default() };
+            frames(view, start).take_while(|frame| frame.seq < end).for_each(|frame| rest.add(self.count(&frame)));
+            self.counts[0] = rest;
+        }
+    }
+}

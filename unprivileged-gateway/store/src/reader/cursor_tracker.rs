@@ -1,0 +1,300 @@
+//! Which records a destination is finished with: the arithmetic of its cursor.
+//!
+//! Image: parcels on a belt. Each batch has a place on the belt; pieces of it are signed for in any order; the cursor stands
+//! behind the last batch of which every piece is signed for. What is finished behind it is counted at once ([`Step::ahead`]), so that one
+//! record that waits long hides no other. A line of a file that is still open holds the cursor at the batch in which it began ([`Belt::needs`]), though
+//! nothing more of that batch is to be sent.
+
+use std::collections::{BTreeMap, VecDeque};
+use telemetry::Loss;
+
+/// Batches from which on finished ones are put together.
+const SQUEEZE_FROM: usize = 256;
+
+/// What became of the records of a batch. Unit: records; `bytes` as sent over the wire.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Filled in by [`Belt::step`]: what is left of the batch when the other fates are taken off.
+    pub sent: u64,
+    pub quarantined: BTreeMap<&'static str, Loss>,
+    pub damaged: u64,
+    /// By rule: it takes nothing new (`intake_off`), or somebody wanted them left out.
+    pub dropped: BTreeMap<&'static str, u64>,
+    /// Lines whose end was cut off; they are among the others.
+    pub cut: u64,
+    pub bytes: u64,
+}
+
+impl Counts {
+    pub fn sent(bytes: u64) -> Counts {
+        Counts { bytes, ..Counts::default() }
+    }
+
+    pub fn damaged(records: u64) -> Counts {
+        Counts { damaged: records, ..Counts::default() }
+    }
+
+    pub fn dropped(rule: &'static str, records: u64) -> Counts {
+        let dropped = if records > 0 { [(rule, records)].into() } else { BTreeMap::new() };
+        Counts { dropped, ..Counts::default() }
+    }
+
+    pub fn quarantined(reason: &'static str, records: u64, bytes: u64) -> Counts {
+        Counts { quarantined: [(reason, Loss { records, bytes })].into(), ..Counts::default() }
+    }
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Counts) {
+        self.sent += other.sent;
+        self.damaged += other.damaged;
+        for (rule, records) in other.dropped {
+            *self.dropped.entry(rule).or_default() += records;
+        }
+        self.cut += other.cut;
+        self.bytes += other.bytes;
+        for (reason, loss) in other.quarantined {
+            let total = self.quarantined.entry(reason).or_default();
+            total.records += loss.records;
+            total.bytes += loss.bytes;
+        }
+    }
+}
+
+/// A step of the cursor: everything below `seq` is finished, everything below `sent_upto` has been sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Step {
+    pub seq: u64,
+    pub sent_upto: u64,
+    pub items: u64,
+    /// Of batches that are finished now, whether the cursor has passed them or not.
+    pub counts: Counts,
+    /// Records that are counted and lie behind the cursor: they do not wait any more.
+    pub ahead: u64,
+}
+
+struct Batch {
+    id: u64,
+    end: u64,
+    items: u64,
+    open: u32,
+    /// The first frame that is read again after a stop behind this batch; the batch's end if nothing is open there.
+    needs: u64,
+    counts: Counts,
+    is_counted: bool,
+}
+
+/// The belt.
+#[derive(Default)]
+pub struct Belt {
+    batches: VecDeque<Batch>,
+    next_id: u64,
+    sent_upto: u64,
+}
+
+impl Belt {
+    /// A batch of `items` records that ends before `end`, with one open piece. Returns its id.
+    pub fn place(&mut self, end: u64, items: u64) -> u64 {
+        self.next_id += 1;
+        self.batches.push_back(Batch {
+            id: self.next_id,
+            end,
+            items,
+            open: 1,
+            needs: end,
+            counts: Counts::default(),
+            is_counted: false,
+        });
+        self.next_id
+    }
+
+    /// One piece of batch `id` is finished. Unknown ids are ignored: the batch has already been passed.
+    pub fn finish(&mut self, id: u64, counts: Counts) {
+        if let Some(b) = self.find(id) {
+            b.open = b.open.saturating_sub(1);
+            b.counts += counts;
+        }
+    }
+
+    fn find(&mut self, id: u64) -> Option<&mut Batch> {
+        let at = self.batches.binary_search_by_key(&id, |b| b.id).ok()?;
+        self.batches.get_mut(at)
+    }
+
+    /// One more piece of batch `id` stays open.
+    pub fn hold(&mut self, id: u64) {
+        if let Some(b) = self.find(id) {
+            b.open += 1;
+        }
+    }
+
+    /// A piece that was never held open by itself.
+    pub fn count(&mut self, id: u64, counts: Counts) {
+        self.hold(id);
+        self.finish(id, counts);
+    }
+
+    /// Behind batch `id`, lines are open that began in frame `seq`: the cursor must not pass it while that is so.
+    pub fn needs(&mut self, id: u64, seq: u64) {
+        if let Some(b) = self.find(id) {
+            b.needs = b.needs.min(seq);
+        }
+    }
+
+    /// Counts what is finished, and moves over all of it at the front that is not needed for a line that is open behind it.
+    pub fn step(&mut self) -> Option<Step> {
+        let mut step = Step::default();
+        for b in self.batches.iter_mut().filter(|b| b.open == 0 && !b.is_counted) {
+            step.counts += b.settled();
+            b.is_counted = true;
+        }
+        let finished = self.batches.iter().take_while(|b| b.open == 0).count();
+        let last = finished.checked_sub(1).and_then(|last| self.batches.get(last)).map(|last| (last.needs, last.end));
+        let (needs, sent_upto) = last.unwrap_or_default();
+        step.sent_upto = sent_upto;
+        while self.batches.front().is_some_and(|b| b.open == 0 && b.end <= needs) {
+            let Some(b) = self.batches.pop_front() else { break };
+            step.seq = b.end;
+            step.items += b.items;
+        }
+        self.squeeze();
+        step.ahead = self.batches.iter().filter(|b| b.is_counted).map(|b| b.items).sum();
+        let moved = step.seq > 0 || sent_upto > self.sent_upto || step.counts != Counts::default();
+        self.sent_upto = self.sent_upto.max(sent_upto);
+        moved.then_some(step)
+    }
+
+    /// Neighbours that are finished become one if there are many: only their number of records is of interest, and the belt stays short
+    /// behind a batch that is not.
+    fn squeeze(&mut self) {
+        if self.batches.len() < SQUEEZE_FROM {
+            return;
+        }
+        let mut squeezed: VecDeque<Batch> = VecDeque::with_capacity(self.batches.len());
+        for b in self.batches.drain(..) {
+            match squeezed.back_mut().filter(|last| last.is_counted && b.is_counted) {
+                Some(last) => {
+                    (last.id, last.end, last.needs) = (b.id, b.end, b.needs);
+                    last.items += b.items;
+                }
+                None => squeezed.push_back(b),
+            }
+        }
+        self.batches = squeezed;
+    }
+
+    pub fn len(&self) -> usize {
+        self.batches.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+}
+
+impl Batch {
+    /// Pieces are counted in entries, a batch in records, and a request that a backend stored in part counts whole: the fates other
+    /// than `sent` never add up to more than the batch, and `sent` is the rest.
+    fn settled(&mut self) -> Counts {
+        let mut left = self.items;
+        let mut counts = std::mem::take(&mut self.counts);
+        counts.damaged = counts.damaged.min(left);
+        left -= counts.damaged;
+        for records in counts.dropped.values_mut() {
+            *records = (*records).min(left);
+            left -= *records;
+        }
+        for loss in counts.quarantined.values_mut() {
+            loss.records = loss.records.min(left);
+            left -= loss.records;
+        }
+        counts.sent = left;
+        counts
+    }
+}
+
+/// Log bytes that make a batch.
+pub const BATCH_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cursor_waits_for_the_slowest_piece() {
+        let mut belt = Belt::default();
+        let a = belt.place(10, 100);
+        let b = belt.place(20, 50);
+        belt.hold(a);
+        belt.finish(b, Counts::sent(1));
+        belt.finish(a, Counts::sent(1));
+        let step = belt.step().expect("the second batch is finished");
+        assert_eq!(
+            (step.seq, step.items, step.counts.sent, step.ahead),
+            (0, 0, 50, 50),
+            "a piece of the first one is open"
+        );
+        assert_eq!(belt.step(), None, "nothing has changed since");
+        belt.finish(a, Counts::quarantined("refused", 10, 7));
+        let step = belt.step().expect("both batches are finished");
+        assert_eq!((step.seq, step.items, step.ahead), (20, 150, 0));
+        assert_eq!((step.counts.sent, step.counts.bytes), (90, 1));
+        assert_eq!(step.counts.quarantined["refused"], Loss { records: 10, bytes: 7 });
+        assert!(belt.is_empty());
+    }
+
+    #[test]
+    fn an_open_line_holds_the_cursor_but_not_what_is_sent() {
+        let mut belt = Belt::default();
+        let ids: Vec<u64> = (1..=3).map(|i| belt.place(i * 10, 5)).collect();
+        belt.needs(ids[1], 13);
+        belt.needs(ids[2], 25);
+        belt.finish(ids[0], Counts::default());
+        belt.finish(ids[1], Counts::default());
+        let step = belt.step().expect("the first batch can go");
+        assert_eq!((step.seq, step.sent_upto, step.items), (10, 20, 5));
+        assert_eq!(belt.step(), None, "nothing has moved since");
+        belt.finish(ids[2], Counts::default());
+        let step = belt.step().expect("the line that began in 13 is closed");
+        assert_eq!((step.seq, step.sent_upto, step.items), (20, 30, 5));
+        let last = belt.place(40, 5);
+        belt.finish(last, Counts::default());
+        let step = belt.step().expect("nothing is open any more");
+        assert_eq!((step.seq, step.sent_upto, step.items), (40, 40, 10));
+    }
+
+    #[test]
+    fn many_batches_behind_an_open_line_take_little_room_and_lose_no_count() {
+        let (mut belt, mut counts) = (Belt::default(), Counts::default());
+        for i in 1..=2_000 {
+            let id = belt.place(i * 10, 3);
+            belt.needs(id, 5);
+            belt.finish(id, Counts::quarantined("refused", 1, 1));
+            let step = belt.step().expect("more is sent");
+            assert_eq!((step.seq, step.sent_upto, step.ahead), (0, i * 10, i * 3));
+            counts += step.counts;
+            assert!(belt.len() <= SQUEEZE_FROM);
+        }
+        let last = belt.place(20_010, 3);
+        belt.finish(last, Counts::default());
+        let step = belt.step().expect("the line is closed");
+        assert_eq!((step.seq, step.items, step.ahead), (20_010, 6_003, 0));
+        counts += step.counts;
+        assert_eq!((counts.sent, counts.quarantined["refused"].records), (4_003, 2_000));
+    }
+
+    #[test]
+    fn what_is_passed_always_adds_up_to_the_records_of_the_batch() {
+        let mut belt = Belt::default();
+        let a = belt.place(5, 3);
+        belt.count(a, Counts::damaged(1));
+        belt.count(a, Counts::dropped("intake_off", 1));
+        belt.finish(a, Counts::quarantined("refused", 9, 0));
+        let step = belt.step().expect("finished");
+        let quarantined: u64 = step.counts.quarantined.values().map(|l| l.records).sum();
+        assert_eq!(
+            (step.counts.sent, quarantined, step.counts.dropped["intake_off"], step.counts.damaged, step.items),
+            (0, 1, 1, 1, 3)
+        );
+    }
+}

@@ -1,0 +1,182 @@
+//! The way in for frames that another gateway has held: stored as they come, numbered as they were there.
+//!
+//! A parcel that changes trains is not unpacked: payload, codec and count stay, one hop is added, and the stamp says which node, which of
+//! its starts and which number. What is held already is recognised by that stamp, however often it comes.
+//!
+//! Weakness: what is inside is believed to be what the sender's own intake has checked; a reader that cannot open it lays it aside.
+
+use crate::Store;
+use crate::append::unavailable;
+use crate::intake::Refusal;
+use model::signal::Signal;
+use telemetry::now_ns;
+use telemetry::source::Source;
+use wal::{Appended, Codec, DestinationId, Epoch, NewFrame, NodeId, Origin, Reach, Stream};
+
+/// A frame of another gateway's log.
+#[derive(Clone, Copy, Debug)]
+pub struct Relayed<'a> {
+    pub node: NodeId,
+    pub epoch: Epoch,
+    pub seq: u64,
+    pub items: u32,
+    pub codec: Codec,
+    pub raw_len: u32,
+    /// This gateway counted.
+    pub hops: u8,
+    /// Destinations that have it from the sender, as [`DestinationId::delivered`] writes them.
+    pub done: &'a [DestinationId],
+    pub payload: &'a [u8],
+}
+
+impl Store {
+    /// Lays a frame behind the one before it. False: it is held already. Err: the sender still holds it.
+    pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
+        let l = self.served(signal)?;
+        self.has_room(l, source)?;
+        let draining = l.draining.load();
+        let both: Vec<DestinationId>;
+        let done = match frame.done {
+            [] => &**draining,
+            done => {
+                both = draining.iter().chain(done).cloned().collect();
+                &both
+            }
+        };
+        let origin = Origin::Hop { node: frame.node, epoch: frame.epoch, seq: frame.seq };
+        let new = NewFrame {
+            parts: &[frame.payload],
+            items: frame.items,
+            codec: frame.codec,
+            raw_len: frame.raw_len,
+            hops: frame.hops,
+            origin: Some(&origin),
+            done,
+            appended_at: now_ns(),
+            after: 0,
+        };
+        match l.log.append(new).map_err(|e| self.refusal(l, &e))? {
+            Appended::New { .. } => {
+                l.committer.nudge(l.log.pending().bytes, true);
+                Ok(true)
+            }
+            Appended::Held { .. } => Ok(false),
+            // What lay before it was refused after all, by a disk that failed.
+            Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
+                Err(unavailable("order", format!("the {signal} log needs frame {to} before frame {}", frame.seq)))
+            }
+        }
+    }
+
+    /// Another gateway begins to send the frames of one of its starts: see [`wal::Log::begin_hop`].
+    pub fn begin_relay(
+        &self,
+        signal: Signal,
+        (node, epoch): (NodeId, Epoch),
+        first: u64,
+        next: u64,
+    ) -> Result<(), Refusal> {
+        let l = self.served(signal)?;
+        l.log.begin_hop(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(l, &e))
+    }
+
+    /// Destinations for which another member's frames are waiting are known here too, and on the disk, before the first of them comes.
+    /// Blocks on the disk if one is new.
+    pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
+        let l = self.served(signal)?;
+        l.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
+    }
+
+    /// Everything of a node's log below this number is held here, or needed by nobody. Waits for what is on its way to the disk.
+    pub async fn held_of(&self, signal: Signal, node: NodeId) -> u64 {
+        let Some(l) = self.log(signal) else { return 0 };
+        let mut rounds = l.committer.rounds();
+        let laid = l.log.reach_of(node).laid;
+        loop {
+            let synced = l.log.reach_of(node).synced;
+            if synced >= laid || rounds.changed().await.is_err() {
+                return synced;
+            }
+        }
+    }
+
+    /// Waits until every cursor is on the disk as it is in memory.
+    pub async fn cursors_kept(&self) {
+        for l in self.logs() {
+            let mut rounds = l.committer.rounds();
+            while l.log.pending().cursors && rounds.changed().await.is_ok() {}
+        }
+    }
+
+    /// The sender will never supply `[from, to)`: written down in order with the frames.
+    pub fn declare_gap(
+        &self,
+        signal: Signal,
+        stream: &Stream,
+        (from, to): (u64, u64),
+        cause: &str,
+    ) -> Result<(), Refusal> {
+        let l = self.served(signal)?;
+        l.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(l, &e))?;
+        l.committer.nudge(l.log.pending().bytes, true);
+        Ok(())
+    }
+
+    /// How far a stream is held without a hole.
+    pub fn reach(&self, signal: Signal, stream: &Stream) -> Reach {
+        self.log(signal).map(|l| l.log.reach(stream)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use config::{Imagined, Request, load};
+    use telemetry::Telemetry;
+
+    const NODE: NodeId = NodeId([3; 16]);
+
+    fn start(counter: u64) -> Epoch {
+        Epoch { counter, random: 7 }
+    }
+
+    fn store(dir: &std::path::Path) -> Store {
+        let file = dir.join("gateway.yaml");
+        let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{}}\n", dir.join("wal").display());
+        std::fs::write(&file, text).expect("a temporary folder takes a file");
+        let request = Request { files: vec![file], ..Request::default() };
+        let loaded = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"));
+        Store::open(&loaded.config, Telemetry::new()).expect("a fresh folder opens")
+    }
+
+    fn lay(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
+        let payload = b"letter";
+        let frame =
+            Relayed { node: NODE, epoch, seq, items: 1, codec: Codec::Raw, raw_len: 6, hops: 1, done: &[], payload };
+        store.relay(Signal::Logs, Source::Edge, &frame).map_err(|refusal| refusal.reason)
+    }
+
+    #[test]
+    fn starts_that_are_over_are_forgotten_and_no_others() {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let store = store(dir.path());
+        let laid = |counter| store.reach(Signal::Logs, &Stream::Hop(NODE, start(counter))).laid;
+        let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, start(counter)), first, next);
+        assert!(begin(1, 5, 5).is_ok());
+        assert_eq!([5, 6, 5, 8].map(|seq| lay(&store, start(1), seq)), [Ok(true), Ok(true), Ok(false), Err("order")]);
+        // The edge has started again. Its synced cursor is behind what we confirmed: the old start may come once more.
+        assert!(begin(2, 6, 7).is_ok());
+        assert_eq!(lay(&store, start(2), 7), Ok(true));
+        assert_eq!((laid(1), laid(2)), (7, 8));
+        assert_eq!(lay(&store, start(1), 6), Ok(false));
+        // Now it is over.
+        assert!(begin(2, 8, 8).is_ok());
+        let _ = store.log(Signal::Logs).expect("it is served").log.commit(now_ns()).expect("the disk works");
+        assert!(begin(2, 8, 8).is_ok());
+        assert_eq!((laid(1), laid(2)), (0, 8));
+        // What another core has confirmed in between is not waited for.
+        assert!(begin(2, 9, 20).is_ok());
+        assert_eq!([19, 20].map(|seq| lay(&store, start(2), seq)), [Ok(false), Ok(true)]);
+        store.close();
+    }
+}

@@ -1,0 +1,157 @@
+//! The hop's dials, of both ends: who is connected, who was turned away, what was declared missing, what went out twice.
+//!
+//! A visitors' list at the gate and a note at the mail room. Records are counted elsewhere, as those of every other source and
+//! destination. Weakness: names on the list are what the edges call themselves; their certificates' names stand beside them.
+
+use crate::destination::lock;
+use crate::exposition::Family;
+use model::signal::Signal;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+/// Reasons that exist at zero from the start; others appear with their first count.
+const REFUSED: [&str; 5] = ["handshake", "name", "in_use", "crowded", "order"];
+const CAUSES: [&str; 4] = ["damaged", "unused", "excluded", "quarantined"];
+
+/// A gateway that is connected to this one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Peer {
+    /// What it calls itself.
+    pub name: String,
+    /// Names of its certificate.
+    pub certificate: Vec<String>,
+    pub address: String,
+    pub since_ms: u64,
+}
+
+#[derive(Default)]
+struct State {
+    /// By node id.
+    peers: BTreeMap<String, Peer>,
+    refused: BTreeMap<&'static str, u64>,
+    missing: BTreeMap<(Signal, &'static str), u64>,
+    moves: BTreeMap<String, u64>,
+    distrusted: BTreeMap<String, u64>,
+    repeated: BTreeMap<(String, Signal), u64>,
+    bundled: BTreeMap<(String, Signal), u64>,
+}
+
+/// All dials of the hop.
+#[derive(Default)]
+pub struct Edges(Mutex<State>);
+
+impl Edges {
+    pub fn arrived(&self, node: String, peer: Peer) {
+        lock(&self.0).peers.insert(node, peer);
+    }
+
+    pub fn left(&self, node: &str) {
+        lock(&self.0).peers.remove(node);
+    }
+
+    /// Those that are connected, by node id.
+    pub fn peers(&self) -> BTreeMap<String, Peer> {
+        lock(&self.0).peers.clone()
+    }
+
+    /// A connection or a stream that was turned away.
+    pub fn refused(&self, reason: &'static str) {
+        *lock(&self.0).refused.entry(reason).or_default() += 1;
+    }
+
+    pub fn refused_by_reason(&self) -> BTreeMap<&'static str, u64> {
+        lock(&self.0).refused.clone()
+    }
+
+    pub fn distrusted_by(&self, destination: &str) -> u64 {
+        lock(&self.0).distrusted.get(destination).copied().unwrap_or_default()
+    }
+
+    /// Records that an edge says it will not supply.
+    pub fn missing(&self, signal: Signal, cause: &'static str, records: u64) {
+        *lock(&self.0).missing.entry((signal, cause)).or_default() += records;
+    }
+
+    /// A destination of ours exists: its dials begin at zero.
+    pub fn sends(&self, destination: &str, signals: &[Signal]) {
+        let mut state = lock(&self.0);
+        state.moves.entry(destination.to_owned()).or_default();
+        state.distrusted.entry(destination.to_owned()).or_default();
+        for signal in signals {
+            state.repeated.entry((destination.to_owned(), *signal)).or_default();
+            state.bundled.entry((destination.to_owned(), *signal)).or_default();
+        }
+    }
+
+    /// We went to another core.
+    pub fn moved(&self, destination: &str) {
+        *lock(&self.0).moves.entry(destination.to_owned()).or_default() += 1;
+    }
+
+    /// Records that one core may have, and that go to another.
+    pub fn repeated(&self, destination: &str, signal: Signal, records: u64) {
+        *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
+    }
+
+    /// Records that left pressed together, because the road takes few bytes.
+    pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
+        *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
+    }
+
+    pub fn bundled_by(&self, destination: &str, signal: Signal) -> u64 {
+        lock(&self.0).bundled.get(&(destination.to_owned(), signal)).copied().unwrap_or_default()
+    }
+
+    /// A core said what cannot be true.
+    pub fn distrusted(&self, destination: &str) {
+        *lock(&self.0).distrusted.entry(destination.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn families(&self) -> Vec<Family> {
+        let state = lock(&self.0);
+        let mut connected = Family::gauge("bulkhead_edges_connected", "Gateways that are connected to this one.");
+        connected.count(vec![], state.peers.len() as u64);
+        let mut refused = Family::counter(
+            "bulkhead_edges_refused",
+            "Connections and streams of other gateways that were turned away, by reason.",
+        );
+        let mut reasons: BTreeMap<&str, u64> = REFUSED.map(|reason| (reason, 0)).into();
+        reasons.extend(&state.refused);
+        for (reason, count) in reasons {
+            refused.count(vec![("reason", reason.to_owned())], count);
+        }
+        let mut missing = Family::counter(
+            "bulkhead_edges_missing_records",
+            "Records that another gateway held and says it will not supply, by cause.",
+        );
+        for (signal, cause) in Signal::ALL.into_iter().flat_map(|s| CAUSES.map(|c| (s, c))) {
+            let count = state.missing.get(&(signal, cause)).copied().unwrap_or_default();
+            missing.count(vec![("signal", signal.to_string()), ("cause", cause.to_owned())], count);
+        }
+        let mut moves = Family::counter("bulkhead_core_moves", "Times that the destination went on at another core.");
+        let mut distrusted = Family::counter(
+            "bulkhead_core_distrusted",
+            "Answers of a core that cannot be true, such as an acknowledgement of what it was not sent.",
+        );
+        for (family, counts) in [(&mut moves, &state.moves), (&mut distrusted, &state.distrusted)] {
+            for (destination, count) in counts {
+                family.count(vec![("destination", destination.clone())], *count);
+            }
+        }
+        let mut repeated = Family::counter(
+            "bulkhead_core_repeated_records",
+            "Records that were on their way to one core and were sent to another: that one may have them too.",
+        );
+        let mut bundled = Family::counter(
+            "bulkhead_core_bundled_records",
+            "Records that were pressed together for the way to a core, because the road takes few bytes.",
+        );
+        for (family, counts) in [(&mut repeated, &state.repeated), (&mut bundled, &state.bundled)] {
+            for ((destination, signal), count) in counts {
+                family.count(vec![("signal", signal.to_string()), ("destination", destination.clone())], *count);
+            }
+        }
+        vec![connected, refused, missing, moves, distrusted, repeated, bundled]
+    }
+}

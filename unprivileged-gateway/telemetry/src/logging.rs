@@ -1,0 +1,206 @@
+//! What this program says of itself: to stderr, and for a while to memory.
+//!
+//! A ship's log with a carbon copy: the page goes to whoever collects stderr, the last copies stay in the drawer for `gateway support`. How
+//! much is written can be changed while it runs ([`set_filter`]). One log a process, as there is one stderr; whoever starts the process
+//! opens it. Weakness: the drawer is emptied by a restart, and a burst of debug lines empties it too.
+
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use tracing_subscriber::EnvFilter;
+
+/// The watches of the Kubernetes API tell of a trouble once; the library below them would tell of each attempt.
+const QUIET: &str = "kube_runtime=error,kube_client=error";
+/// The crates that `gateway` stands for in a filter.
+const CRATES: [&str; 12] = [
+    "admin",
+    "config",
+    "deliver",
+    "discovery",
+    "net",
+    "peers",
+    "pods",
+    "receive",
+    "scrape",
+    "store",
+    "telemetry",
+    "view",
+];
+/// What `gateway::PART` stands for, where that is not the crate of this name.
+const PARTS: [(&str, &str); 18] = [
+    ("budget", "store::budget"),
+    ("cluster", "peers::cluster"),
+    ("destination", "deliver"),
+    ("edge", "peers::edge"),
+    ("enrich", "store::enrich"),
+    ("host", "scrape::host"),
+    ("journal", "receive::journal"),
+    ("kubernetes", "discovery::kubernetes"),
+    ("leave", "peers::leave"),
+    ("logging", "telemetry::logging"),
+    ("oauth2", "net::oauth2"),
+    ("own", "scrape::self_monitoring"),
+    ("probe", "receive::probe"),
+    ("process", "store::process"),
+    ("profiles", "scrape::profiles"),
+    ("receiver", "receive::otlp"),
+    ("replay", "deliver::replay"),
+    ("tls", "net::tls"),
+];
+/// Bytes of lines that are kept.
+const KEPT_BYTES_MAX: usize = 128 << 10;
+
+type Swap = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
+
+static SWAP: OnceLock<Swap> = OnceLock::new();
+static FILTER: Mutex<String> = Mutex::new(String::new());
+static KEPT: Mutex<Drawer> = Mutex::new(Drawer { lines: VecDeque::new(), bytes: 0 });
+
+/// Opens the log: text for people on a terminal, JSON lines for everything else. `filter`: see [`set_filter`]; without it `RUST_LOG`, then
+/// `info`.
+///
+/// Errors: a filter that cannot be read.
+pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
+    let asked = filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
+    let text = asked.unwrap_or_else(|| "info".to_owned());
+    let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
+    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| Copying), understood(&text)?);
+    let swap: Swap = if json {
+        let builder = builder.json().with_env_filter(filter).with_filter_reloading();
+        let handle = builder.reload_handle();
+        builder.init();
+        Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
+    } else {
+        let builder = builder.with_target(false).with_env_filter(filter).with_filter_reloading();
+        let handle = builder.reload_handle();
+        builder.init();
+        Box::new(move |filter| handle.reload(filter).map_err(|e| e.to_string()))
+    };
+    let _ = SWAP.set(swap);
+    *FILTER.lock().unwrap_or_else(PoisonError::into_inner) = text;
+    Ok(())
+}
+
+/// Says more or less from now on: `error`, `warn`, `info`, `debug`, `trace`, or parts of the program with a level each, such as
+/// `info,gateway::scrape=debug`. Errors: what is wrong with it; nothing changes then.
+pub fn set_filter(text: &str) -> Result<(), String> {
+    let filter = understood(text)?;
+    let swap = SWAP.get().ok_or("this process keeps no log")?;
+    swap(filter)?;
+    let before = std::mem::replace(&mut *FILTER.lock().unwrap_or_else(PoisonError::into_inner), text.to_owned());
+    // Whatever the level, a reader learns why the log changes its tone.
+    tracing::error!(before, now = text, "the log level was changed");
+    Ok(())
+}
+
+/// As it was set last.
+pub fn filter() -> String {
+    FILTER.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// The newest lines, oldest first.
+pub fn last_lines() -> String {
+    KEPT.lock().unwrap_or_else(PoisonError::into_inner).text()
+}
+
+fn understood(text: &str) -> Result<EnvFilter, String> {
+    let wrong = |why: String| {
+        format!("`{text}` is no log level: {why}; write error, warn, info, debug, trace, or info,gateway::scrape=debug")
+    };
+    if text.trim().is_empty() {
+        return Err(wrong("it is empty".to_owned()));
+    }
+    // A lone word that is no level would be taken for the name of a module, and silence everything.
+    let word = |part: &str| !part.contains(['=', ':', '[']) && part.parse::<tracing::Level>().is_err() && part != "off";
+    if let Some(part) = text.split(',').map(str::trim).find(|part| word(part)) {
+        return Err(wrong(format!("`{part}` is unknown")));
+    }
+    let parts: Vec<String> = text.split(',').map(str::trim).flat_map(with_crates).collect();
+    EnvFilter::try_new(format!("{QUIET},{}", parts.join(","))).map_err(|e| wrong(e.to_string()))
+}
+
+/// A directive, and the same for the crates that it stands for.
+fn with_crates(directive: &str) -> Vec<String> {
+    let mut directives = vec![directive.to_owned()];
+    let Some(rest) = directive.strip_prefix("gateway") else { return directives };
+    match rest.strip_prefix("::") {
+        None => directives.extend(CRATES.map(|name| format!("{name}{rest}"))),
+        Some(path) => {
+            let (part, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+            let target = PARTS.iter().find(|(name, _)| *name == part).map_or(part, |(_, target)| target);
+            directives.push(format!("{target}{rest}"));
+        }
+    }
+    directives
+}
+
+/// The newest lines.
+struct Drawer {
+    lines: VecDeque<Box<[u8]>>,
+    bytes: usize,
+}
+
+impl Drawer {
+    fn keep(&mut self, line: &[u8]) {
+        self.bytes += line.len();
+        self.lines.push_back(line.into());
+        while self.bytes > KEPT_BYTES_MAX {
+            self.bytes -= self.lines.pop_front().map_or(self.bytes, |line| line.len());
+        }
+    }
+
+    fn text(&self) -> String {
+        self.lines.iter().map(|line| String::from_utf8_lossy(line)).collect()
+    }
+}
+
+/// One event is one write.
+struct Copying;
+
+impl Write for Copying {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        KEPT.lock().unwrap_or_else(PoisonError::into_inner).keep(line);
+        io::stderr().write_all(line).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_level_is_understood_and_a_typo_is_not_taken_for_silence() {
+        for good in ["debug", "WARN", "off", "info,gateway::scrape=debug", "gateway=trace, info"] {
+            assert!(understood(good).is_ok(), "{good}");
+        }
+        for bad in ["", "debg", "info,verbose", "gateway=loud"] {
+            assert!(understood(bad).is_err_and(|why| why.contains("info,gateway::scrape=debug")), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_filter_for_the_gateway_reaches_its_crates() {
+        for (filter, directive) in [
+            ("gateway=debug", "store=debug"),
+            ("gateway::scrape=debug", "scrape=debug"),
+            ("gateway::destination::loki=trace", "deliver::loki=trace"),
+            ("gateway::cluster=warn", "peers::cluster=warn"),
+            ("gateway::reload=debug", "gateway::reload=debug"),
+        ] {
+            assert!(understood(filter).unwrap().to_string().split(',').any(|found| found == directive), "{filter}");
+        }
+    }
+
+    #[test]
+    fn only_the_newest_lines_are_kept() {
+        let mut drawer = Drawer { lines: VecDeque::new(), bytes: 0 };
+        (0..3_000).for_each(|number| drawer.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes()));
+        let lines = drawer.text();
+        assert!(lines.len() <= KEPT_BYTES_MAX && lines.len() > KEPT_BYTES_MAX - 200);
+        assert!(lines.ends_with(&format!("2999 {}\n", "x".repeat(90))));
+    }
+}

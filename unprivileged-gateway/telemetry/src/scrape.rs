@@ -1,0 +1,311 @@
+//! What scraping counts, under Prometheus' own names (alloy-parity 9.4).
+//!
+//! One set of dials for all targets; what can be seen by looking (how many targets, which limits) is read off the roll of targets when
+//! somebody asks. Quantiles are those of the last [`KEPT`] values, as Prometheus shows them for ten minutes. Weakness: the exposition
+//! library knows no summaries, so theirs come as gauges with the same names and labels.
+
+use crate::alloy::component;
+use crate::buckets;
+use crate::destination::lock;
+use crate::exposition::{Family, Labels};
+use model::scrape::Sums;
+use prometheus_client::metrics::histogram::Histogram;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+/// The component that Alloy's dashboards would show.
+const SCRAPE_ID: &str = "prometheus.scrape.default";
+/// Values behind one set of quantiles.
+const KEPT: usize = 4096;
+const QUANTILES: [(&str, f64); 5] = [("0.01", 0.01), ("0.05", 0.05), ("0.5", 0.5), ("0.9", 0.9), ("0.99", 0.99)];
+
+/// Reasons of a failed scrape with a counter of Prometheus' own.
+const LIMITS: [(&str, &str, &str); 4] = [
+    (
+        "body_limit",
+        "prometheus_target_scrapes_exceeded_body_size_limit",
+        "Scrapes that failed because the body was too large.",
+    ),
+    (
+        "sample_limit",
+        "prometheus_target_scrapes_exceeded_sample_limit",
+        "Scrapes that failed because there were too many samples.",
+    ),
+    (
+        "label_limit",
+        "prometheus_target_scrape_pool_exceeded_label_limits",
+        "Scrapes that failed because of a limit for labels.",
+    ),
+    (
+        "target_limit",
+        "prometheus_target_scrape_pool_exceeded_target_limit",
+        "Scrapes that were not made because the job has too many targets.",
+    ),
+];
+
+/// The dials of scraping.
+#[derive(Default)]
+pub struct Scrapes {
+    samples: AtomicU64,
+    duplicates: AtomicU64,
+    out_of_order: AtomicU64,
+    too_far_ahead: AtomicU64,
+    /// By reason.
+    failed: Mutex<BTreeMap<&'static str, u64>>,
+    durations: OnceLock<Histogram>,
+    fanout: OnceLock<Histogram>,
+    /// By interval in milliseconds.
+    intervals: Mutex<BTreeMap<u64, Summary>>,
+    pools: OnceLock<Box<dyn Fn() -> Pools + Send + Sync>>,
+}
+
+/// Quantiles of the last values, and the sum of all.
+#[derive(Clone, Default)]
+pub struct Summary {
+    recent_s: VecDeque<f64>,
+    sum_s: f64,
+    count: u64,
+}
+
+impl Summary {
+    pub fn note(&mut self, took: Duration) {
+        if self.recent_s.len() == KEPT {
+            self.recent_s.pop_front();
+        }
+        self.recent_s.push_back(took.as_secs_f64());
+        self.sum_s += took.as_secs_f64();
+        self.count += 1;
+    }
+
+    /// Into the families of the quantiles, the sum and the count.
+    fn print(&self, labels: &Labels, [quantiles, sum, count]: &mut [Family; 3]) {
+        let mut recent: Vec<f64> = self.recent_s.iter().copied().collect();
+        recent.sort_by(f64::total_cmp);
+        for (text, share) in QUANTILES {
+            let rank = (recent.len() as f64 * share).ceil() as usize;
+            if let Some(value) = recent.get(rank.saturating_sub(1)) {
+                quantiles.real([labels.clone(), vec![("quantile", text.to_owned())]].concat(), *value);
+            }
+        }
+        sum.real(labels.clone(), self.sum_s);
+        count.count(labels.clone(), self.count);
+    }
+}
+
+impl Scrapes {
+    /// Whose targets are shown.
+    pub fn watch(&self, pools: impl Fn() -> Pools + Send + Sync + 'static) {
+        // A second loop would be a second gateway.
+        let _ = self.pools.set(Box::new(pools));
+    }
+
+    fn current(&self) -> Pools {
+        self.pools.get().map(|pools| pools()).unwrap_or_default()
+    }
+
+    /// Targets that the members of a cluster share out, and those of them that are asked here.
+    pub(super) fn shared(&self) -> [u64; 2] {
+        let tally = self.current().tally;
+        [tally.shared, tally.shared_here]
+    }
+
+    /// One scrape. `failed`: the reason of its failure.
+    pub fn scraped(&self, sums: &Sums, took: Duration, failed: Option<&'static str>) {
+        let add = |dial: &AtomicU64, count: u32| dial.fetch_add(count.into(), Ordering::Relaxed);
+        add(&self.samples, sums.items);
+        add(&self.duplicates, sums.duplicates);
+        add(&self.out_of_order, sums.out_of_order);
+        add(&self.too_far_ahead, sums.too_far_ahead);
+        self.durations().observe(took.as_secs_f64());
+        if let Some(reason) = failed {
+            *lock(&self.failed).entry(reason).or_default() += 1;
+        }
+    }
+
+    /// The real time between the beginnings of two scrapes of one target.
+    pub fn interval(&self, configured: Duration, real: Duration) {
+        let mut intervals = lock(&self.intervals);
+        intervals.entry(u64::try_from(configured.as_millis()).unwrap_or(u64::MAX)).or_default().note(real);
+    }
+
+    /// How long the log took to take a scrape's record, sync included.
+    pub fn laid_down(&self, took: Duration) {
+        self.fanout().observe(took.as_secs_f64());
+    }
+
+    fn fanout(&self) -> &Histogram {
+        self.fanout.get_or_init(|| Histogram::new(buckets::REQUEST_S))
+    }
+
+    fn durations(&self) -> &Histogram {
+        self.durations.get_or_init(|| Histogram::new(buckets::REQUEST_S))
+    }
+
+    pub(super) fn families(&self) -> Vec<Family> {
+        let mut families = self.counters();
+        families.extend(self.pools());
+        families.extend(self.intervals());
+        families.extend(self.syncs());
+        families
+    }
+
+    fn counters(&self) -> Vec<Family> {
+        let one = |name, help, value: u64| {
+            let mut family = Family::counter(name, help);
+            family.count(component(SCRAPE_ID), value);
+            family
+        };
+        let read = |dial: &AtomicU64| dial.load(Ordering::Relaxed);
+        let failed = lock(&self.failed).clone();
+        let mut families = vec![
+            one(
+                "prometheus_forwarded_samples",
+                "Samples of scraped targets that were handed to the log.",
+                read(&self.samples),
+            ),
+            one(
+                "prometheus_target_scrapes_sample_duplicate_timestamp",
+                "Samples left out because the same series had come before in the same scrape.",
+                read(&self.duplicates),
+            ),
+            one(
+                "prometheus_target_scrapes_sample_out_of_order",
+                "Samples left out because a later one of the same series had been taken.",
+                read(&self.out_of_order),
+            ),
+            one(
+                "prometheus_target_scrapes_sample_out_of_bounds",
+                "Samples left out because their time is more than ten minutes ahead.",
+                read(&self.too_far_ahead),
+            ),
+            one(
+                "prometheus_target_scrapes_exemplar_out_of_order",
+                "Always 0: exemplars that were written before are not written again.",
+                0,
+            ),
+            one("prometheus_target_scrapes_cache_flush_forced", "Always 0: the memory of a target needs no flush.", 0),
+            one(
+                "prometheus_target_scrapes_exceeded_native_histogram_bucket_limit",
+                "Always 0: histograms over the limit are made coarser.",
+                0,
+            ),
+        ];
+        families.extend(LIMITS.map(|(reason, name, help)| one(name, help, failed.get(reason).copied().unwrap_or(0))));
+        let mut failures = Family::counter("bulkhead_scrape_failures", "Scrapes without a usable answer, by reason.");
+        for (reason, count) in failed {
+            failures.count(vec![("reason", reason.to_owned())], count);
+        }
+        let mut durations = Family::histogram("prometheus_target_scrape_duration_seconds", "Time that a scrape took.");
+        durations.observe(component(SCRAPE_ID), self.durations().clone());
+        let mut fanout =
+            Family::histogram("prometheus_fanout_latency", "Time until the log had synced what a scrape brought.");
+        fanout.observe(component(SCRAPE_ID), self.fanout().clone());
+        families.extend([failures, durations, fanout]);
+        families
+    }
+
+    fn pools(&self) -> Vec<Family> {
+        let Pools { tally, missed: counts, by_job, .. } = self.current();
+        let targets = by_job.values().map(|(count, _)| count).sum();
+        let one = |mut family: Family, value| {
+            family.count(component(SCRAPE_ID), value);
+            family
+        };
+        let mut in_pool =
+            Family::gauge("prometheus_target_scrape_pool_targets", "Targets of the job that this node asks.");
+        let mut limit = Family::gauge(
+            "prometheus_target_scrape_pool_target_limit",
+            "Most targets that the job may have; 0: no limit.",
+        );
+        let mut missed =
+            Family::counter("bulkhead_scrapes_missed", "Scrapes that this gateway left out or lost, by reason.");
+        for reason in ["busy", "late", "refused", "running"] {
+            let labels = [component(SCRAPE_ID), vec![("reason", reason.to_owned())]].concat();
+            missed.count(labels, counts.get(reason).copied().unwrap_or(0));
+        }
+        let pools = by_job.len() as u64;
+        for (job, (count, most)) in by_job {
+            let labels = || -> Labels { [component(SCRAPE_ID), vec![("scrape_job", job.to_string())]].concat() };
+            in_pool.count(labels(), count);
+            limit.count(labels(), most);
+        }
+        vec![
+            one(Family::gauge("prometheus_scrape_targets_gauge", "Targets that this node asks."), targets),
+            one(Family::counter("prometheus_scrape_targets_moved", "Targets that went to another node."), tally.moved),
+            one(Family::counter("prometheus_target_scrape_pools", "Jobs with targets that this node asks."), pools),
+            one(
+                Family::counter("prometheus_target_scrape_pool_sync", "How often the list of targets was read anew."),
+                tally.syncs,
+            ),
+            one(
+                Family::counter("prometheus_target_scrape_pool_reloads", "Times that a job came with other settings."),
+                tally.reloads,
+            ),
+            one(
+                Family::counter(
+                    "prometheus_target_sync_failed",
+                    "Lists of targets that came with a problem; `/api/v1/targets` shows it with the job.",
+                ),
+                tally.failed,
+            ),
+            missed,
+            in_pool,
+            limit,
+        ]
+    }
+
+    fn intervals(&self) -> [Family; 3] {
+        let mut families = [
+            Family::gauge(
+                "prometheus_target_interval_length_seconds",
+                "Real time between two scrapes of one target, by configured interval.",
+            ),
+            Family::gauge("prometheus_target_interval_length_seconds_sum", "Sum of the real intervals."),
+            Family::gauge("prometheus_target_interval_length_seconds_count", "Number of the real intervals."),
+        ];
+        for (interval_ms, summary) in lock(&self.intervals).iter() {
+            let interval = model::quantity::print_duration(Duration::from_millis(*interval_ms));
+            summary.print(&[component(SCRAPE_ID), vec![("interval", interval)]].concat(), &mut families);
+        }
+        families
+    }
+
+    fn syncs(&self) -> [Family; 3] {
+        let mut families = [
+            Family::gauge("prometheus_target_sync_length_seconds", "Time that reading the lists of targets anew took."),
+            Family::gauge("prometheus_target_sync_length_seconds_sum", "Sum of these times."),
+            Family::gauge("prometheus_target_sync_length_seconds_count", "Number of these times."),
+        ];
+        self.current().sync_lengths.print(&component(SCRAPE_ID), &mut families);
+        families
+    }
+}
+
+/// What has happened to the lists of targets since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The board was read.
+    pub syncs: u64,
+    /// Jobs that came with other settings.
+    pub reloads: u64,
+    /// Lists that came with a problem.
+    pub failed: u64,
+    /// Targets that went to another node.
+    pub moved: u64,
+    /// Targets now that the members of a cluster share out, and those of them that are asked here.
+    pub shared: u64,
+    pub shared_here: u64,
+}
+
+/// A snapshot of the scrape loop.
+#[derive(Default)]
+pub struct Pools {
+    pub tally: Tally,
+    /// Skipped scrapes by reason.
+    pub missed: BTreeMap<&'static str, u64>,
+    pub sync_lengths: Summary,
+    /// The number of targets, and their limit.
+    pub by_job: BTreeMap<Arc<str>, (u64, u64)>,
+}

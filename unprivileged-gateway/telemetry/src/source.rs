@@ -1,0 +1,59 @@
+//! The sources that records come from, as metrics and status name them.
+
+use model::signal::Signal;
+
+/// Where a record came in; the label `source` of `bulkhead_accepted_records_total`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Source {
+    OtlpGrpc,
+    OtlpHttp,
+    /// Log bytes and stacks from the privileged probe.
+    Probe,
+    /// The system journal of this machine.
+    Journal,
+    /// This machine's basics: processor, memory, disk, network, pressure.
+    Host,
+    /// The gateway's own spans and series.
+    Own,
+    /// Targets that were asked for their metrics.
+    Scrape,
+    /// Other gateways, over QUIC.
+    Edge,
+    /// Members of the cluster that left, with what they still held.
+    Leaver,
+}
+
+impl Source {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Source::OtlpGrpc => "otlp/grpc",
+            Source::OtlpHttp => "otlp/http",
+            Source::Probe => "probe",
+            Source::Journal => "journal",
+            Source::Host => "host",
+            Source::Own => "own",
+            Source::Scrape => "scrape",
+            Source::Edge => "edge",
+            Source::Leaver => "leaver",
+        }
+    }
+
+    /// Whether somebody holds the records until they are safe, and waits for the answer. What we fetch ourselves nobody holds.
+    pub const fn has_sender(self) -> bool {
+        !matches!(self, Source::Host | Source::Own | Source::Scrape)
+    }
+
+    /// Can this signal arrive here?
+    pub const fn brings(self, signal: Signal) -> bool {
+        match self {
+            Source::OtlpGrpc => !matches!(signal, Signal::Profiles),
+            // Profiles come to `/ingest`.
+            Source::OtlpHttp | Source::Edge | Source::Leaver => true,
+            Source::Probe => matches!(signal, Signal::Logs | Signal::Profiles),
+            Source::Journal => matches!(signal, Signal::Logs),
+            Source::Host => matches!(signal, Signal::Metrics),
+            Source::Scrape => matches!(signal, Signal::Metrics | Signal::Profiles),
+            Source::Own => matches!(signal, Signal::Metrics | Signal::Traces),
+        }
+    }
+}

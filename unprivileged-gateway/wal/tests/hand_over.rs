@@ -1,0 +1,64 @@
+//! What a log owes, handed over: in order, with a note of who needs it, and with a trolley that is never too full.
+
+use std::sync::Arc;
+use wal::simulated_disk::ForgetfulDisk;
+use wal::*;
+
+fn sink(name: &str) -> DestinationId {
+    DestinationId::new("sink", name)
+}
+
+fn lay(log: &Log, frames: usize, done: &[DestinationId]) {
+    for n in 0..frames {
+        let frame = NewFrame { parts: &[b"letter"], items: 1, done, ..NewFrame::default() };
+        assert!(matches!(log.append(frame), Ok(Appended::New { .. })));
+        if n % 1000 == 0 {
+            let _ = log.commit(1).unwrap();
+        }
+    }
+    let _ = log.commit(1).unwrap();
+}
+
+#[test]
+fn a_desk_waits_for_signatures_and_not_for_what_nobody_needs() {
+    let epoch = Epoch { counter: 1, random: 1 };
+    let mut nonce = 0;
+    let nonce = Box::new(move || {
+        nonce += 1;
+        nonce
+    });
+    let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(256 << 20, &["logs"]), nonce);
+    let (log, _) = Log::open(Arc::new(ForgetfulDisk::new(1)), options, 1).unwrap();
+    let named = |name: &str| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() };
+    log.register(&[named("a"), named("b")], 1).unwrap();
+    let many = UNSIGNED_MAX + 10;
+    lay(&log, many, &[sink("a"), sink("b").delivered()]);
+    lay(&log, many, &[sink("b").delivered()]);
+
+    let mut desk = Desk::of(&log, |_| true);
+    let Some(Opening { mut next, .. }) = desk.open().unwrap() else { panic!("something waits") };
+    let (mut frames, mut waits, mut crossed) = (0, 0, Vec::new());
+    loop {
+        match desk.load().unwrap() {
+            Load::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
+            // Bit 1: `b` has had it.
+            Load::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
+            Load::Wait => {
+                assert_eq!(desk.unsigned(), UNSIGNED_MAX);
+                crossed.extend(desk.signed(next).unwrap());
+                waits += 1;
+            }
+            Load::End => break,
+            other => panic!("{other:?} where {next} was due"),
+        }
+    }
+    assert_eq!(desk.signed(next + 1), Err(Liar { upto: next + 1, sent: next }));
+    crossed.extend(desk.signed(next).unwrap());
+    assert!(frames == many && waits > 1 && desk.unsigned() == 0, "{frames} frames, {waits} waits");
+    let sum =
+        |name: &str, what: fn(&Crossed) -> u64| crossed.iter().filter(|c| c.id == sink(name)).map(what).sum::<u64>();
+    let both = 2 * many as u64;
+    assert_eq!((sum("a", |c| c.items), sum("a", |c| c.excluded), sum("a", |c| c.sent)), (both, both / 2, both / 2));
+    assert_eq!((sum("b", |c| c.items), sum("b", |c| c.excluded)), (both, 0));
+    assert!(desk.open().unwrap().is_none(), "nothing waits any more");
+}
