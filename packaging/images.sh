@@ -3,7 +3,7 @@
 #
 # A dress rehearsal in borrowed costumes: every step is the Dockerfile's own; the two images that it starts from are stand-ins of the same name,
 # made of Debian 12 and this machine's Rust. It compiles without optimising, so what comes out is proof and not for use. Needs root.
-# Weakness: what the real base images hold besides is not known here; `check.py` says what the programs need of them.
+# Limitation: what the real base images hold besides is not known here; `check.py` says what the programs need of them.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"

@@ -2,7 +2,7 @@
 """installed.py WORK: the life of the .deb on a whole Debian 12 in a container: installed, used, installed again, removed, purged.
 
 Between the first two it plays `vm-tests/smoke.py`, so that the package carries all four signals, as the NixOS modules do. WORK is the folder
-in which `scripts/vm.sh --light` keeps its Debian and the programs; that runs first. Weakness: containers share the kernel below them.
+in which `scripts/vm.sh --light` keeps its Debian and the programs; that runs first. Limitation: containers share the kernel below them.
 """
 
 import re

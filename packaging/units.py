@@ -3,7 +3,7 @@
 
 Like a tailor who cuts one pattern for two houses: `vm-tests/runner/nodes/smoke.json` holds what the modules come to, and here only the
 addresses change, from the Nix store to where Debian keeps things. Without arguments it compares, with `--write` it writes.
-Weakness: what a module does beyond units, groups and kernel settings (the firewall, say) has no counterpart here.
+Limitation: what a module does beyond units, groups and kernel settings (the firewall, say) has no counterpart here.
 """
 
 import json

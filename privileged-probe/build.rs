@@ -1,8 +1,7 @@
 //! Builds the BPF programs of `ebpf/programs` with clang; the probe embeds the objects.
 //!
-//! Like a typesetter who is told to bring his own type: clang and libbpf's headers come from the machine, and where one is
-//! missing the error names the package. Debug information is stripped where `llvm-strip` exists; BTF, which the loader needs,
-//! stays. The weakness: the machine that builds needs clang; the one that runs does not.
+//! Needs clang and libbpf's headers; the error names a missing package. Debug information is stripped where `llvm-strip` exists; BTF,
+//! which the loader needs, stays.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """sbom.py PROGRAM...: what was compiled into the programs, as CycloneDX 1.5, from `cargo metadata` and Cargo.lock.
 
-What runs while building only (build scripts, macros) has the scope `excluded`. Weakness: features are those of the whole workspace, so a
+What runs while building only (build scripts, macros) has the scope `excluded`. Limitation: features are those of the whole workspace, so a
 crate may be listed that one program alone would not have pulled in.
 """
 

@@ -14,7 +14,7 @@
  * Bounds: every loop is a bpf_loop with a constant; plain nested loops made the verifier take more than a minute. Every read of
  * user memory may fail and ends the walk. Rows that lie can only produce a wrong stack, never a wrong access.
  *
- * Weakness: the software clock is an interrupt, so code that runs with interrupts off is charged late. The first samples of a
+ * Limitation: the software clock is an interrupt, so code that runs with interrupts off is charged late. The first samples of a
  * process are taken before its tables exist and follow frame pointers only (END_NO_TABLE).
  *
  * Sources: the kernel's bpf-helpers(7) and uapi headers; System V psABI for x86-64, sections 3.4.1 and 3.7; DWARF 5, section 6.4.

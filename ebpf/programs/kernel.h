@@ -7,7 +7,7 @@
  * (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from the kernel's own headers (include/linux/sched.h,
  * include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).
  *
- * Weakness: a field that is renamed in some kernel is refused at load, by name, and profiling says so.
+ * Limitation: a field that is renamed in some kernel is refused at load, by name, and profiling says so.
  */
 #ifndef BULKHEAD_KERNEL_H
 #define BULKHEAD_KERNEL_H

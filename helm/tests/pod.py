@@ -3,7 +3,7 @@
 
 A dress rehearsal in the yard: the real programs with the real arguments, users, capabilities, read-only roots and mounts of the rendered objects, in a
 network of their own. What a schema cannot say shows here: who may write into which folder, and whether the probe gets by with its capabilities.
-Needs root. Weakness: no seccomp and AppArmor profile of a runtime, and volumes are folders of this machine.
+Needs root. Limitation: no seccomp and AppArmor profile of a runtime, and volumes are folders of this machine.
 """
 import json
 import os

@@ -2,7 +2,7 @@
 
 Like a driving test after the papers were found in order: the schemas say that every object is well formed, these say that they fit each other. A rule
 is a generator of complaints over all objects of one rendering. Beside it stands the damage that it must see; `check.py` does that damage to a copy
-and insists on a complaint, so no rule can sleep. Weakness: nothing here has seen a cluster.
+and insists on a complaint, so no rule can sleep. Limitation: nothing here has seen a cluster.
 """
 import re
 

@@ -1,8 +1,7 @@
-//! The only thing that goes inward: sixteen bytes, "everything of this stream up to here is on a disk".
+//! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence number.
 //!
-//! Like a counter at a turnstile: it moves one way, never past the number of people who came. [`Judge`] holds what was sent
-//! and what was said; anything that does not fit is a [`Lie`], and the connection ends. The weakness: a gateway that lies
-//! within what was sent is believed; it can lose what it was given, and nothing else.
+//! Invariant: the number never decreases and never exceeds what was sent. [`Judge`] checks this; a [`Lie`] ends the connection. Within
+//! these bounds the gateway is trusted.
 
 use crate::Index;
 use std::fmt;

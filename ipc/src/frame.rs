@@ -1,9 +1,7 @@
-//! One frame: a header of fixed size, a small form, and bulk behind it.
+//! One frame: a header of fixed size, a small message, and bulk data.
 //!
-//! Like a freight train: the engine says how long the train is before the first wagon passes, and a train longer than the
-//! platform is not let in. [`Decoder`] is fed bytes as they come and takes no memory that a header has not asked for within
-//! its caps. It has no socket, so a blocking client and a tokio client use the same one. The weakness: no checksum; both ends
-//! are on one machine and the kernel carries the bytes.
+//! [`Decoder`] checks the header's lengths against their limits before it allocates. It does no I/O, so blocking and asynchronous
+//! clients share it. There is no checksum: both ends are on one machine.
 //!
 //! ```text
 //! 0        4     5        6      8            12         16     24

@@ -1,10 +1,7 @@
-//! The door between probe and gateway: frames out, sixteen-byte numbers in, nothing else.
+//! The protocol of the probe socket: frames from the probe, acknowledgements of 16 bytes from the gateway.
 //!
-//! Like a pharmacy's night hatch: goods are passed out, and what comes back is a receipt of fixed size that no order fits
-//! into. This crate holds the shapes of both ([`Frame`], [`Durable`]), the reader that takes foreign bytes apart
-//! ([`Decoder`], without a socket, for a blocking and for a tokio client alike), the [`Judge`] of what comes back, and the
-//! question who stands at the other end ([`peer`]). Drawn byte by byte in `docs/wire.md`. The weakness: one version; a
-//! reader of version 1 refuses every other, so both ends of a node are updated together.
+//! The types to know are [`Frame`], [`Decoder`] and [`Durable`]; [`peer`] identifies the other end. The layout is in `docs/wire.md`. A
+//! reader refuses other versions than its own, so both programs of a node are updated together.
 
 mod ack;
 mod frame;

@@ -1,8 +1,6 @@
-//! What the probe says: six kinds of message, each one MessagePack map with named fields.
+//! The probe's six messages, each a MessagePack map.
 //!
-//! Like the form on a parcel: few fields, each with a name, so that an older reader can pass over a box it does not know.
-//! Bulk (file bytes, stack tables) is never in the form; it follows behind it. The weakness: names cost bytes; at one form
-//! for up to a megabyte of bulk that is nothing.
+//! Fields are named, so an older reader skips those it does not know. File bytes and stack tables follow behind the message.
 
 use crate::{Index, Text};
 use serde::{Deserialize, Serialize};

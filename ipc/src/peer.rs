@@ -1,8 +1,7 @@
-//! Who stands at the other end of a Unix socket: asked once per connection, of the kernel, never of the peer.
+//! Identifies the peer of a Unix socket through the kernel, once per connection.
 //!
-//! Like a doorman who reads the badge when somebody comes in and not again at every step: user id and groups are those the
-//! peer had when it connected, so a later `setuid` or a recycled pid changes nothing. The weakness: whoever may run code
-//! under the allowed uid is the gateway, as far as the door can tell.
+//! User id and groups are those the peer had when it connected, so a later `setuid` or a recycled pid changes nothing. Any process with
+//! the allowed uid counts as the gateway.
 
 use crate::sys;
 use nix::sys::socket::{getsockopt, sockopt};

@@ -1,9 +1,7 @@
-//! The table of stacks: what one window of one label set looked like, with every text and place written once.
+//! The stack table of one window and label set.
 //!
-//! Like a theatre programme: the cast is listed once and each scene names numbers. Strings, mappings and locations are
-//! lists; a stack is a list of location numbers, leaf first. Everything is fixed-width little-endian, so the reader checks
-//! lengths by arithmetic before it takes memory, then every number against the list it points into. The weakness: no varints
-//! and no compression; a window is small, lives for seconds, and becomes gzip pprof on the other side.
+//! Strings, mappings and locations are lists; a stack is a list of location numbers, leaf first. Everything is fixed-width
+//! little-endian, so the reader checks lengths by arithmetic before it takes memory, then every number against the list it points into.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 """Evaluates the flake and its modules without a network, against the real `lib` of nixpkgs and a stub of everything else.
 
 Like trying a play on an empty stage: the words, the entrances and the exits are real, the castle is painted. Store and state lie in a
-folder of their own, so that no root and no daemon are needed and /nix stays as it is. The weakness: what only nixpkgs' own packages can
+folder of their own, so that no root and no daemon are needed and /nix stays as it is. Limitation: what only nixpkgs' own packages can
 show (that they build) is not seen here.
 """
 import json

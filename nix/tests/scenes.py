@@ -1,7 +1,7 @@
 """The nodes of the scenes, as the modules describe them, in a form that a Debian guest can be given.
 
 Like a stage manager's list: for each node, every file, link and program and where it stands. The lists are kept in
-vm-tests/runner/nodes, so that `make vm` needs no Nix; a test compares them with the modules. The weakness: what NixOS does beyond units
+vm-tests/runner/nodes, so that `make vm` needs no Nix; a test compares them with the modules. Limitation: what NixOS does beyond units
 and files (its firewall, its activation) is not in them.
 """
 import json

@@ -1,7 +1,6 @@
 //! The command line: `probe [run]` with flags that override the file, `probe doctor` and `probe prepare`.
 //!
-//! Like a hotel's check-in form: what the guest writes wins over what the booking says. Every flag has a `BULKHEAD_...`
-//! variable. The weakness: `run` is optional, so its flags are those of the program.
+//! Every flag has a `BULKHEAD_...` variable.
 
 use crate::prepare::Prepare;
 use clap::{Args, Parser, Subcommand};

@@ -1,7 +1,6 @@
-//! What to do, from a file of one page and from flags.
+//! The probe's settings, from `probe.yaml` and from flags, which override it.
 //!
-//! Like a form with few fields: unknown ones are refused with their place, missing ones have a default, and the flag on the
-//! desk wins over the form. The weakness: no reload; a probe is started again instead, which loses no log byte.
+//! Unknown keys are refused with their position. Limitation: no reload; a probe is started again instead, which loses no log byte.
 
 use crate::cli::{self, Flags};
 use crate::profiler::WINDOW;

@@ -1,8 +1,7 @@
-//! `probe doctor`: what this machine and this user offer, what is needed, and the line that gets the rest.
+//! `probe doctor`: checks what the kernel and the user's rights allow, and prints the fix for what is missing.
 //!
-//! Like a pilot's check before take-off: every item is looked at, none is assumed, and the list is the same whether things are
-//! well or not. The same rows turn features off at a start, so the two never disagree. The weakness: it looks with the rights
-//! it was started with; run it the way the probe runs.
+//! The same rows turn features off at a start, so the two never disagree. Limitation: it looks with the rights it was started with; run
+//! it the way the probe runs.
 
 use crate::config::{Logs, Options};
 use crate::privilege;

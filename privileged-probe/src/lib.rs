@@ -1,9 +1,7 @@
-//! The probe: the privileged process that opens, samples and reads, and parses nothing foreign.
+//! The probe: the privileged process that samples stacks and reads log files, and parses no untrusted file itself.
 //!
-//! Like a night watchman with the keys: he opens doors and carries out what is asked for on a fixed list; he reads no letters
-//! and takes no orders through the window. Threads and `poll`, no runtime; what leaves the process leaves through
-//! [`outbox`] and the door ([`serve`]). The weakness: what the watchman may open, a mistake in him may open too, so he hands
-//! back every key he no longer needs ([`privilege`]) and is locked in ([`seccomp`]) before he sees anybody.
+//! [`profiler`] and [`pod_log`] collect, [`outbox`] buffers, [`serve`] sends to the gateway. It uses threads and `poll`, no runtime. It
+//! drops capabilities ([`privilege`]) and installs a filter ([`seccomp`]) before it reads untrusted bytes.
 
 pub mod cli;
 pub mod config;

@@ -1,9 +1,8 @@
-//! The probe's life, in the order that matters: become small, load, open, drop, prove, lock in, serve, end.
+//! Start and shutdown of the probe: change user, load BPF, open, drop capabilities, verify, install seccomp, serve.
 //!
-//! Like a theatre before a play: the workers with tools finish and leave before the doors open. What needs a capability or a
-//! new thread happens before the filter; what meets anybody else's bytes happens after it. The first thread does nothing then
-//! but watch: signals, the list of CPUs, threads that ended. The weakness: CPUs that come later cannot be sampled by a process
-//! that gave up PERFMON; it exits with 75 and is started again.
+//! Invariant: steps that need a capability or a new thread come before the filter, steps that read untrusted bytes after it. The main
+//! thread then watches signals, CPUs and the other threads. Limitation: CPUs that come later cannot be sampled by a process that gave
+//! up PERFMON; it exits with 75 and is started again.
 
 use crate::cli::LogFormat;
 use crate::config::Options;

@@ -1,8 +1,7 @@
-//! `probe prepare`: what must be done as user 0 before the probe starts, where no shell is at hand.
+//! `probe prepare`: gives folders to their users and lowers one kernel setting, as user 0 before the probe starts.
 //!
-//! Like a caretaker who unlocks two rooms before the tenants come, and goes home: each folder gets its owner, one kernel setting is lowered if it
-//! is too high. It runs once, in a container of its own, with CAP_CHOWN and nothing else; the images have no shell that could do it. The
-//! weakness: a setting that cannot be written is said and passed over, because log files are read without it.
+//! It runs in an init container with CAP_CHOWN only; the images have no shell. A setting that cannot be written is logged and skipped,
+//! because log files are read without it.
 
 use std::fmt::Write;
 use std::fs::{self, DirBuilder};

@@ -1,11 +1,8 @@
-//! The keys: which the probe starts with, which it keeps, and the proof that the others are gone.
+//! Drops the probe's capabilities and verifies that they are gone.
 //!
-//! Like a locksmith at a move-in: he comes with three keys, opens two rooms, hands those keys back at once, and then tries
-//! the doors in front of witnesses. Two ways to come in are supported: under a user id of its own with ambient capabilities
-//! (systemd, `setpriv`), and as user 0 with SETUID, SETGID and SETPCAP (Kubernetes, which has no ambient capabilities), where
-//! the first act is to become somebody else. BPF and PERFMON leave after the programs are attached; SYS_PTRACE stays.
-//! The weakness: SYS_PTRACE lets the process open other processes' files through `/proc/PID/root`; it does so as an ordinary
-//! user, so the files' own modes still stand between.
+//! The probe starts under its own uid with ambient capabilities (systemd, `setpriv`), or as user 0 with SETUID, SETGID and SETPCAP
+//! (Kubernetes) and then changes its uid first. BPF and PERFMON leave after the programs are attached; SYS_PTRACE stays. It allows
+//! opening files through `/proc/PID/root`, subject to their modes.
 
 use crate::sys;
 use caps::{CapSet, Capability, CapsHashSet};

@@ -1,8 +1,6 @@
-//! The probe about itself: what the kernel says it may do, and what it costs.
+//! The probe's privileges and resource use, as `/proc/self/status` reports them.
 //!
-//! Like a nurse who measures instead of asking: capabilities, user, seccomp mode are read back from `/proc/self/status`, never
-//! repeated from what we meant to set. The weakness: that file shows the first thread; the others inherited its sets because
-//! they were started after the drop.
+//! That file shows the main thread; the others inherit its sets because they start after the drop.
 
 use ipc::{Caps, Status};
 use nix::time::{ClockId, clock_gettime};

@@ -1,10 +1,7 @@
-//! The filter: the calls that are left once everything is set up, each with its reason.
+//! The probe's seccomp filter: the allowed system calls ([`CALLS`]), each with its reason.
 //!
-//! Like the rules on a submarine's hatch: what is not on the list does not open, from inside as little as from outside. The
-//! list is data ([`CALLS`]); the default answer is EPERM, so a forgotten call shows as an error with a name in the log and not
-//! as a dead process. Laid over all threads at once, after the last thread was started: neither fork, exec, new thread, new
-//! socket nor executable memory exists behind it. The weakness: a filter sees numbers, not paths; which files may be opened
-//! is the business of user id, groups and modes.
+//! Others fail with EPERM, so a forgotten call is logged and does not kill the process. It covers all threads and forbids fork, exec,
+//! new threads, new sockets and executable memory. Access to files is decided by uid, groups and modes.
 
 use nix::libc::{self, c_long};
 use seccompiler::{

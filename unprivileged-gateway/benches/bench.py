@@ -6,7 +6,7 @@ CPU is counted from before the load until the backlog is drained and divided by 
 accepts faster than it delivers cannot hide work. A round that breaks a validity gate gives no number. Opponents come from
 BENCH_ALLOY, BENCH_OTELCOL and BENCH_ROTEL (paths of binaries); without them the row says `not measured`, never an old number.
 
-Weakness: loopback receive work partly runs on the sender's core, for everyone alike; two cores are the whole machine, so other
+Limitation: loopback receive work partly runs on the sender's core, for everyone alike; two cores are the whole machine, so other
 work on it shows up as discarded rounds.
 """
 

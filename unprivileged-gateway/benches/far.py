@@ -9,7 +9,7 @@ With `--beside` somebody else's transfer goes the same way (TCP with CUBIC, as f
 Two times are taken of each span: until the core has it in its log, which is the hop, and until the core has passed it on, which adds the
 core's own pause for company (200 ms at most) and is the same for both.
 
-Weakness: one seed a round, and losses fall where they fall; more rounds tell more.
+Limitation: one seed a round, and losses fall where they fall; more rounds tell more.
 """
 
 import contextlib

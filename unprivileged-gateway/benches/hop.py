@@ -4,7 +4,7 @@ An edge takes the records while no core is there. Then the core starts, and CPU 
 record: reading, QUIC with TLS on both sides, the core's log with its syncs, and nothing else; the core's own destination is a closed port.
 Both share one core, so their sum is what the hop costs.
 
-Weakness: records leave a backlog in full batches; a quiet edge pays more for each.
+Limitation: records leave a backlog in full batches; a quiet edge pays more for each.
 """
 
 import json

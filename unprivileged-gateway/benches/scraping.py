@@ -5,7 +5,7 @@ libraries send it) and write to the same kind of sink, one after the other. CPU 
 when every series is known, and divided by the samples that arrived. Lateness is judged by the targets: how much later than at its
 earliest a target is asked.
 
-Weakness: an agent's memory grows for two hours, until its log is cut for the first time; minutes flatter it.
+Limitation: an agent's memory grows for two hours, until its log is cut for the first time; minutes flatter it.
 """
 
 import json

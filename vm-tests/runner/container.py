@@ -1,6 +1,6 @@
 """The same guests without a kernel of their own: systemd starts in a container, in seconds.
 
-Like a rehearsal in street clothes: every unit, sandbox and capability is real, on the kernel below. The weakness: memory that was never
+Like a rehearsal in street clothes: every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
 synced survives a power cut here, so scenes that pull the plug prove it in a virtual machine only.
 """
 import os

@@ -2,7 +2,7 @@
 
 Like an understudy: the lines are the same, the voice is another. A script sees one global a node, `start_all` and `subtest`, as under NixOS's
 own driver; the guest offers the same root shell on its first virtual console. Only what our scripts use is here; a name that is missing fails
-at once. The weakness: without KVM a guest is some ten times slower than the machine below it, so nothing here measures time.
+at once. Limitation: without KVM a guest is some ten times slower than the machine below it, so nothing here measures time.
 """
 import base64
 import contextlib

@@ -1,7 +1,7 @@
 """Disks for the guests: Debian with its cloud kernel, our programs and what the modules say of a node.
 
 Like a stage that is built once and dressed anew for each scene: the base (debootstrap) is kept, everything else is copied over it and
-baked into an ext4 image, without loop device, initramfs or mount. The weakness: one distribution, one kernel.
+baked into an ext4 image, without loop device, initramfs or mount. Limitation: one distribution, one kernel.
 """
 import json
 import pathlib

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make vm`: plays the scenes on Debian guests and prints a table. `make vm TEST=smoke` plays one.
 
-Like a rehearsal plan: one scene after the other, each on fresh disks, and at the end who stood and who fell. The weakness: one at a time,
+Like a rehearsal plan: one scene after the other, each on fresh disks, and at the end who stood and who fell. Limitation: one at a time,
 because two guests under emulation already fill two processors.
 """
 import argparse

@@ -1,12 +1,8 @@
-//! What the BPF programs and the probe say to each other, byte by byte.
+//! The data that the BPF programs and the probe exchange.
 //!
-//! Image: the two halves of a torn banknote. This file is one half, `ebpf/programs/abi.h` the other; sizes and offsets are
-//! asserted on both sides at compile time, and a test reads the numbers of the C side and compares them with these.
-//!
-//! Algorithm: plain numbers in the machine's own order, written and read by hand, so that no `unsafe` cast is needed and a short
-//! or odd record from the ring is an answer (`None`), never a panic.
-//!
-//! Weakness: x86-64 only; another machine has other registers and needs other rows.
+//! `ebpf/programs/abi.h` is the C side; sizes and offsets are asserted on both sides at compile time, and a test reads the numbers of
+//! the C side and compares them with these. Numbers are in native byte order and read without casts, so a malformed record gives
+//! `None`. Limitation: x86-64 only.
 
 #![forbid(unsafe_code)]
 

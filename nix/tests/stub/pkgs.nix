@@ -2,7 +2,7 @@
 # this machine's own tools.
 #
 # Like the painted backdrop of a play: from where the audience sits there is a house. `stubKind` says what stands behind each: a text,
-# a command, one of our programs (copied from BULKHEAD_BIN_DIR), a tool of this machine, or nothing. The weakness: a name that is
+# a command, one of our programs (copied from BULKHEAD_BIN_DIR), a tool of this machine, or nothing. Limitation: a name that is
 # listed here need not exist in nixpkgs; look it up there before you add it.
 { lib, system, overlays }:
 self:

@@ -1,9 +1,7 @@
-//! The log bay: announcements, bytes and ends in the order in which they were handed over.
+//! The queue of log messages, in the order in which they were handed over.
 //!
-//! Like a tape that is wound forward: what the other side has on disk falls off the front and changes `base`, the list of
-//! files open at the tape's beginning; a new connection is told `base` and then the tape from its beginning. An end
-//! ([`Closed`]) has no number of its own: it stays on the tape until bytes behind it are durable, so it may be told twice
-//! and is never lost. The weakness: told twice is the reader's to bear.
+//! Acknowledged entries leave at the front. A new connection gets the files that are open at the front, then the whole queue.
+//! [`Closed`] has no sequence number: it stays until later bytes are acknowledged, so it may be sent twice and is never lost.
 
 use super::{LOG_BYTES_MAX, Parcel};
 use ipc::{Closed, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head};

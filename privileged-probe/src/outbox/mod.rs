@@ -1,10 +1,7 @@
-//! What waits to leave: log bytes that block their reader, stacks that do not, and the numbers of the probe.
+//! Buffers log bytes, stacks and the status until the gateway acknowledges them.
 //!
-//! Like a loading dock with two bays. The log bay holds 4 MiB: when it is full, whoever brings more waits at the gate (log
-//! files are patient). The stacks bay holds 8 MiB: when it is full, the oldest crate goes to the bin and is counted (a new
-//! profile is worth more than an old one). A crate stays in its bay until the number that covers it returns, so a new
-//! connection gets it again. The weakness: the bays are memory; what is in them when the process dies is read again (logs)
-//! or lost (stacks).
+//! At 4 MiB of log bytes the reader blocks. At 8 MiB of stacks the oldest are dropped and counted. A new connection gets all
+//! unacknowledged entries again. If the process dies, logs are read again and stacks are lost.
 
 mod logs;
 mod profiles;

@@ -1,8 +1,6 @@
-//! The stacks bay: a ring of fixed bytes in which the oldest makes room.
+//! The bounded queue of stack tables; the oldest is dropped when space is needed.
 //!
-//! Like a dash camera: it never stops recording, and what was not saved in time is overwritten, counted. Entries leave when
-//! their number returns or when room is needed, whichever comes first. The weakness: an entry that was sent and then made
-//! room counts as dropped although the gateway may have it: the count is an upper bound.
+//! A table that was sent and then dropped may have reached the gateway, so the count of drops is an upper bound.
 
 use super::{Parcel, RING_BYTES_MAX};
 use ipc::{Index, Message, Stacks, encode_head};

@@ -1,11 +1,9 @@
-//! What a parser process does with one executable: unwind rows, or names for addresses.
+//! Parses one executable into unwind rows, or into names for addresses.
 //!
-//! Like a translator behind glass: a document is held up, the translation is written down, and whoever reads it checks that it
-//! has the right form; the translator never learns who asked. This runs in a process of its own without a single right
-//! ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all that comes back, and it is checked by the reader.
-//! Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from `.symtab` and `.dynsym`, else the start of the
-//! function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped: whoever owns a file may cut it short at any
-//! moment. The weakness: no DWARF line tables, no separate debug files yet.
+//! This runs in a process of its own without a single right ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
+//! that comes back, and it is checked by the reader. Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from
+//! `.symtab` and `.dynsym`, else the start of the function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped:
+//! whoever owns a file may cut it short at any moment. Limitation: no DWARF line tables and no separate debug files.
 
 pub(crate) mod names;
 pub(crate) mod rows;

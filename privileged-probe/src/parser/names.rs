@@ -1,9 +1,8 @@
 //! Addresses to functions: symbols first, else where `.eh_frame` says a function begins.
 //!
-//! Like looking up house numbers in a street directory: instead of sorting the whole directory, the few numbers wanted are
-//! sorted and the directory is read once; each entry asks "is one of them mine?". Among several entries for one house the one
-//! that begins last wins (a cold part inside a function), then global before weak before local, then the plainer name.
-//! The weakness: a stripped file has names only for what it exports (15 % of python3.11); the rest shows as `file+0xstart`.
+//! The wanted addresses are sorted and the symbol table is read once. Of several symbols for one address the one that begins last wins
+//! (a cold part inside a function), then global before weak before local, then the plainer name. Limitation: a stripped file has names
+//! only for what it exports (15 % of python3.11); the rest shows as `file+0xstart`.
 
 use super::rows::{self, Slice};
 use super::{ADDRESSES_MAX, Elf, Function, NAME_BYTES_MAX, SECTION_BYTES_MAX, eh_frame};

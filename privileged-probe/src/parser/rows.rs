@@ -1,11 +1,9 @@
 //! `.eh_frame` to rows: the table that the BPF walker searches.
 //!
-//! Like boiling a cookbook down to a wall chart: the section holds little programs, one a function, that say for each address how to
-//! find the caller's frame. Nearly all of them come to the same few shapes (rsp plus a number, rbp plus a number), so each
-//! becomes 8 bytes. Functions are taken in the order of their addresses and cut at the next one's beginning, so rows always
-//! rise; a hole between functions becomes a gap row, unless it is mere padding, where no return address can lie.
-//! The weakness: rules beyond the chart become `Unsupported`; in practice 4 rows of libc.
-//! Source: DWARF 5 section 6.4; LSB, "Exception Frames"; psABI x86-64 section 3.7.
+//! Nearly all unwind rules are rsp or rbp plus a number, so each becomes a row of 8 bytes. Functions are taken in the order of their
+//! addresses and cut at the next one's beginning, so rows always rise; a hole between functions becomes a gap row, unless it is mere
+//! padding, where no return address can lie. Other rules become `Unsupported` (4 rows of libc). Sources: DWARF 5 section 6.4; LSB,
+//! "Exception Frames"; psABI x86-64 section 3.7.
 
 use super::ROWS_PER_FILE_MAX;
 use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, Row};

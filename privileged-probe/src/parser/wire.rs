@@ -1,9 +1,7 @@
-//! What a parser writes and the probe reads back: lengths before contents, everything checked.
+//! A parser's reply to the probe: little-endian, the magic "BKP1", a kind, then lengths before contents.
 //!
-//! Like a customs form filled in by a stranger: each field has a limit, and a form that breaks one is thrown away whole. Little-
-//! endian: magic "BKP1", kind, then by kind. The probe decides by its own limits how much it reads, checks that rows rise and
-//! have a kind, that functions rise and cover something, and never trusts a claimed identity: there is none in here. The
-//! weakness: a parser that was taken over can lie about its own file; lies give wrong names and wrong stacks of that file.
+//! The probe applies its own limits and checks that rows and functions are ascending; any violation discards the reply. A compromised
+//! parser can only cause wrong names and stacks for its own file.
 
 use super::{ADDRESSES_MAX, NAME_BYTES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
 use ebpf_abi::Row;

@@ -1,8 +1,6 @@
-//! Life inside: the nursery's loop, and what one parser does.
+//! The loop of the sandbox process, and the parsers that it forks.
 //!
-//! Like a night nursery with one rule: whoever is born here holds one document and one pen. Everything that could be of use to
-//! somebody hostile is given up before the first question is read; each parser then gives up what the nursery still needs
-//! (new processes). Nothing here returns: both end the process.
+//! The sandbox drops all rights before it reads a request; each parser also loses the right to fork. Neither returns.
 
 use super::{GUNZIP, PARSER_SECONDS, filter, sys};
 use crate::gzip;

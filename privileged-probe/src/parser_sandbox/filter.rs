@@ -1,8 +1,7 @@
-//! The two filters: what the nursery may still call, and what is left for a parser.
+//! The seccomp filters of the sandbox and of its parsers.
 //!
-//! Like two doors in a row. The nursery keeps process creation and nothing that opens or connects; a parser loses that too and
-//! is ended by the first call that is not on its list. The weakness: both need memory, and memory can be used to misbehave slowly;
-//! limits and the alarm bound that.
+//! The sandbox may fork, but not open or connect. A parser may not fork either and is killed by the first call outside its list. Memory
+//! and time are bounded by resource limits.
 
 use nix::libc;
 use seccompiler::{

@@ -1,12 +1,8 @@
-//! The nursery: where parsers are born, without rights, and die after one file.
+//! The parser sandbox: a process without privileges that forks one parser for each request.
 //!
-//! Like a poison taster's kitchen: each dish gets a new taster, who has no keys, cannot leave the room and has little time. The
-//! nursery is forked from the probe before there is any thread; it gives up every capability, closes everything but its end of
-//! one socket, and forks one parser for each question that comes in over it. A question is one message with two descriptors: the
-//! file, read-only, and the writing end of a pipe; the parser writes its answer there and is gone. What comes back is read with a
-//! limit and a deadline and checked ([`crate::parser::wire`]); what does not come back is counted.
-//! The weakness: a parser that hangs in a file system that never answers cannot be ended by anybody; there are at most
-//! [`child::PARSERS_MAX`] of them, and then the files after it have no names.
+//! It is forked before the probe has threads, and keeps only its socket. A request carries two descriptors: the file, read-only, and a
+//! pipe for the reply. Replies are read with a size limit and a deadline and validated ([`crate::parser::wire`]); failures are counted.
+//! Limitation: a parser that hangs in a file system cannot be killed; beyond [`child::PARSERS_MAX`] of them no file is parsed.
 
 pub(crate) mod child;
 pub(crate) mod filter;

@@ -1,8 +1,7 @@
-//! Which plain files belong to a set: a path with wildcards, matched name by name.
+//! Patterns of plain log files, matched name by name.
 //!
-//! A stencil laid over each folder: `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`,
-//! and a leading dot must be asked for. The longest part without a wildcard is the root beneath which files are opened.
-//! The weakness: no `**`; whoever needs a tree names its levels.
+//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be asked for. The
+//! longest part without a wildcard is the root beneath which files are opened. There is no `**`.
 
 use std::path::PathBuf;
 

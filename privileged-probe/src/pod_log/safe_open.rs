@@ -1,11 +1,7 @@
-//! Opening a log file without being led anywhere else.
+//! Opens a log file without leaving its root.
 //!
-//! A blindfolded guest on a rope: the rope is a descriptor of the root, every step is felt for before weight is put on it, and
-//! no step leaves the rope's reach. [`Root::open_file`] asks the kernel (`openat2`) to resolve beneath the root and to follow no
-//! link of any kind, looks at what is there without opening it, opens it without waiting, and looks again at what it got.
-//!
-//! The weakness: a hard link into a plain file's folder is followed, since nobody can tell it from the file; below a pod
-//! root a file with a second name is refused.
+//! [`Root::open_file`] resolves with `openat2` beneath the root and follows no link. It checks the file's type before and after a
+//! non-blocking open. Limitation: a hard link among plain files is read; below a pod root a file with a second name is refused.
 
 use nix::dir::{Dir, Type};
 use nix::errno::Errno;

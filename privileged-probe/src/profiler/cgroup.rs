@@ -1,8 +1,7 @@
 //! `/proc/PID/cgroup`: which container and pod a process belongs to.
 //!
-//! Like reading the address on an envelope from the end: house number first (64 hex digits), then the street (the pod's uid) from
-//! an element before it. How many lines precede it depends on where we stand (`/../`), so only the tail counts. The
-//! weakness: names of slices are convention, not contract; what matches nothing is a process of the machine itself.
+//! The path is read from its end, since its beginning depends on our namespace: 64 hex digits are the container, an element before them
+//! holds the pod's uid. A process whose path matches no known convention belongs to the host.
 
 /// Longest control group text that is looked at, bytes.
 pub(super) const TEXT_BYTES_MAX: u64 = 64 * 1024;

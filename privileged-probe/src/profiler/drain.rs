@@ -1,8 +1,7 @@
-//! The thread that empties the ring, and does nothing else.
+//! The thread that empties the ring buffer every 50 ms.
 //!
-//! Like the person at the end of a conveyor belt: looking at what goes by is somebody else's job; when this one builds a table
-//! meanwhile, things fall off (measured: one sample in eight). It looks every 50 ms, adds each sample to the window and wishes for
-//! programs nobody knows. The weakness: 50 ms of samples wait in the ring, which holds seconds.
+//! It adds samples to the window and requests scans of unknown processes. It does no other work: building tables here lost one sample
+//! in eight.
 
 use super::shared::{Shared, Wish};
 use crate::outbox::Outbox;

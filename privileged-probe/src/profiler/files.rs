@@ -1,10 +1,7 @@
-//! Files that are executed: their place in the row table, and the names of their functions.
+//! A cache of executables: their rows in the unwind table, and the names of their functions.
 //!
-//! Like a card index of a library: a card is written once for each book, whoever reads it, and shows shelf and chapters. Cards of
-//! books nobody has out are kept while there is room, because compilers come back every second. A card holds the open
-//! descriptor only while a process runs the file, so that a container's file system can go when the container does. The
-//! weakness: names are kept as ranges that were asked for; a file with very many functions is asked again and again until
-//! its busy ones are known.
+//! Unused entries stay while there is space, since short-lived programs return. A descriptor is held only while a process runs the
+//! file, so a container's file system can be unmounted. Only names that were needed are cached.
 
 use super::open::Key;
 use super::rows::Range;

@@ -1,9 +1,7 @@
 //! A finished window becomes tables: one for each container, or for each command name outside of containers.
 //!
-//! Like developing a film: addresses turn into functions, the same place is drawn once, and each roll gets its label. First all
-//! addresses that have no name yet are collected by file and asked about at once; then stacks are written, leaf first, with kernel
-//! before user frames, and a stack that broke off gets a root that says so. A table that grows too large for the door is
-//! closed and another begun. The weakness: asking costs up to [`NAMING_AT_MOST`] on hostile files; later ones get no names.
+//! Addresses without a name are resolved first, one request a file, for at most [`NAMING_AT_MOST`]. Stacks are written leaf first,
+//! kernel before user frames; a truncated one gets a root with the reason. A table that outgrows a frame is split.
 
 use super::files::Card;
 use super::shared::{Program, Shared};

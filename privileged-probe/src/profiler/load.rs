@@ -1,8 +1,7 @@
-//! Loading the program into the kernel and setting the clock on every CPU.
+//! Loads the BPF program and attaches it to a clock event on every CPU.
 //!
-//! Like moving into a workshop: the machine is screwed down once, by somebody with a key, and runs on when the key was handed back.
-//! Which of the three programs is loaded depends on the kernel and on `--no-tables`; what is missing is said with its fix, and the
-//! rest of the probe goes on. The weakness: limits of locked memory on kernels before 5.11 are not raised.
+//! The kernel and `--no-tables` decide which of three programs is used. A failure is logged with its fix, and the probe continues
+//! without profiles. Limitation: limits of locked memory on kernels before 5.11 are not raised.
 
 use super::Off;
 use super::rows::Table;

@@ -1,8 +1,7 @@
-//! `/proc/PID/maps`: where a process has code.
+//! `/proc/PID/maps`: the executable mappings of a process.
 //!
-//! Like a house plan of which only the workshops are copied: lines with the execute flag. The kernel writes the file, but the paths in it
-//! are the process's choice, so each field may be odd: a line that does not read as a mapping is passed over, line and file are
-//! limited. The weakness: a snapshot; a process that maps more later is looked at again when a walk ends with `NoMapping`.
+//! The process chooses the paths, so malformed lines are skipped and sizes are limited. It is read again when a walk ends with
+//! `NoMapping`.
 
 use std::io::{self, BufRead, Read};
 

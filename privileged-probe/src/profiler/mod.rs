@@ -1,11 +1,10 @@
 //! CPU profiles of every process: sampled in the kernel, unwound by table, folded by window.
 //!
-//! Like a traffic census: 97 times a second, on every CPU, one photograph of who drives and how they came there. The kernel side
-//! takes it (`ebpf/programs/cpu.bpf.c`); here three threads share the rest ([`shared`]): [`drain`] empties the ring, [`scan`]
+//! `ebpf/programs/cpu.bpf.c` samples each CPU at 97 Hz. Three threads share the rest ([`shared`]): [`drain`] empties the ring, [`scan`]
 //! finds out what sampled processes execute and fills the row table, [`Clerk`] closes a window each 15 s, names what is in it
-//! ([`fold`]) and hands it to the outbox. When the outbox fills, one sample in five is kept, then none, and that is counted.
-//! After the drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else.
-//! The weakness: no Python frames yet, no names for code made at run time, x86-64 only.
+//! ([`fold`]) and hands it to the outbox. When the outbox fills, one sample in five is kept, then none, and that is counted. After the
+//! drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else. Limitation: no
+//! interpreted or JIT frames, x86-64 only.
 
 mod cgroup;
 mod drain;

@@ -1,9 +1,8 @@
-//! Opening what a process executes: the one thing SYS_PTRACE is kept for.
+//! Opens the files that a process executes; the only use of SYS_PTRACE.
 //!
-//! Like fetching a book from somebody else's library by its shelf mark: the mark is theirs, so it is followed inside their building
-//! (`/proc/PID/root` with RESOLVE_IN_ROOT; an absolute link must not lead into ours). The running executable itself comes from
-//! `/proc/PID/exe`, which needs no path and works when it was deleted. Only regular files of a bearable size are taken, never
-//! waited for. The weakness: a library below a folder that the probe's user may not enter is not found; it has no table then.
+//! Paths are resolved within `/proc/PID/root` (RESOLVE_IN_ROOT). The executable comes from `/proc/PID/exe`, which works after its
+//! deletion. Only regular files of limited size are opened, without blocking. Limitation: a library below a folder that the probe's
+//! user may not enter is not found; it has no table then.
 
 use super::maps::Mapped;
 use crate::parser::FILE_BYTES_MAX;

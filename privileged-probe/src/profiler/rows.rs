@@ -1,9 +1,7 @@
-//! The row table in shared memory, and who owns which part of it.
+//! The unwind table that is shared with the kernel, and its allocator.
 //!
-//! Like a car park with four million places in one row: each file gets neighbouring places, and when a file leaves its places
-//! become free again, joined with free neighbours. Filling is a copy into memory that the kernel's program reads; no call, no
-//! capability. First fit is enough: files come and go rarely. The weakness: after much coming and going the free places may
-//! lie scattered; then files nobody uses any more are let go until there is a hole that is large enough.
+//! Each file gets a contiguous range of the four million rows, first fit; freed ranges are merged. Writing needs no system call or
+//! capability. When no range is large enough, unused files are evicted.
 //!
 //! Why unsafe: the table is a BPF map, mapped with `mmap`; no crate offers it as a slice, and a slice would be wrong, because the
 //! kernel reads it at the same time. Writes go through one function that checks its bounds against the mapped length.

@@ -1,9 +1,7 @@
 //! The thread that finds out what a sampled process executes.
 //!
-//! Like a librarian on call: somebody was seen with an unknown book; the librarian looks which, fetches it, has its contents listed
-//! (by a parser, never by reading it here), and writes the shelf numbers where the kernel's walker finds them. Who runs the same
-//! program as before is not asked again at once: the pause doubles from 100 ms to 10 s as long as nothing new is found. Every 5 s those who left are struck
-//! off. The weakness: the first samples of a process are taken before the librarian is done.
+//! It has the files parsed and publishes the mappings to the BPF program. The pause between scans of an unchanged process doubles from
+//! 100 ms to 10 s; ended processes are removed every 5 s. Limitation: the first samples of a process precede its table.
 
 use super::cgroup::{self, Home};
 use super::files::Card;

@@ -1,8 +1,6 @@
-//! What the profiler's three threads share: the open window, the wish list, the programs.
+//! State of the profiler's three threads: the open window, scan requests, and known processes.
 //!
-//! Like the counter between kitchen and dining room: small, and nobody stands at it for long. Drain puts samples into the window and
-//! wishes onto the list; scan takes wishes and leaves programs; fold takes the window and reads programs. Each part has its own
-//! lock, held for a copy at most. The weakness: a wish that finds the list full is lost; the next sample wishes again.
+//! Each part has its own lock, held for a copy at most. A request that finds the queue full is dropped; the next sample repeats it.
 
 use super::cgroup::Home;
 use super::files::Card;

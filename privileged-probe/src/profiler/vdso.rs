@@ -1,7 +1,7 @@
 //! The vdso: code that the kernel maps into every process, and that no file holds.
 //!
-//! Like a leaflet that lies in every mailbox: ours reads the same as everybody's, so ours is copied, once, into a file without a
-//! name that a parser can read. The weakness: a 32-bit process has another one; its frames have no table.
+//! The probe copies its own into an anonymous file for a parser. Limitation: a 32-bit process has another one; its frames have no
+//! table.
 //!
 //! Why unsafe: `/proc/self/mem` is closed to a process that may not be debugged, so the bytes are read where they are.
 

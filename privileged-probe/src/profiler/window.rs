@@ -1,8 +1,6 @@
 //! One window of samples, folded: equal stacks are one line with a count.
 //!
-//! Like tally sheets at a counter: who comes again in the same way gets another stroke on the same line. The drain thread strokes
-//! ([`Window::add`]), and when the window is over the whole sheet is exchanged for an empty one. The weakness: the sheet is bounded; once it
-//! is full, stacks never seen before in this window are only counted ([`Window::dropped`]).
+//! The window is bounded; once it is full, stacks never seen before in this window are only counted ([`Window::dropped`]).
 
 use ebpf_abi::{HEADER_BYTES, Header};
 use ipc::stacks::End;

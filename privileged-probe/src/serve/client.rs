@@ -1,9 +1,7 @@
-//! One client: hello, what it holds, then frames out and numbers in until one side has enough.
+//! One connection of the probe socket: the handshake, then frames out and acknowledgements in ([`Judge`]).
 //!
-//! Like a conveyor with a weighing plate: parcels go out one at a time, and each sixteen-byte note that comes back is held
-//! against what was sent ([`Judge`]). The socket never blocks; a frame that is not taken within its deadline ends the
-//! connection, so a client that stalls costs one frame of memory beyond the outbox. The weakness: a note is believed within
-//! what was sent, see `ipc`.
+//! The socket never blocks; a frame that is not taken within its deadline ends the connection, so a client that stalls costs one frame
+//! of memory beyond the outbox.
 
 use super::reconnect_delay::Limits;
 use super::{ready, status, wait};

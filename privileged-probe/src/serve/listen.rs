@@ -1,9 +1,7 @@
-//! Getting the socket: from systemd, or made here in a folder that exists or is made.
+//! Takes the probe socket from systemd, or creates it.
 //!
-//! Like a shop that either rents a front door or builds one: the built one replaces a door that leads nowhere (a socket of a
-//! dead process) and never one that leads somewhere. The mode follows the rule: with a peer group that we may give the socket
-//! to, 0660; otherwise everybody may knock and the peer check decides. The weakness: between looking and replacing, another
-//! process could bind; then `bind` says so.
+//! The socket of a dead process is replaced, a live one never. Its mode is 0660 if it can be given to the peer group; otherwise any
+//! user may connect and the peer check decides.
 
 use crate::sys;
 use ipc::peer::Rule;

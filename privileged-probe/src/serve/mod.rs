@@ -1,9 +1,7 @@
-//! The door itself: a Unix socket that one gateway at a time may hold.
+//! Serves the probe socket to one gateway at a time.
 //!
-//! Like a bank's night counter with one window: the guard looks at the badge once, one customer stands there at a time, goods
-//! are passed out, and the slot for what comes back is sixteen bytes wide. Whoever misbehaves waits longer before the next
-//! turn. One thread, one `poll`: the socket, the outbox, the end; no other thread ever touches the client. The weakness: one
-//! client that is allowed in can hold the window for as long as it keeps reading; that client is the gateway.
+//! The peer is checked once per connection. One thread polls the socket, the outbox and the stop signal. A protocol violation delays
+//! the next connection.
 
 mod client;
 mod listen;

@@ -1,8 +1,6 @@
-//! How long the counter stays shut after a customer: not at all, a moment, or longer each time.
+//! The delay before the next client is accepted; it grows with each protocol violation.
 //!
-//! Like a lift door that stays shut a little longer each time somebody holds it open. Pure: time is an argument. The
-//! weakness: whoever may connect and misbehaves delays the good client behind it, at most by the longest delay; only the
-//! socket's mode and the peer rule decide who may connect.
+//! A misbehaving client that is allowed to connect delays the gateway by at most the longest delay.
 
 use super::client::Ended;
 use std::time::Duration;

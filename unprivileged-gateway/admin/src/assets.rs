@@ -1,8 +1,7 @@
-//! The page itself, out of the binary.
+//! Serves the web UI, which is embedded from `ui/dist`.
 //!
-//! A pamphlet printed with the machine: what `ui/dist` held at build time is in here, so there is nothing to install and nothing
-//! to fetch. Names that carry a hash of their content are kept by browsers for ever; the rest is asked for with its ETag.
-//! Weakness: a gateway built without `ui/dist` shows one sentence and the numbers as JSON.
+//! Files with a hash in their name are cached permanently, others by ETag. Limitation: a gateway built without `ui/dist` shows one
+//! sentence and the numbers as JSON.
 
 use crate::api_error::{text, typed};
 use axum::response::Response;

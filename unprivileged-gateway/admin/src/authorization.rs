@@ -1,9 +1,7 @@
-//! Who may ask, from where, under which name.
+//! Authorises requests to port 12345 (ADR 10).
 //!
-//! Three questions at the door, in this order. *Whom did you want to visit?* (Host: a page of a stranger that points its own name at
-//! 127.0.0.1 names the stranger.) *Who sends you?* (Origin: what changes something comes from our own page or from no browser.)
-//! *May you come in?* (token, bearer, basic, client certificate; health and metrics are open.) Rules: DESIGN 8, ADR 0010. Weakness:
-//! one key for all; whoever has it may see everything and do everything here.
+//! Three checks in order: Host, against DNS rebinding; Origin, for requests that change state; credentials (token, bearer, basic or
+//! client certificate), except for health and metrics. Limitation: there are no roles.
 
 use arc_swap::ArcSwapOption;
 use config::{Auth, Secret, SecretError};

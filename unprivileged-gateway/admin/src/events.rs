@@ -1,8 +1,6 @@
-//! `/api/v1/events`: what the page hears without asking.
+//! `/api/v1/events`: server-sent events with the status each second, and log lines that match a filter.
 //!
-//! A radio: the status goes out once a second whether anybody listens or not, and a listener who also wants log lines gets those
-//! that pass its filter, in handfuls. Who is too slow hears how many lines it missed. Weakness: one stream a tab; more than
-//! [`STREAMS_MAX`] are refused.
+//! A slow client gets the number of lines it missed. At most [`STREAMS_MAX`] streams are open.
 
 use crate::api_error::ApiError;
 use crate::query_string::Query;

@@ -1,8 +1,7 @@
-//! `/-/ready`, `/-/healthy`, `/-/live`, `/-/reload` and `/metrics`: what orchestrators and scrapers ask.
+//! `/-/ready`, `/-/healthy`, `/-/live`, `/-/reload` and `/metrics`.
 //!
-//! Three different questions: may traffic come (ready), is every part well (healthy), does the process still turn (live). Only the
-//! last may get it killed, so it asks for nothing but an answer in time. Weakness: a log whose disk is full is healthy; it says so
-//! in ready and in its metrics.
+//! Ready: traffic may come. Healthy: every component works. Live: the process responds; since a failure gets it killed, nothing else is
+//! checked. A full disk affects readiness and not health.
 
 use crate::api_error::{ApiError, text, typed};
 use crate::{App, snapshot};

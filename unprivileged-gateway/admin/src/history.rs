@@ -1,7 +1,4 @@
-//! The last quarter of an hour of the page's curves, one sample a second.
-//!
-//! A barograph drum: the pen draws whether or not anybody looks, and the paper is as long as the drum is round. So a page that is
-//! opened late still sees how it came to this. Weakness: memory only; a restart starts with empty paper.
+//! The last 15 minutes of the web UI's charts, one sample a second, in memory.
 
 use crate::status::log_of;
 use model::signal::Signal;

@@ -1,9 +1,8 @@
-//! Port 12345: the page, the API, health and metrics.
+//! Port 12345: the web UI, the API, health and metrics.
 //!
-//! The front office of the machine: it shows what the counters, the log and the view say, and changes nothing but what an operator
-//! asks of the log. Every request passes the `gate` first (host, origin, key), then one of the small files here. Everything that
-//! takes a lock of the store runs on a thread that may wait, so that a dead-locked store makes `/-/live` fail instead of hanging
-//! it. Weakness: one listener for people and probes; whoever fills its connections blinds both.
+//! [`Admin`] holds the routes. Every request passes [`authorization`] first, then the module of its route. Handlers that lock the store
+//! run on blocking threads, so a deadlock fails `/-/live` and does not hang it. Limitation: users and health checks share one
+//! connection limit.
 
 mod api_error;
 mod assets;

@@ -1,7 +1,7 @@
-//! The part of a URL behind the question mark, as people and pages really write it.
+//! Parses query strings leniently.
 //!
-//! A patient clerk: half a percent sign stays one, bytes that are no text are replaced, of two equal keys the first counts. Only a
-//! number that is none is sent back, with its name. Weakness: more than [`PAIRS_MAX`] pairs are not read.
+//! Invalid escapes stay, invalid UTF-8 is replaced, and of equal keys the first counts. Only an invalid number is an error. At most
+//! [`PAIRS_MAX`] pairs are read.
 
 use crate::api_error::ApiError;
 use std::str::FromStr;

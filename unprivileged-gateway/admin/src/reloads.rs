@@ -1,6 +1,4 @@
-//! What everybody may know of the configuration in force, and the bell that asks for another.
-//!
-//! The notice at the door of the office, with a bell beside it. Weakness: whoever rings waits until the reload is over.
+//! The status of the configuration in force, and the channel that requests a reload and waits for its result.
 
 use crate::{Addresses, ConfigPage};
 use arc_swap::ArcSwap;

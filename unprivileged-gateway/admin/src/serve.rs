@@ -1,7 +1,6 @@
-//! The listener of port 12345: HTTP/1.1, few connections, no patience with silence.
+//! The listener of port 12345: HTTP/1.1, with timeouts for clients that do not send or read.
 //!
-//! A small shop with a doorkeeper: so many inside at once, who does not state his business is shown out, and so is who stands at
-//! the counter and takes nothing. Weakness: beyond [`CONNECTIONS_MAX`] a new visitor is turned away rather than queued.
+//! Connections beyond [`CONNECTIONS_MAX`] are refused.
 
 use crate::Admin;
 use crate::authorization::Connection;

@@ -1,7 +1,6 @@
-//! `/api/v1/status`: the dials and the photograph of the log as one JSON object.
+//! `/api/v1/status`: counters and a snapshot of the WALs as one JSON object.
 //!
-//! The same two sources as `/metrics`, in the shape the page wants. Weakness: shapes are written by hand; a test compares the
-//! numbers with those of `/metrics`.
+//! A test compares its numbers with those of `/metrics`.
 
 use crate::Parts;
 use crate::summary::{given_up, summary};

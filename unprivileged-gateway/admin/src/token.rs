@@ -1,7 +1,6 @@
-//! The token that opens the page on loopback, kept beside the log.
+//! The token of the web UI on loopback, in a file of the storage folder that only its owner can read.
 //!
-//! A key under the mat of one's own house: who may read the storage folder's owner-only files is the person the page is for, and
-//! other users of the machine are not. Weakness: it never changes by itself; deleting the file makes a new one at the next start.
+//! Deleting the file gives a new token at the next start.
 
 use config::Secret;
 use rustls::crypto::ring::default_provider;

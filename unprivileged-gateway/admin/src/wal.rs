@@ -1,7 +1,6 @@
-//! `/api/v1/wal/*`: what `gateway wal ...` asks of a gateway that holds the folder.
+//! The routes `/api/v1/wal/*`, which `gateway wal` uses while a gateway holds the folder.
 //!
-//! A counter window: the clerk behind it ([`WalDesk`]) knows the log, this side knows HTTP. Weakness: the desk may read the disk,
-//! so its answers come from a thread of their own and one at a time may be slow.
+//! [`WalDesk`] does the work, on a blocking thread since it reads the disk.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::{Query, decode};

@@ -1,9 +1,8 @@
 #![forbid(unsafe_code)]
-//! The floor twin: OTLP gRPC in, checksum, one `fdatasync` for many requests, answer; then Loki push out. Nothing else.
+//! The baseline of the benchmarks: OTLP gRPC in, a checksum, one `fdatasync` for many requests, the answer, a Loki push.
 //!
-//! A stripped engine on a test bench: no configuration, limits, retries worth the name, metrics, recovery, other signals. What the
-//! gateway costs above it is the price of being a product. It uses the product's own codec (crate `model`), so the comparison is
-//! about everything around the transform. Weakness: a floor for this design, not for the problem; a faster idea lowers both.
+//! It has no configuration, limits, metrics or recovery. It uses the product's own codec (crate `model`), so the comparison is about
+//! everything around the transform.
 
 mod log;
 mod push;

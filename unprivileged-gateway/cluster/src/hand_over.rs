@@ -1,11 +1,8 @@
-//! The end for good, and the return after it: whom a member asks next, and what it writes down before.
+//! The state machines of a hand-over and of a return after an interrupted one. The caller does the I/O.
 //!
-//! A lodger who moves out. He knocks at the neighbours' doors in turn until one takes what he holds ([`Leaving`]); whoever has got a part of it
-//! already is waited for a little, because he alone knows how much. Before the first thing changes hands there is a note on the door that says
-//! who was asked ([`Note`]), and should the lodger be thrown out halfway and come back one day, he asks those first ([`Returning`]) and takes the
-//! note down only when his own books are right again. Carrying, writing and waiting are the caller's.
-//!
-//! Weakness: a neighbour who has moved or died meanwhile answers nothing, and what he had taken in the last moment goes out twice.
+//! [`Leaving`] tries members in turn, and waits a little for one that already has a part. Invariant: a successor is recorded in the
+//! [`Note`] before it gets data. [`Returning`] queries those successors and removes the note once the cursors are corrected.
+//! Limitation: if a successor is gone by then, the last records that it took are delivered twice.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -1,8 +1,7 @@
-//! Who is in the cluster, and who owns what: pure, without sockets, clock or randomness of its own.
+//! Cluster membership and ownership of targets, without sockets, clock or randomness of its own.
 //!
-//! One [`Node`] is one member. Packets, exchanges and the time go in; [`Do`] comes out: what to send, whom to ask, and that
-//! the members have changed. From the participants every node computes the same [`Ring`]. [`Leaving`] and [`Returning`] say what a member
-//! does with what it still holds when it goes for good, and when it comes back after all.
+//! A [`Node`] takes packets, exchanges and the time, and returns [`Do`]. From the participants every node computes the same [`Ring`].
+//! [`Leaving`] and [`Returning`] decide the hand-over of undelivered data.
 //!
 //! Time is a [`Duration`](std::time::Duration) since an origin that the caller chooses.
 #![forbid(unsafe_code)]

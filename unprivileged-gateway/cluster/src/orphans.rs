@@ -1,8 +1,7 @@
-//! Logs of members that left before they could hand everything over, as far as somebody told us.
+//! Orphaned WALs: members that reported leaving with undelivered data.
 //!
-//! A list of suitcases in the left-luggage office: whose, how heavy, since when. A line goes when its owner is seen in another life, who then
-//! sends the rest himself. Clocks are only shown, never compared: one that went back must not keep a line for ever. Weakness: a member that
-//! reached nobody is on nobody's list.
+//! An entry is removed when its member appears with another incarnation. Times are shown and never compared, since clocks may go back.
+//! A member that reached no other is not listed.
 
 use std::collections::BTreeMap;
 

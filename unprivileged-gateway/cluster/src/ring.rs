@@ -1,14 +1,10 @@
-//! Who owns a key: the hash ring, computed alike on every node.
+//! The hash ring, computed alike on every node.
 //!
-//! Picture a clock face with 512 marks (the *tokens*) of each participant scattered over it. A key is a moment on that face, and the
-//! next mark clockwise says whose it is. When a node joins, its marks take over only the moments just before them;
-//! when it goes, they fall to whoever has the next mark: nothing else moves.
+//! Each participant has 512 tokens, and a key belongs to the next token. A change of membership moves only the keys of that member.
+//! Tokens are those of Grafana Alloy, so a migrated fleet keeps its distribution: the running xxHash64 of the name and then of one more
+//! byte for each.
 //!
-//! The marks are those of Grafana Alloy's ring, so that a fleet that moves over keeps its spread: one running xxHash64
-//! a node takes the name and then one byte after another, and its sum after each byte is a mark.
-//!
-//! Weakness: chance deals the marks. With 200 targets the busiest of three nodes has about 11 % more than its fair
-//! share, the busiest of six about 24 %.
+//! Limitation: with 200 targets the busiest of three nodes has about 11 % more than its fair share, the busiest of six about 24 %.
 
 use std::sync::Arc;
 

@@ -1,15 +1,14 @@
-//! The seal on every message: who sent it, for whom, and that it has not been here before.
+//! Authenticates and encrypts gossip, and rejects replays.
 //!
-//! Think of numbered letters in envelopes that only members can close or open. Each process draws a *session* number at
-//! its start and numbers what it sends. The envelope's wax is mixed from the cluster key, the cluster's name and the
-//! sender's session; pressed into it is the session of the receiver. So a letter fits one reader, in one life, and the
-//! reader ticks off its number: a copy finds the tick, and what was recorded before the reader's start finds no reader.
+//! Each process draws a session number at its start and numbers its messages. The key is derived from the cluster key, the cluster's
+//! name and the sender's session; the receiver's session is authenticated with the message. So a message is valid for one process,
+//! once.
 //!
 //! The seal is ChaCha20-Poly1305 with a key derived by HMAC-SHA256 for each sending session; the message's number is the
 //! nonce. Without a cluster key (loopback alone) the place of the seal holds a checksum, and the format is the same.
 //!
-//! Weakness: one key for all. Whoever holds it can speak for every member; see `docs/threat-model.md`. And two processes
-//! that come out of one frozen machine image share a session, which breaks the seal: draw randomness after thawing.
+//! Limitation: the holder of the key can act as any member (`docs/threat-model.md`). Two processes restored from one memory image share
+//! a session, and so reuse nonces.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;

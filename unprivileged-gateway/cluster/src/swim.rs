@@ -1,7 +1,6 @@
-//! The failure detector's messages: as `foca` wants them, and as they travel.
+//! Encodes the failure detector's messages; the detector itself is `foca`.
 //!
-//! `foca` names sender and receiver in full in every message. On the wire the envelope already says who they are, so a
-//! packet carries only which life of theirs is meant: a probe has 12 bytes inside its seal instead of 50.
+//! The envelope already names sender and receiver, so a packet carries only their incarnations: a probe takes 12 bytes and not 50.
 
 use std::fmt;
 

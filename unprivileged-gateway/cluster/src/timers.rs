@@ -1,8 +1,7 @@
-//! What is to be done when.
+//! A timer queue that tolerates a suspended process.
 //!
-//! A process can be frozen: by a debugger, a full disk, a machine that is moved. Time in which this node did nothing is
-//! not held against the others: if the first item comes up late, everything behind it is put off by as much. Otherwise a
-//! node would wake up and declare its peers dead before it has read their letters.
+//! If the first timer fires late, all others are postponed by as much. Otherwise a resumed node would declare its peers dead before
+//! reading their packets.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

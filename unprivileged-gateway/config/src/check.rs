@@ -1,8 +1,7 @@
-//! Rules that no single value can break: one judgement of the whole.
+//! Checks that concern several values of a configuration.
 //!
-//! Like the surveyor who comes after the bricklayers: every stone is sound by now, and the question is whether the house stands.
-//! Each rule is one function over the typed configuration, names the path to blame and says what to do. Weakness: only what the
-//! text alone decides is judged here; ports in use, folders and certificates are asked by `reach` and at the start.
+//! Each rule is a function that names the offending path and the fix. Ports, folders and certificates are checked by `gateway check`
+//! and at the start.
 
 use crate::finding::Finding;
 use crate::source::{Layer, Sources};

@@ -1,7 +1,4 @@
-//! Rules for what this node collects itself: sockets, names, intervals, and whether anybody takes the result.
-//!
-//! Like the foreman who walks along each pipe from tap to bucket: a pipe without a tap, or one that ends above no bucket, is laid
-//! for nothing, and is said while there is still time. Weakness: whether water comes is known only when the tap is opened.
+//! Checks of local sources: sockets, names, intervals, and that each has a destination.
 
 use crate::check::Judge;
 use crate::check_scrape::{self, INTERVAL_MAX, INTERVAL_MIN};

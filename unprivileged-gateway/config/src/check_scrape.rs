@@ -1,7 +1,4 @@
-//! Rules for scrape jobs: addresses, rules, times, credentials.
-//!
-//! The clerk who reads a standing order before it is filed: an address that no postman can find, a rule that cannot be read, a time
-//! limit longer than the interval. Weakness: whether a target answers is asked by the scrape itself, not here.
+//! Checks of scrape jobs: addresses, rules, times, credentials.
 
 use crate::check::Judge;
 use crate::check_send::{is_label, is_name, oauth2};

@@ -1,7 +1,4 @@
-//! Rules for destinations: addresses, credentials, headers, names.
-//!
-//! Like the counter of a post office: whether the parcel can be addressed at all is said here, before anything is packed.
-//! Whether anybody lives there is `reach`'s question. Weakness: limits of a backend are believed as they are written.
+//! Checks of destinations: addresses, credentials, headers, names.
 
 use crate::check::Judge;
 use crate::mask::{safe_key, secret_like};

@@ -1,7 +1,4 @@
-//! Several gateways that share their targets out: where they meet, who is asked first, what proves that one belongs.
-//!
-//! An invitation to a round table: the place, the names of people who will know the way, and the password at the door. Nobody is told who
-//! else comes. Weakness: a list of names that all belong to somebody else's table is found out only by the password.
+//! Settings of the cluster: its listener, the addresses to join, and its key.
 
 use crate::Config;
 use crate::check::Judge;

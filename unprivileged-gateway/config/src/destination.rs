@@ -1,8 +1,6 @@
-//! Where records go: one struct a kind of backend, one block of settings they share.
+//! Settings of destinations: one struct for each kind of backend, and the settings that they share.
 //!
-//! Like a parcel label: the address differs by carrier, the handling instructions do not. The kind is the key in the file, the
-//! name the key below it; together they are the destination's identity in the log. Weakness: a new kind is a new struct here, on
-//! purpose: four backends need no registry.
+//! The kind is the key in the file, the name the key below it; together they are the destination's identity in the log.
 
 use crate::secret::{self, Secret, SecretError, SecretSource, SourceForm};
 use crate::server::Basic;

@@ -1,7 +1,6 @@
-//! The road between gateways: who may come in over QUIC, and which gateway records are sent to.
+//! Settings of `send.edge` and `receive.edge`: QUIC between gateways, with certificates on both sides.
 //!
-//! Like the two ends of a pneumatic post: a hatch here, an address there, and both show a certificate before anything moves. Weakness:
-//! QUIC is UDP; a network that lets only TCP through needs `send.otlp` instead.
+//! Limitation: QUIC is UDP; a network that lets only TCP through needs `send.otlp` instead.
 
 use crate::Config;
 use crate::check::Judge;

@@ -1,7 +1,6 @@
-//! What the machine says when nobody wrote it down: variables, host name, memory limit, what is there.
+//! Access to variables, host name, memory limit and files, behind a trait that tests replace.
 //!
-//! Like looking out of the window before dressing: four questions to the outside, behind one trait, so that a test decides the
-//! weather. Weakness: the memory limit is read once, at the start; one that is lowered later is not noticed.
+//! Limitation: the memory limit is read once, at the start; one that is lowered later is not noticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

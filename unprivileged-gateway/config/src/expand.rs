@@ -1,8 +1,8 @@
 //! `${NAME}` in plain scalars.
 //!
-//! Like filling in a printed form after it was printed: the text is already a value when the variable arrives, so a variable can
-//! never add a key or a list. `${NAME}`, `${NAME:-default}` (also when empty), `${NAME:?why}`, and `$${` for a literal `${`.
-//! Weakness: no nesting, and nothing between quotes, which is said when it looks like an oversight.
+//! Expansion follows parsing, so a variable can never add a key or a list. `${NAME}`, `${NAME:-default}` (also when empty),
+//! `${NAME:?why}`, and `$${` for a literal `${`. There is no nesting. Quoted text is not expanded, with a warning where that looks
+//! unintended.
 
 use crate::finding::Finding;
 use crate::yaml_tree::{Node, Scalar, Value};

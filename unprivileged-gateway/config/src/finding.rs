@@ -1,8 +1,6 @@
-//! What is wrong, where, and what to do: the answer a person gets instead of a start.
+//! Errors and warnings of a configuration, with line, caret and fix.
 //!
-//! Like a teacher's red pen: the line is shown, the word is underlined, the margin says how to mend it, and all of it comes back
-//! at once. Secrets on a shown line are replaced by `(secret)` before anything is printed, and the caret moves with them.
-//! Weakness: a text that never became a tree (broken YAML) has no known secrets; `mask` then shows only what is surely harmless.
+//! Secrets on a shown line are replaced by `(secret)` before anything is printed, and the caret moves with them.
 
 use crate::mask::{comment_cut, doubtful_cuts, mask, safe_key};
 use crate::source::{Layer, Place, Source, Sources};

@@ -1,7 +1,6 @@
-//! Every secret that a configuration holds or names, for whoever must make sure that none of them is shown.
+//! Lists every secret that a configuration holds or names, so that output can be checked for them.
 //!
-//! The list of keys that the caretaker takes along when he checks that no copy hangs in the hall. Weakness: a new section with credentials
-//! must be entered here; private keys of certificates are not, since nothing ever reads them as text.
+//! A new section with credentials must be entered here; private keys of certificates are not, since nothing ever reads them as text.
 
 use crate::secret::read_file;
 use crate::{Auth, Basic, Config, OAuth2, Secret, SecretSource, TargetAuth};

@@ -1,7 +1,4 @@
-//! The Kubernetes API, and what is scraped because an object there says so.
-//!
-//! A library card: which library, which shelves this reader may have, and whether the books found there are read. Weakness: the card says
-//! nothing of the rights that go with it; a shelf that is closed shows when somebody stands before it (`docs/kubernetes.md`).
+//! Settings of the Kubernetes API and of discovery through it. The needed rights are in `docs/kubernetes.md`.
 
 use crate::Config;
 use crate::check::Judge;

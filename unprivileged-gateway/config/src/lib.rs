@@ -1,9 +1,9 @@
 //! The configuration: text in, one immutable value out, or every mistake at once.
 //!
-//! Like a customs form: it is filled in by several hands (defaults, files, environment, flags; later wins), read once, and either
-//! stamped whole or handed back with every wrong field marked. [`Config`] is what the rest of the program sees: plain values that
-//! compare equal slice by slice, so that a reload can tell what changed. Weakness: everything is read before anything is used, so
-//! a file that appears later (a certificate, a token) is judged by whoever opens it.
+//! Defaults, files, environment and flags are merged in this order, validated against the schema of the types, and checked. [`Config`]
+//! is what the rest of the program sees: plain values that compare equal slice by slice, so that a reload can tell what changed.
+//! [`Finding`] is a mistake with its position; [`Secret`] never prints its value. Files that settings name are read by the component
+//! that uses them.
 
 pub mod check;
 mod check_local_sources;

@@ -1,8 +1,7 @@
 //! From files, variables and flags to one [`Config`].
 //!
-//! Like glazing: one coat on another, each covering what is below only where it reaches: defaults, files in the order given,
-//! `BULKHEAD_` variables, flags. Every value remembers its coat. Weakness: a map can be added to but not emptied by a later layer;
-//! what an earlier file says and a later one does not want must be removed from the earlier one.
+//! Later layers win: defaults, files in the order given, `BULKHEAD_` variables, flags. Every value keeps its origin. Limitation: a
+//! later layer cannot remove a key.
 
 use crate::environment::Surroundings;
 use crate::expand::expand;

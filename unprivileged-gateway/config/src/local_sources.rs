@@ -1,8 +1,4 @@
-//! What this node collects by itself: through the probe, from the journal, from the host's own files.
-//!
-//! Like the list of meters in a cellar that somebody reads on a round: each entry names one meter and how often it is read; what
-//! is not on the list is not read. Weakness: an entry promises nothing about the meter. A probe that is not running or a journal
-//! that nobody may read shows when the round begins, not when the list is checked.
+//! Settings of local sources: the probe, log files, the journal, and the host's metrics.
 
 use crate::kubernetes::{AnnotatedPods, Monitors};
 use crate::scrape::{InFiles, Listed};

@@ -1,8 +1,7 @@
-//! What may be shown of a line.
+//! Masks secrets in lines that are shown in error messages.
 //!
-//! Like the black bars in a released document: secrets that are known by place are covered, and of a text that could not be
-//! understood only what is certainly harmless stays readable: keys where a key stands, and values of keys that never hold a secret.
-//! Weakness: a destination's odd name in a broken file is covered too, which costs a little reading.
+//! Known secrets are masked by position. Of a text that could not be parsed, only keys and the values of keys that never hold a secret
+//! stay readable.
 
 use crate::schema;
 use crate::secret::MASK;

@@ -1,7 +1,6 @@
-//! The effective configuration, shown: what holds, and who said so.
+//! Prints the effective configuration with the origin of each value.
 //!
-//! Like a bill with every item's origin beside it. Secrets are masked by their type, so that this cannot forget one.
-//! Weakness: what is printed is not meant to be loaded again; masked secrets would be taken at their word.
+//! Secrets are masked by their type, so the output cannot be loaded again.
 
 use crate::load::Loaded;
 use crate::source::Layer;

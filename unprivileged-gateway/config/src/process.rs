@@ -1,8 +1,6 @@
-//! The stages that records pass before they are written down.
+//! Reads and checks the stages of `process`; `model::process` applies them.
 //!
-//! A recipe card for each cook in the row: whose dishes, which of them, and one thing to do. What a card means is `model::process`; here
-//! it is read, and everything that is wrong with it is said at once. Weakness: an attribute may have any name, so a mistyped one is no
-//! mistake here; only what looks like `line` or `level` is asked about.
+//! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
 use crate::check::Judge;
 use crate::suggest::nearest;

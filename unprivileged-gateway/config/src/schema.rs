@@ -1,9 +1,7 @@
-//! What the configuration may look like, taken from the types themselves.
+//! The shapes that a configuration is validated against, derived from the JSON schema of its types.
 //!
-//! Like a cast made from the statue: the types of `Config` give a JSON schema, and the schema gives this small closed set of
-//! shapes, against which a tree is walked with every key and value at hand. So the types, the published schema, the checks and the
-//! suggestions cannot disagree. Weakness: only the part of JSON schema that our own types produce is understood; a test fails when
-//! a new type leaves it.
+//! So the types, the published schema, the checks and the suggestions cannot disagree. Limitation: only the part of JSON schema that
+//! our own types produce is understood; a test fails when a new type leaves it.
 
 use crate::{Config, unsupported};
 use schemars::JsonSchema;

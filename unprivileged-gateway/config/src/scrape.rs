@@ -1,7 +1,4 @@
-//! Scrape jobs as people write them: which targets, how they are asked, what becomes of the answers.
-//!
-//! Like a standing order: the addresses differ by job, the instructions are the same form, and whatever is left out is done as
-//! Prometheus does it. Weakness: what a rule makes of a target is known only once there is one; `gateway targets` shows it.
+//! Settings of scrape jobs, with the meaning that Prometheus gives them.
 
 use crate::server::Basic;
 use crate::unit::{self, DurationText, PathText, SizeText};

@@ -1,8 +1,8 @@
-//! Values that nobody may see.
+//! Secrets of the configuration.
 //!
-//! Like an envelope that shows only that it is one: a [`Secret`] prints, serialises and formats as `(secret)`, and its text is
-//! reached by one named method that a reviewer can search for. A file form is read when it is used, so a rotated credential needs
-//! no restart. Weakness: the text is ordinary memory; a core dump of this process holds it.
+//! A [`Secret`] prints, serialises and formats as `(secret)`, and its text is reached by one named method that a reviewer can search
+//! for. A file form is read when it is used, so a rotated credential needs no restart. Limitation: the text is ordinary memory; a core
+//! dump of this process holds it.
 
 use crate::text_file;
 use schemars::{JsonSchema, Schema, SchemaGenerator};

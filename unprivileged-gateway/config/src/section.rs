@@ -1,7 +1,6 @@
-//! One section of a configuration, read by itself: for whoever asks what it would do elsewhere.
+//! Reads one section of a configuration alone, with the usual validation and variables.
 //!
-//! Like reading one chapter of a manual in the shop: what the other chapters need (secrets, folders, backends) is not there and not asked for.
-//! Shape and variables are those of a whole configuration. Weakness: checks that look at several sections do not run.
+//! Limitation: checks that look at several sections do not run.
 
 use crate::expand::expand;
 use crate::finding::{Finding, Findings};

@@ -1,7 +1,6 @@
-//! What a listener needs to know: certificates and who may come in.
+//! TLS and authentication of a listener; all listeners share these settings.
 //!
-//! Like the plate beside a door: the key it takes and who is let through. One shape for every listener, so that a rule about
-//! doors off loopback is written once. Weakness: one set of credentials a door; there are no users and no roles.
+//! Limitation: one set of credentials for each, and no roles.
 
 use crate::secret::{Secret, SecretError, SecretSource};
 use crate::unit::PathText;

@@ -1,8 +1,7 @@
 //! Where a value was written: the file, variable or flag, and the place in it.
 //!
-//! Like the margin numbers of a contract: every clause can be pointed at, whoever wrote it. All texts that take part in one load
-//! are kept here once, and a [`Place`] is a small index into them. Weakness: the texts, inline secrets included, stay in memory for
-//! as long as the findings and the origins do.
+//! All texts that take part in one load are kept here once, and a [`Place`] is a small index into them. Limitation: the texts, inline
+//! secrets included, stay in memory for as long as the findings and the origins do.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,9 +1,6 @@
-//! A YAML text with a form of its own, read as strictly as a configuration.
+//! Reads other YAML files as strictly as a configuration, with a line for every mistake.
 //!
-//! A form of another office that goes over the same counter: every key and value is held against the types, every mistake comes back with
-//! its line. What only the owner of the form can judge, he says afterwards by path ([`Paper::refuse`]), and it is marked in the same pen.
-//!
-//! Weakness: variables are not expanded; what stands in such a file is what is meant.
+//! The caller adds its own findings by path ([`Paper::refuse`]). Variables are not expanded.
 
 use crate::finding::{Finding, Findings};
 use crate::schema;

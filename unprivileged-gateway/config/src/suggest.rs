@@ -1,8 +1,6 @@
 //! `did you mean`: the known word that a mistyped one was probably meant to be.
 //!
-//! Like a patient librarian: first the same word spelt in another habit (`max-request`, `MaxRequest`), then what neighbours call
-//! it (`endpoint` for `url`), then the nearest by edits, a swap of two letters counting as one. Weakness: it knows letters, not
-//! meanings, beyond the few words listed here.
+//! In order: another spelling (`max-request`, `MaxRequest`), a listed synonym (`endpoint` for `url`), the smallest edit distance.
 
 /// What other programs call a key of ours; tried only where the right-hand word is a key at that place.
 const OTHER_NAMES: [(&str, &str); 22] = [

@@ -1,8 +1,4 @@
-//! Sizes, durations and addresses as people write them, and back.
-//!
-//! Like the labels on a measuring jug: a number without a unit is refused, because 16 of what is the question that breaks an
-//! installation. A value is a whole number and a unit, or several of them in a row for durations (`1h30m`), summed with overflow
-//! checked. Weakness: no fractions (`1.5GiB` is `1536MiB`), so that what is printed back is exactly what was meant.
+//! Serde and schema forms of sizes, durations and addresses; `model::quantity` parses them.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use std::borrow::Cow;

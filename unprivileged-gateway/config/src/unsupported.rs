@@ -1,7 +1,4 @@
-//! Words of the contract that this version does not serve yet.
-//!
-//! Like a door with a notice instead of a wall: the word is known, so it is neither a typo nor silently ignored; whoever wrote it
-//! reads that nothing would happen and what to do instead. Weakness: the list must shrink by hand as things arrive.
+//! Settings that are recognised and not supported; each is refused with an alternative.
 
 /// Signals that this version neither receives nor sends as OTLP.
 pub(super) const NOT_OTLP: [&str; 1] = ["profiles"];

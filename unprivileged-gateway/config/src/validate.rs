@@ -1,9 +1,7 @@
-//! A tree held against the shapes, key by key.
+//! Validates a YAML tree against the schema and reports all mistakes.
 //!
-//! Like an inspector who does not leave at the first fault: every key and value is looked at, each fault becomes a finding, and
-//! what is sound is carried over. Where something is missing or wrong a stand-in takes its place and the path is remembered as
-//! tainted, so that the checks that follow see a whole configuration and stay silent about what was already said.
-//! Weakness: a stand-in must never be used for more than that; the caller drops the result when there was an error.
+//! A wrong or missing value is replaced by a placeholder and its path is remembered, so later checks run and do not repeat the finding.
+//! The caller must discard the result if there was an error.
 
 use crate::finding::Finding;
 use crate::mask::{safe_key, secret_like, word_of};

@@ -1,8 +1,7 @@
-//! A YAML document as a tree in which every key and value knows its place.
+//! A YAML document as a tree with the position of every key and value.
 //!
-//! Like a parsed sentence that keeps its page and line: the parser's events carry marks, and this keeps them, because a value
-//! that has become a struct can no longer be pointed at. Values stay text (`012` and `no` mean what they say) until the schema
-//! says what they are. Weakness: a text with a syntax error gives one finding, for nothing after it can be trusted.
+//! Values stay text (`012` and `no` mean what they say) until the schema says what they are. Limitation: a text with a syntax error
+//! gives one finding, for nothing after it can be trusted.
 
 use crate::finding::Finding;
 use crate::source::Place;

@@ -1,9 +1,7 @@
 //! The values of Grafana's chart `alloy`, rewritten as values of ours (`helm/bulkhead`).
 //!
-//! A parcel within a parcel: Alloy's configuration stands as one text in the values, and becomes a structure in ours. Around it lie the wishes for the pods, most of
-//! which have the same name on both sides. What our chart adds by itself (storage, cluster, probe, node) is left to it.
-//!
-//! Weakness: templates (`{{ ... }}`) in the text are Helm's business; render them first.
+//! Alloy's configuration is one text in the values and becomes a structure in ours. Most pod settings keep their names; storage,
+//! cluster, probe and node are left to our chart. Templates in the text must be rendered first.
 
 use crate::conversion::{Desk, Part, as_text};
 use crate::report::Fate;

@@ -1,7 +1,7 @@
-//! Where settings are read and results are laid down.
+//! The state of one conversion: reads settings, and collects the output and the report.
 //!
-//! A clerk with two trays: what is asked for by name is taken from the form and ticked off; what nobody asked for goes to the tray of losses at the end.
-//! A secret is never copied: its place is taken by a file that the report says to write, or by the variable it came from.
+//! Settings that were never read are reported as lost. A secret is never copied: its place is taken by a file that the report says to
+//! write, or by the variable it came from.
 
 use crate::report::{Fate, Report};
 use crate::source::At;

@@ -1,9 +1,7 @@
 //! Configuration files of other collectors, rewritten as ours: texts in, a text and a report out.
 //!
-//! A translator who says aloud where a word has no counterpart, instead of choosing one that sounds alike. Nothing is read, written or looked up here.
-//! What is understood becomes `gateway.yaml`; what is not becomes a line of the report with its place and what to do. Secrets are never copied.
-//!
-//! Weakness: the result means the same as the old file as far as that file says it; flags of the old command line are not seen.
+//! [`convert`] takes [`Input`]s and returns [`Converted`]; it does no I/O. What is understood becomes `gateway.yaml`; what is not
+//! becomes a line of the report with its place and what to do. Secrets are never copied. Flags of the old command line are not seen.
 #![forbid(unsafe_code)]
 
 mod access;

@@ -1,7 +1,6 @@
 //! Rules by which Alloy's files usually pick and name pods.
 //!
-//! A customs officer who knows the common goods by sight: a rule that does what is done here anyway passes, one that asks for more is written down. A rule is
-//! never taken for another because it looks alike: sources, target and expression must all fit.
+//! A rule that matches the gateway's own behaviour in sources, target and expression is not needed; any other is reported.
 
 use crate::conversion::{Desk, Part};
 use crate::relabel::Rule;

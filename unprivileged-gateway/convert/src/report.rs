@@ -1,7 +1,6 @@
-//! What became of each part.
+//! The report of a conversion.
 //!
-//! The list that a removal firm hands over: what is in the lorry, what was packed differently, what could not be taken, and what was found in
-//! the cellar belonging to nobody. Losses come first, each with its line and what to do. Nothing that may be secret is ever quoted.
+//! Losses come first, each with its line and what to do. Nothing that may be secret is ever quoted.
 
 use crate::source::{At, Files};
 use std::collections::BTreeSet;

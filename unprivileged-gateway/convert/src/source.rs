@@ -1,7 +1,6 @@
 //! The texts that are converted, and places in them.
 //!
-//! Like a page number beside a quotation: an [`At`] is small enough to lie beside every value, and becomes `file:line` when somebody reads it.
-//! A line that is shown has its strings blacked out, since any of them may be a password.
+//! An [`At`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
 
 use crate::value::secretish;
 use std::fmt;

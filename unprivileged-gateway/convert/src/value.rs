@@ -1,7 +1,7 @@
-//! What a setting says, whatever language it was written in.
+//! Settings of any input language.
 //!
-//! A form on which every line is ticked off when it has been dealt with: what has no tick at the end was not understood, and is reported instead
-//! of being forgotten. Weakness: a value that only the running program could compute is [`Value::Opaque`], with the reason.
+//! Each entry records whether it was read, so unread ones can be reported. A value that only the running program could compute is
+//! [`Value::Opaque`], with the reason.
 
 use crate::source::At;
 use std::cell::Cell;

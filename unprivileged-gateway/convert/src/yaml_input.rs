@@ -1,7 +1,7 @@
 //! A YAML file as settings, each with its place.
 //!
 //! The same form that Alloy's text becomes, so that what both languages say alike is understood by the same code. Scalars stay text; whoever needs a number
-//! reads one. Weakness: after a syntax error nothing more of the file is read.
+//! reads one. Limitation: after a syntax error nothing more of the file is read.
 
 use crate::source::{At, Mistake};
 use crate::value::{Body, Entry, Node, Text, Value};

@@ -1,7 +1,8 @@
-//! Destinations: readers of the log that put what they read somewhere else and move their cursor when it has been taken.
+//! Delivers records from the WALs to backends, and advances each destination's cursor.
 //!
-//! [`run`] is the loop for most of them, [`remote_write`] has its own; [`loki`], [`otlp`] and [`pyroscope`] know a protocol each; `store::reader::cursor_tracker` is the cursor's arithmetic, `store::reader::retry`
-//! the pauses, [`response`] what backends say, [`replay_sender`] sends what they had refused once more.
+//! [`run`] is the delivery loop, [`dispatch`] retries and splits pushes, [`exporter`] lists the protocols: [`loki`], [`otlp`],
+//! [`pyroscope`]. [`remote_write`] has a loop of its own. [`response`] classifies answers; [`replay`] sends retained and quarantined
+//! records again.
 
 mod dispatch;
 pub mod evidence;

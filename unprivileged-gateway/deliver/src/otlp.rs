@@ -1,8 +1,6 @@
-//! OTLP out: Tempo, another collector, anything that speaks it.
+//! Sends OTLP over gRPC or HTTP.
 //!
-//! Image: envelopes from one sender are put into a larger envelope unopened. Requests lie in the log as they came, and requests
-//! laid end to end are one request, so a batch is a list of slices. Weakness: what the sender encoded badly is passed on badly;
-//! the receiver has checked its structure, not its taste.
+//! The WAL holds requests unchanged, and concatenated requests are a valid request, so a batch is a list of slices.
 
 use crate::raw_codec::RawCodec;
 use crate::response::{Answer, judge_otlp_grpc, judge_otlp_http, partial_success};

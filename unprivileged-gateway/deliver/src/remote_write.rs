@@ -8,7 +8,7 @@
 //! have already. [`series_replay`] serves an operator who empties quarantine.
 //!
 //! This is not the loop of the other destinations ([`crate::run`]), whose batches are barriers: a target that must wait would hold all.
-//! Weakness: what is read ahead lies in memory, compressed; see [`run::AHEAD_BYTES`].
+//! Limitation: what is read ahead lies in memory, compressed; see [`run::AHEAD_BYTES`].
 
 mod circuit_breaker;
 mod concurrency_limit;

@@ -1,11 +1,7 @@
-//! What a backend had refused for good, or has lost, brought to it once more.
+//! Sends single quarantined or retained records again, with one attempt each.
 //!
-//! Like going back to a counter with a parcel after somebody has had a word with the clerk. A request that the backend itself refused goes as it
-//! was; a record that we held back, because it was over a limit, is made into a request by today's limits. One try each: whoever asks decides
-//! what the answer means. What the log still holds goes out as it did the first time.
-//!
-//! Weakness: what had stood in no request and can be made into none stays where it is: points that are no series, and frames for another
-//! gateway, which takes them off the log only.
+//! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the current limits.
+//! Points that give no series, and frames for another gateway, cannot be replayed.
 
 use crate::exporter::Out;
 use crate::remote_write::Again as SeriesAgain;

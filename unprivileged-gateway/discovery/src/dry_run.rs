@@ -1,9 +1,6 @@
-//! What a configuration would ask, of targets that somebody wrote down.
+//! Computes the targets of a configuration from the labels that another collector discovered.
 //!
-//! A dress rehearsal: the parts are played by the real players (listed targets, files, annotated pods, with their rules), only the world
-//! outside is scenery, painted from the labels under which another collector knew its targets. No name is looked up, no file is read.
-//!
-//! Weakness: monitors are objects of the cluster, of which a list of targets says nothing; they are played if somebody brings a picture of it.
+//! It runs the real providers and rules, without DNS or files. Monitors take part only if the cluster's objects are supplied.
 
 use crate::annotated::AnnotatedPods;
 use crate::job_template::Order;

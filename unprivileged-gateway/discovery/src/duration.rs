@@ -1,7 +1,6 @@
 //! Durations as Prometheus writes them: `30s`, `1m30s`, `1d`.
 //!
-//! Like `config::unit`, with weeks and years and without micro- and nanoseconds: rules and monitors hold these texts, and a
-//! rule may compare them.
+//! Unlike the configuration's durations they have weeks and years, and no micro- or nanoseconds.
 
 use std::time::Duration;
 

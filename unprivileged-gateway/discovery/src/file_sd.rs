@@ -1,8 +1,7 @@
 //! Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
 //!
-//! A letter tray that is looked into every few seconds. A sheet is read when it is another one than before; one that cannot be read is
-//! put aside, the last good one stays valid, and it is said which and why. Weakness: a change waits for the next look, up to
-//! [`LOOK_EVERY`]; watching the folder would miss changes on network file systems.
+//! Files are polled every [`LOOK_EVERY`], which also works on network file systems. An unreadable file keeps its last good targets, and
+//! the error is reported.
 
 use crate::job_template::Order;
 use crate::{Board, Jobs};

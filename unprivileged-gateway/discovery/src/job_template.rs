@@ -1,7 +1,6 @@
-//! A scrape job from the configuration, ready to be filled with targets by whoever finds them.
+//! Makes the scrape job of a `static` or `files` entry from its configuration and its current targets.
 //!
-//! Like a pad of order forms with the sender's address printed on: settings, rules and labels are the same on each sheet, only the goods
-//! differ. A sheet that would say the same as the last one is the last one, so that nobody downstream reads it again.
+//! Unchanged targets give the same `Arc`, so consumers skip the job.
 
 use crate::relabel::{self, Preset};
 use crate::{Access, Credential, Job, Limits, Pem, Settings, Tls};

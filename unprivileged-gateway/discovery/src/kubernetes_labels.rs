@@ -1,10 +1,8 @@
 //! Labels `__meta_kubernetes_...`: what relabelling may know of a pod, a service and an endpoint.
 //!
-//! A caption written when somebody looks at the picture: a [`PodPort`] or a place [`Behind`] a service keeps the objects it
-//! was made of, and its hundred labels exist while a rule or a person reads them. Names are Prometheus', those of the roles `endpoints`
-//! and `endpointslice` side by side, so that rules written for the one work with the other.
-//!
-//! Weakness: where two names differ only in characters that a label cannot have, one hides the other, as in Prometheus.
+//! [`PodPort`] and [`Behind`] keep the objects and produce the labels on demand. Names are Prometheus', those of the roles `endpoints`
+//! and `endpointslice` side by side, so that rules written for the one work with the other. Limitation: where two names differ only in
+//! characters that a label cannot have, one hides the other, as in Prometheus.
 
 use crate::relabel::{self, Collector, Discovered, Outcome, Preset, Source};
 use model::labels::Editor;

@@ -1,10 +1,7 @@
 //! What there is to scrape: targets from the configuration, from files, from DNS and from Kubernetes.
 //!
-//! A notice board that several clerks write and two readers copy: each source of targets (a *provider*) pins up its jobs under its own
-//! name and takes the old sheet down; scrapers look at the board when a sheet has changed and compare sheets by identity, so that an
-//! unchanged job costs nothing. [`job`] says what stands on a sheet.
-//!
-//! Weakness: a sheet is replaced whole. A provider that pins up ten thousand targets for one that changed should put them on several.
+//! Each provider publishes its [`Job`]s of [`Target`]s on the [`Board`], replacing its previous ones. Scrape loops compare jobs by
+//! identity, so an unchanged job costs nothing. [`relabel`] is the last step of every provider.
 
 pub mod access;
 pub mod annotated;

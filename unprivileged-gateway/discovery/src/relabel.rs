@@ -1,11 +1,7 @@
-//! From what was found to a target: the last step of every provider.
+//! Turns discovered labels into a target: defaults (`job`, scheme, path), then relabelling.
 //!
-//! A passport office: whoever comes brings papers of any kind (`__meta_...`), the form adds what is usual (`job`, scheme, path), the
-//! rules stamp or turn away, and out comes a small card with a name on it and an address that can be dialled. [`job`] serves a whole
-//! queue; [`target`] one in it, for providers that remember whom they served before.
-//!
-//! As Prometheus 3 does it: a missing port is dialled as 80 or 443 and not written into `instance`. Weakness: the papers are not
-//! copied but kept by reference ([`Source`]), so a target holds the objects it came from in memory, as they were.
+//! [`job`] does it for a list, [`target`] for one. As in Prometheus 3, a missing port is dialled as 80 or 443 and not written into
+//! `instance`. A target keeps its [`Source`] objects in memory.
 
 use crate::{Dropped, Job, Settings, Target, duration};
 use model::labels::{Editor, Labels};

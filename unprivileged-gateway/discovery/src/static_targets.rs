@@ -1,8 +1,6 @@
 //! Targets that the configuration lists: addresses, and names that stand for several.
 //!
-//! An address book with two kinds of entries: some are the address itself, others say "whoever lives at ... now". The second kind is
-//! looked up every half minute; while DNS does not answer, those who lived there last are still visited. Weakness: an address that left
-//! DNS is asked for up to half a minute more.
+//! Names are resolved every 30 s. While DNS fails, the last addresses stay.
 
 use crate::job_template::Order;
 use crate::{Board, Jobs};

@@ -1,7 +1,6 @@
-//! Pods, drawn from the labels that other collectors gave their targets: `meta.rs` backwards.
+//! Reconstructs pods from the `__meta_kubernetes_` labels of another collector's targets.
 //!
-//! Like drawing a house from the letters that came out of it: rooms that never wrote are missing. Enough is there to ask what an annotated pod
-//! would be asked for. Weakness: a label's name has lost the characters that it cannot hold; names that matter here are given back.
+//! The result suffices for discovery by annotation. Sanitised names are restored only where discovery depends on them.
 
 use crate::monitor::Shelf;
 use model::labels::Labels;

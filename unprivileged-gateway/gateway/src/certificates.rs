@@ -1,8 +1,4 @@
-//! Until when the certificates that this gateway shows to others are good.
-//!
-//! Somebody who goes through the passports in the drawer once a minute and writes the last days on the wall, where an alert can read them. Which
-//! ones there are follows from the configuration in force: every `cert_file`, wherever it stands. Weakness: only the certificate itself is read,
-//! not those that vouch for it.
+//! Exports the expiry of every `cert_file` in the configuration, read once a minute. The chain is not examined.
 
 use arc_swap::ArcSwap;
 use config::Config;

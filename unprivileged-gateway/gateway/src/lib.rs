@@ -1,7 +1,7 @@
-//! The gateway: receives, keeps on disk, forwards and shows telemetry, without any privilege.
+//! The gateway program: command line, start, reload and shutdown.
 //!
-//! Data moves one way: `receiver` -> `store` (the write-ahead logs) -> `destination` loops and the local `view`. `admin` shows
-//! it, `config` decides it, `telemetry` counts it. The map is ARCHITECTURE.md.
+//! [`cli`] parses the arguments, [`run`] starts the daemon, [`reload`] supervises its components, [`commands`] holds all other
+//! commands. The components themselves are crates; see ARCHITECTURE.md.
 
 pub mod certificates;
 pub mod cli;

@@ -1,9 +1,7 @@
-//! What systemd is told of this life (`Type=notify` or `notify-reload`): when it serves, reads its files again, ends, and that it is well.
+//! Notifies systemd (`Type=notify` or `notify-reload`) of readiness, reloads and shutdown, and feeds its watchdog.
 //!
-//! The lamp outside a surgery: *open*, *one moment*, *closed*, and a pulse that stops by itself when the doctor has fainted. Each word is one
-//! datagram to `NOTIFY_SOCKET`. The pulse comes at half the time systemd allows, and only after the store has shown itself: a process whose
-//! locks no longer come free is silent and gets restarted, while a full disk or a dead backend does not silence it, since a restart would help
-//! neither. Weakness: without systemd nobody looks at the lamp; there `/-/live` answers the same question.
+//! The watchdog is fed at half its period, after the store has responded. So a deadlock causes a restart, and a full disk or a dead
+//! backend does not.
 
 use nix::time::{ClockId, clock_gettime};
 use std::ffi::OsString;

@@ -1,7 +1,4 @@
-//! An authority of one's own, and certificates for whoever is to be tried: trusted, expired, or from a stranger.
-//!
-//! A toy mint. It writes PEM files where the programs under test look for them, and can write them again, as a renewal does. Weakness:
-//! keys lie in the open; nothing that matters may trust this authority.
+//! A certificate authority for tests: writes valid, expired and untrusted certificates as PEM files. Its keys are not protected.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd,

@@ -1,9 +1,9 @@
 #![forbid(unsafe_code)]
-//! The load tool: sends numbered OTLP, catches it again behind the system under test, and compares the two lists.
+//! The load generator and the test servers: sends numbered OTLP, receives it behind the system under test, and compares.
 //!
-//! `payload` prints requests, `client` and `run` send them and keep a `ledger`; `sink` is every backend in one process, with
-//! faults; `judge` lays the two side by side; `targets` are what a scraper asks, `kube` is a Kubernetes API server without a cluster,
-//! `weather` a bad cable. It shares no code with the gateway, so neither can hide the other's mistakes.
+//! [`payload`] builds requests, [`run`] sends them and writes the [`send_log`], [`sink`] acts as every backend, [`verify`] compares.
+//! [`targets`] are scrape targets, [`kube`] an API server, [`link_emulation`] a lossy network. It shares no code with the gateway, so
+//! they share no mistakes.
 
 pub mod certificates;
 pub mod kube;

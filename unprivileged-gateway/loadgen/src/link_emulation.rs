@@ -1,9 +1,7 @@
-//! Bad weather on a cable: frames between two network devices, late, lost and out of order, the same for the same seed.
+//! Forwards frames between two network devices with seeded delay, loss, reordering and a rate limit.
 //!
-//! A ferry in fog. Whatever one device receives is written down with the moment at which it may leave by the other, and leaves then. Some is
-//! dropped on the way, some waits for the next boat and is overtaken; where the river is narrow (`rate`), a queue forms, and what finds it
-//! full is lost as well. One thread a direction, packet sockets at both ends. Weakness: frames of more than [`FRAME_MAX`] are refused, so the
-//! devices behind must not merge packets (`gso_max_segs 1`); and the ferry has a limit of its own, which its report names.
+//! One thread a direction, packet sockets at both ends. Frames above [`FRAME_MAX`] are refused, so the devices must not merge packets
+//! (`gso_max_segs 1`).
 
 use fastrand::Rng;
 use hdrhistogram::Histogram;

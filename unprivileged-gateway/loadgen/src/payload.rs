@@ -1,8 +1,8 @@
-//! Export requests printed once and numbered with a stamp, like tickets.
+//! Export requests that are encoded once and numbered in place.
 //!
 //! A request is built with the OTLP structs, encoded, and searched for its placeholders; what is left per send is overwriting a few
 //! fixed-width places: the sender and sequence in the body (or in a span's attribute), the time, the trace and span id. So the
-//! generator costs little beside the system it measures. Weakness: the texts repeat after [`VARIANTS`] requests, which flatters
+//! generator costs little beside the system it measures. Limitation: the texts repeat after [`VARIANTS`] requests, which flatters
 //! compressors a little, for everyone alike.
 
 use crate::Signal;

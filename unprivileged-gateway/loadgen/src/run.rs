@@ -1,9 +1,8 @@
-//! The load: workers who each take the next due batch, stamp it, send it and book the answer.
+//! Workers that send batches and record the responses.
 //!
-//! At a fixed rate the due times are a railway timetable: batch i leaves at i x batch / rate whether or not its predecessors have
-//! arrived, and latency counts from the timetable, so a stalled receiver cannot hide its delay (no coordinated omission). At
-//! saturation a worker sends again as soon as it has its answer. Weakness: calls in flight are bounded by `connections` x
-//! `in_flight`; beyond that the timetable slips, which the summary says as `late`.
+//! At a fixed rate batch i is due at i x batch / rate, and latency counts from then (no coordinated omission). At saturation a worker
+//! sends again as soon as it has its answer. Limitation: calls in flight are bounded by `connections` x `in_flight`; beyond that the
+//! timetable slips, which the summary says as `late`.
 
 use crate::connection::{Line, Target};
 use crate::payload::{Shape, Template, VARIANTS};

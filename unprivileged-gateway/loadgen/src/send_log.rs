@@ -1,8 +1,8 @@
-//! The sender's diary: which sequences were acknowledged, refused, or left in the dark.
+//! The sender's log of acknowledged, refused and unanswered sequence numbers.
 //!
 //! JSON, a line each, only ever appended: a header, then runs of sequences with one outcome, then the summary. Neighbouring
-//! acknowledged runs of a sender are joined before they are written, so that a saturated run stays small. Weakness: what is joined
-//! sits in memory for up to a second; a killed load generator loses that second of its diary.
+//! acknowledged runs of a sender are joined before they are written, so that a saturated run stays small. A killed generator loses the
+//! last second.
 
 use crate::Signal;
 use crate::sequence_set::tidy;

@@ -1,8 +1,6 @@
-//! Who was there: one tick per sequence number, like a class register.
+//! The set of received sequence numbers: a bitmap in pages of 65,536, 128 KiB for a million.
 //!
-//! A sender's numbers start at 0 and are dense, so a bitmap in pages of 65,536 ticks holds a million records in 128 KiB. Ticking
-//! twice is a duplicate. Weakness: memory is bounded by pages, not by senders' honesty; a number beyond the last page, or one that
-//! would need a page when none are left, is counted as `untracked`, and a register with such numbers refuses to judge.
+//! Pages are limited. A number beyond them counts as `untracked`, and such a set gives no verdict.
 
 /// 65,536 ticks, 8 KiB.
 const PAGE_BITS: u64 = 65_536;

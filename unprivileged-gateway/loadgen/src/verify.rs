@@ -1,8 +1,7 @@
-//! The judge lays the sender's diary beside the sink's ledger.
+//! Compares the sender's log with what the sink received.
 //!
-//! lost = acknowledged and not at the sink; stored though refused = refused and at the sink; in the dark = unanswered and at the
-//! sink (allowed: the sender would have sent those again). All are counts of sequence numbers, never differences of rates, and so
-//! never negative. Weakness: a sink whose bounded registers overflowed cannot be judged, and that is an error, not a zero.
+//! Lost: acknowledged and missing. Stored though refused: refused and present. Unanswered and present is allowed. All are counts of
+//! sequence numbers. An overflow at the sink is an error.
 
 use crate::send_log::Ledger;
 use crate::sequence_set::{common, count, without};

@@ -1,8 +1,6 @@
-//! Protobuf read with a finger: tag, length, bytes, next.
+//! A minimal protobuf reader, independent of the crate `model` that it checks.
 //!
-//! The judge must not share a codec with the judged, so this walk is the load tool's own and knows nothing of crate `model`.
-//! One forward pass, nothing copied; every length is checked against what is left. Weakness: it only answers what it is asked
-//! for, an unknown field is stepped over, a group is an error.
+//! One forward pass, nothing copied; every length is checked against what is left. Unknown fields are skipped; a group is an error.
 
 use std::fmt;
 

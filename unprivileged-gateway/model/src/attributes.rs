@@ -1,11 +1,7 @@
 //! What the gateway adds to the resources of a request: the names of the pod behind each.
 //!
-//! Luggage tags. They are written when the luggage comes in, in the language of the luggage (`KeyValue`s, as a `Resource` holds them),
-//! and lie beside it in a [`Table`]; when it leaves, [`splice`] ties each to its handle. To do so it copies the request and rewrites the
-//! two lengths around each resource; no record in it is looked at.
-//!
-//! A tag holds only what the resource does not say itself, so tying it on never overwrites anything. The weakness: what is not written
-//! down at receipt cannot be added later.
+//! They are encoded as `KeyValue`s at receipt and stored in a [`Table`] next to the request. On delivery [`splice`] inserts them,
+//! without parsing any record. The sender's own attributes are never overwritten.
 
 use crate::wire::{Fault, Fields, Value, len_key, put_bytes, put_varint, varint_len};
 use serde::de::{Error, Visitor};

@@ -1,13 +1,9 @@
-//! Bytes of a log file as they lie in the log, and whose they are.
+//! Chunks of log files in the WAL, each with its position ([`FileRef`]).
 //!
-//! A carbon copy with a shelf mark: the bytes are what stood in the file, the mark ([`FileRef`]) says where. Everything that
-//! is to be known of them is worked out here, when they are read: lines ([`join`]), labels ([`Source`], [`FileLabels`]), a
-//! level ([`level`]), and the OTLP form ([`otlp`]).
+//! Readers derive lines ([`join`]), labels ([`Source`], [`FileLabels`]), a level ([`level`]), and the OTLP form ([`otlp`]).
 //!
-//! A pod's names come from its folder's name, read from the right against the grammar that Kubernetes enforces; whatever does
-//! not follow it is somebody's invention and is shown as hex under the label `invalid`, never as a name. Weakness: paths reach
-//! the log as text in which a byte that is no UTF-8 reads `\xNN`, so a hostile name may look like another one's escape; it is
-//! invalid either way.
+//! A pod's names are parsed from its folder's name, from the right. A name that Kubernetes would not allow is shown in hex under the
+//! label `invalid`.
 
 pub mod join;
 pub mod level;

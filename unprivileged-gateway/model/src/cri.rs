@@ -1,10 +1,9 @@
 //! One line as a container runtime writes it: `<time> <stream> <tag> <content>`.
 //!
-//! A parcel label glued to every piece of a torn letter: when it was torn off, which pocket it came from, and whether more
-//! follows. Only the label is read here; [`crate::chunk::join`] puts the pieces together.
+//! [`crate::chunk::join`] joins partial records.
 //!
 //! The rules are those of Alloy's `stage.cri`: the time is any word, a tag may be missing, and what does not fit the form is
-//! no record but a line like any other. Weakness: a program whose plain line happens to read `x stdout y` is taken for one.
+//! no record but a line like any other. Limitation: a program whose plain line happens to read `x stdout y` is taken for one.
 
 /// The pocket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

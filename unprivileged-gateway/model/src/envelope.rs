@@ -1,7 +1,4 @@
-//! What a WAL frame's payload looks like from the inside.
-//!
-//! A letter in an envelope: on the outside, what kind of letter it is and what the post office knew when it came in; in
-//! it, the letter itself, untouched.
+//! The payload of a WAL frame: its kind, the intake metadata, and the received bytes unchanged.
 //!
 //! ```text
 //! kind u8 | version u8 | sidecar_len u16 LE | sidecar: MessagePack map | raw bytes as received
@@ -16,7 +13,7 @@
 //! kind u8 | 2 | 0 u16 | sidecar_len u32 LE | sidecar | raw bytes
 //! ```
 //!
-//! The weakness: pairs of enrichment that do not fit into 16 bits are left out, the last ones first.
+//! Limitation: pairs of enrichment that do not fit into 16 bits are left out, the last ones first.
 
 use crate::Malformed;
 use crate::attributes::{self, TABLE_BYTES_MAX, Table};

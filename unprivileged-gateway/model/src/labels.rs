@@ -1,10 +1,7 @@
 //! A label set: sorted names with their values, in one piece of memory.
 //!
-//! A key ring that is closed with a weld: whoever wants another key makes a new ring. [`Labels`] is read, compared, hashed and kept by
-//! the thousand, so it is one text and one list of ends; [`Editor`] is the open ring on which relabelling works. Names are unique, no
-//! value is empty (an empty label is no label), order is by name, byte by byte, as receivers of remote write demand.
-//!
-//! Weakness: [`Labels::get`] walks along the ring. Rings are short.
+//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on an [`Editor`]. Names are unique, no value is empty (an
+//! empty label is no label), order is by name, byte by byte, as receivers of remote write demand. Lookup is linear.
 
 mod text;
 

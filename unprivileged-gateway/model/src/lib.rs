@@ -1,11 +1,10 @@
 #![forbid(unsafe_code)]
 //! Pure codecs: bytes in, bytes out. No socket, no clock, no disk, no task.
 //!
-//! A customs office with glass walls. Parcels (OTLP requests) are looked into, weighed and relabelled, but never
-//! unpacked: every codec here walks the bytes where they lie and writes the next form straight from them (ADR 0008).
+//! Codecs walk their input and write the next form directly (ADR 8); tests compare them with generated decoders.
 //!
-//! The weakness of glass: a reader must know the layout of each message by number, and nothing but tests against a
-//! generated decoder proves that it does. Those tests are half of this crate.
+//! [`envelope`] is the payload of a frame, [`wire`] reads protobuf, [`labels`] holds label sets. Inputs: [`otlp`], [`exposition`],
+//! [`scrape`], [`chunk`]. Changes: [`process`], [`relabel`], [`translate`]. Outputs: [`loki`], [`remote_write`], [`pprof`].
 
 pub mod ansi;
 pub mod attributes;

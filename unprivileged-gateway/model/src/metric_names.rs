@@ -1,8 +1,8 @@
 //! OpenTelemetry's names as Prometheus writes them.
 //!
-//! A sign painter who knows one alphabet: what he cannot paint becomes an underscore, and the unit goes behind the name unless it
-//! stands there already. The rules are those of the OpenTelemetry collector's Prometheus exporters with suffixes on, so that
-//! dashboards find the names they know. Weakness: two names that differ only in odd characters become one.
+//! Invalid characters become underscores, and the unit is appended unless the name has it. The rules are those of the OpenTelemetry
+//! collector's Prometheus exporters with suffixes on, so that dashboards find the names they know. Limitation: two names that differ
+//! only in odd characters become one.
 
 use std::borrow::Cow;
 

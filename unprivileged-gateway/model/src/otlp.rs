@@ -1,14 +1,13 @@
-//! Is this an OTLP request? Answered without decoding it.
+//! Validates an OTLP request without decoding it.
 //!
-//! A spirit level laid along every beam of a house: nobody takes the house apart, but nothing crooked passes. Each message
-//! of OTLP is a row in a table (number, type of each field); [`check`] walks the bytes along these rows and gives the same
-//! verdict as prost's decoder of the `opentelemetry-proto` types: wire types of known fields, UTF-8 of text, lengths,
-//! varints, groups and the nesting limit.
+//! Each message of OTLP is a row in a table (number, type of each field); [`check`] walks the bytes along these rows and gives the same
+//! verdict as prost's decoder of the `opentelemetry-proto` types: wire types of known fields, UTF-8 of text, lengths, varints, groups
+//! and the nesting limit.
 //!
 //! Nesting: prost follows 100 message levels, which is what makes 32 nested maps (or 48 nested lists) in a log body, the
 //! limit the outside contract names. No other limit is applied, so that nothing legal is refused.
 //!
-//! The weakness: the tables are written by hand. A test decodes tens of thousands of damaged requests both ways.
+//! Limitation: the tables are written by hand. A test decodes tens of thousands of damaged requests both ways.
 
 mod repair;
 

@@ -1,15 +1,13 @@
 //! Profiles in pprof's own form: written from folded stacks, read back for the local view.
 //!
-//! A pprof is a shop's ledger kept by a miser: every name stands once in a list at the end, and all else is numbers that point
-//! into it (proto `perftools.profiles.Profile`, github.com/google/pprof, `proto/profile.proto`). [`build`] walks the stacks of one
-//! window and lays names, functions, places and mappings down the first time it meets them, one buffer a section; what would grow
-//! beyond what Pyroscope takes begins a new ledger. [`read`] walks such a ledger and borrows its names.
+//! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build`] interns names, functions,
+//! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read`] borrows from its input.
 //!
 //! What the form has no field for stands where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the
 //! process and how its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`).
 //! A *text* label would be neater, but Pyroscope makes a series of each value.
 //!
-//! The weakness: the reader understands what the writer writes. Inlined lines beyond the first and further value types are passed over.
+//! Limitation: the reader understands what the writer writes. Inlined lines beyond the first and further value types are passed over.
 
 mod build;
 mod cumulative;

@@ -1,8 +1,7 @@
 //! From a record of series to requests of Prometheus remote write.
 //!
-//! A record is a goods train that already has the shape its destination wants, so most of the time it is uncoupled at fixed places
-//! and sent on unopened: the bytes of each series are copied as they lie. Wagons are opened only where labels are to be changed, where
-//! a histogram has a form that the protocol does not know, or for protocol 2, which writes every text once and then its number.
+//! Series are copied unchanged. They are decoded only for relabelling, for histograms that the protocol lacks, and for the symbol table
+//! of protocol 2.
 //!
 //! The same record and the same [`Options`] give the same parts, whenever and however often they are asked for: a retry and a start
 //! after a crash depend on it. Parts of different records of protocol 1 may travel in one request ([`body`]).
@@ -10,7 +9,7 @@
 //! Series that a receiver is likely to refuse are kept apart from the others ([`Part::doubt`]): whoever sends them in a request of their
 //! own has only that one refused.
 //!
-//! Weakness: a part is compressed by itself, so the labels of two targets in one request are not shared between them.
+//! Limitation: a part is compressed by itself, so the labels of two targets in one request are not shared between them.
 
 mod bisect;
 mod families;

@@ -1,12 +1,8 @@
 //! One scrape as a remote-write request, and back.
 //!
-//! A train of small wagons: each series is one wagon with its labels painted on the side and its samples, native histograms and
-//! exemplars inside, and the list of what the names mean (type, help, unit) rides along. [`Writer`] couples wagons behind each other
-//! straight into protobuf (`prometheus.WriteRequest` of remote write 1.0, not compressed); [`parts`] walks along the train and lends
-//! out what it sees. Labels are sorted by name, as receivers demand; times are Unix milliseconds.
-//!
-//! Weakness: labels are repeated in every scrape, some hundred bytes a series. That is the price of a form that every receiver
-//! of metrics understands without asking back; the log's disk and the destination's snappy take most of it away.
+//! [`Writer`] encodes series with samples, native histograms, exemplars and metadata as an uncompressed `prometheus.WriteRequest` of
+//! protocol 1.0; [`parts`] iterates over one. Labels are sorted by name, as receivers demand; times are Unix milliseconds. Labels
+//! repeat in every scrape, which compression mostly removes.
 
 mod histogram;
 mod read;

@@ -1,11 +1,9 @@
-//! Protobuf as it lies in memory.
+//! Reads and writes protobuf in place.
 //!
-//! A message is a row of shelves, each with a number and a length on its edge; we walk along it once and look, and carry
-//! nothing away. [`Fields`] yields number and value of one field after the other; values are slices of the input.
-//! Writing goes the same way: a length that is not known yet is a gap of three bytes that [`close`] fills in.
+//! [`Fields`] yields number and value of one field after the other; values are slices of the input. Writing goes the same way: a length
+//! that is not known yet is a gap of three bytes that [`close`] fills in.
 //!
-//! Every length comes from a stranger, so every step goes through a checked split: a walk that trusts lengths is a remote
-//! crash. The weakness: a field that appears twice is met twice, and merging the two is the caller's business.
+//! Lengths are untrusted and always checked. A repeated field is yielded each time; the caller merges.
 
 /// Why a walk ended early. One byte, so that the hot path returns it in a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

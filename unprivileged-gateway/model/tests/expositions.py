@@ -5,7 +5,7 @@
 
 Each body is served as a target of its own and scraped; the verdict is `bad` (up 0), or the number of samples scraped and the series that
 the query API then shows. Columns, between tabs: form, body (with \\n \\t \\r \\\\ \\xNN), Prometheus' verdict, and where this program
-differs on purpose its own verdict and the reason. Weakness: samples with old times are scraped but not shown.
+differs on purpose its own verdict and the reason. Limitation: samples with old times are scraped but not shown.
 """
 
 import http.server

@@ -1,8 +1,6 @@
-//! Taking a port, and naming who has it when it is taken.
+//! Binds a port, and names the process that holds it if it is in use.
 //!
-//! Like finding a parked car on one's own place: the complaint is of use only with the number plate. The kernel lists listening
-//! sockets with their inode, and each process lists its own. Weakness: other users' processes hide their descriptors from us;
-//! then the error says how a person with more rights finds out.
+//! Processes of other users cannot be identified; the error then says how to find out.
 
 use nix::sys::resource::Resource;
 use nix::sys::resource::getrlimit;

@@ -1,8 +1,8 @@
-//! Names and addresses, asked without a thread a question.
+//! Asynchronous name resolution.
 //!
-//! The telephone book of this machine: `/etc/hosts` first, then the servers of `/etc/resolv.conf` with its search list, answers kept as
-//! long as they say. The C library's resolver blocks a thread a question, so that some hundred dead names would stop all others.
-//! Weakness: `nsswitch.conf` is not read; names that only mDNS or LDAP know are not found.
+//! `/etc/hosts` first, then the servers of `/etc/resolv.conf` with its search list, answers kept as long as they say. The C library's
+//! resolver blocks a thread a question, so that some hundred dead names would stop all others. Limitation: `nsswitch.conf` is not read;
+//! names that only mDNS or LDAP know are not found.
 
 use hickory_resolver::TokioResolver;
 use hickory_resolver::proto::rr::RData;

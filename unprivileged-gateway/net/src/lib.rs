@@ -1,4 +1,6 @@
-//! TODO
+//! What the gateway's connections share.
+//!
+//! [`tls`] and [`bind`] serve listeners; [`http`], [`client_tls`], [`proxy`], [`oauth2`] and [`dns`] serve clients.
 
 pub mod bind;
 pub mod client_tls;

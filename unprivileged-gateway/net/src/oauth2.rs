@@ -1,8 +1,6 @@
 //! Tokens by client credentials (OAuth 2.0, RFC 6749, section 4.4).
 //!
-//! A day ticket: bought at the counter with who we are and our secret, shown at every door, bought again a little before it ends or when a
-//! door says it is no good. [`Tickets`] keeps one for everybody who asks and lets one go to the counter at a time. Weakness: a server
-//! that revokes a token early is noticed by the first refusal, which costs one request.
+//! [`Tickets`] caches one token and renews it before it expires or after a rejection, one request at a time.
 
 use crate::client_tls::ClientTlsError;
 use crate::http::{builder, chain};

@@ -1,9 +1,8 @@
 //! TLS for listeners, with certificates that may be renewed while we run.
 //!
-//! Like a doorman who checks the key box now and then: a new key is taken only if it opens the lock; otherwise the old one stays
-//! on the ring and the mistake is reported. The algorithm: the whole server configuration is swapped as one value, so certificate,
-//! key and client authorities always belong together. Weakness: open connections keep what they were accepted with, until their
-//! age ends them.
+//! New files are used only if they are valid; otherwise the old ones stay and the error is logged. The whole server configuration is
+//! swapped as one value, so certificate, key and client authorities always belong together. Limitation: open connections keep what they
+//! were accepted with, until their age ends them.
 
 use arc_swap::ArcSwap;
 use config::ServerTls;

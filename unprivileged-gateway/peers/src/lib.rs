@@ -1,4 +1,7 @@
-//! TODO
+//! Other gateways.
+//!
+//! [`mod@cluster`] keeps the membership and assigns targets, [`edge`] transfers records over QUIC, [`leave`] hands undelivered records
+//! over at a permanent shutdown.
 
 pub mod cluster;
 pub mod edge;

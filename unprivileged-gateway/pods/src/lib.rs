@@ -1,11 +1,8 @@
-//! Who is behind an address: pods by IP, uid, container id and name.
+//! An index of pods by IP address, uid, container id and name. Discovery fills [`Pods`]; enrichment reads it.
 //!
-//! Like a hotel's key board: every key hangs under one room, and whoever moves in takes the keys of whoever left. A key is kept as a
-//! 64-bit hash with a number of a room; the room itself says whether it is the right one, so ten thousand pods cost about a MiB beside
-//! the objects, which the watch shares with us. A guest who has left stays on the board for a while, since his last letters come after
-//! him; a key that the next guest has taken is the next guest's at once.
-//!
-//! Weakness: two keys with one hash (chance one in 10^10 for ten thousand pods, and nobody can aim at it) hide one another.
+//! Keys are keyed 64-bit hashes that are verified against the [`Pod`], so ten thousand pods cost about 1 MiB on top of their objects. A
+//! deleted pod stays for a while for its late records, unless another takes its key. Two keys with one hash (1 in 10^10 at that size)
+//! hide each other.
 
 pub mod object;
 

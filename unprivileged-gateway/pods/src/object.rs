@@ -1,9 +1,6 @@
-//! Kubernetes objects, cut down to what is read here.
+//! Kubernetes objects, reduced to the fields that decide a target, a label or an attribute.
 //!
-//! A card index instead of the files themselves: of a pod's many pages only the lines are copied that decide a target, a label or an
-//! attribute. Ten thousand pods are then a few tens of MiB, and a change in anything else is no change.
-//!
-//! Weakness: whoever needs one more field adds it here, in the place that fills it, and in the tests' objects.
+//! Ten thousand pods are then a few tens of MiB, and a change in anything else is no change.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,6 @@
-//! TODO
+//! Sources that send to the gateway: [`otlp`] with pushed profiles, the [`probe`], and the [`journal`].
+//!
+//! Each appends to the store and acknowledges only what is synced.
 
 pub mod journal;
 pub mod otlp;

@@ -1,10 +1,7 @@
 //! Metrics that this gateway fetches: from the targets that discovery found, from its host, and its own.
 //!
-//! A meter reading service. [`schedule`] is the calendar: who is due when. [`scrape_loop`] sends somebody out at each stroke and never two to
-//! one door. [`client`] is how a door is knocked at and how much may be carried home. What was read goes through `model::scrape` into
-//! the log. Meters in the own cellar ([`local_scrape`]) are read without knocking.
-//!
-//! Weakness: a node asks at the moment that a target's key says. If this machine is busy then, the reading is late, and shows it.
+//! [`scrape_loop`] scrapes the [`target_set`] by the [`schedule`] through one [`client`]; [`metrics`] and [`profiles`] append the
+//! results. [`local_scrape`] reads the [`host`] and the gateway itself. [`Parts`] is what it needs, [`Targets`] what it shows.
 
 pub mod client;
 pub mod host;

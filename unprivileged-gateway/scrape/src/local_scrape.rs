@@ -1,9 +1,7 @@
-//! The round of a scraper: read, stamp, append; again after the interval.
+//! Scrapes a target within the process at an interval.
 //!
-//! A night watchman's clock: at each stroke he goes round once, writes what he saw into the book, and if the book is full he says so
-//! and goes on; nothing is held for him, because what he saw is old by the next stroke. A target is asked for its rows; the round
-//! adds `up` and the other series that Prometheus writes for every scrape, and ends series that are no longer there with a staleness
-//! marker, as Prometheus does. Weakness: a round that takes longer than the interval skips strokes, which shows as a gap.
+//! It adds `up`, the other report series and staleness markers as Prometheus does. A scrape that the WAL refuses is dropped and
+//! counted; one that overruns skips the next.
 
 use bytes::Bytes;
 use model::envelope::{Kind, Sidecar};

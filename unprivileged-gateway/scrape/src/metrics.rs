@@ -1,10 +1,7 @@
-//! What is done at a target for its metrics: ask, read, lay into the log.
+//! Scrapes one target's metrics and appends them.
 //!
-//! The meter reader's own work. What he is told goes through `model::scrape`, which remembers the series of each target and writes one
-//! record of remote-write series; the record is the log's once it is synced. If the log refuses it, the reader tears the page out of his
-//! notebook too ([`Memory::undo`]): what was not written has neither begun nor ended.
-//!
-//! Weakness: a large body is read on a thread of its own, a small one between two other tasks of the event loop; see [`INLINE_BYTES`].
+//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back ([`Memory::undo`]), so staleness
+//! stays right. Bodies above [`INLINE_BYTES`] are parsed on a blocking thread.
 
 use crate::client::{Answer, Client, Fault, Line, negotiate};
 use crate::scrape_loop::{Errand, Failure, Visit};

@@ -1,8 +1,6 @@
-//! When a target is asked: moments that follow from its key and the wall clock alone.
+//! When a target is scraped: at an offset within its interval that follows from its key, by the wall clock.
 //!
-//! A tram timetable. Each line leaves at its own minute of every hour; a driver who comes late to work looks at the clock on the wall, not
-//! at when he began, and so a new driver keeps the timetable of the old one. Offsets come from the target's key, so that ten thousand
-//! targets are spread over the interval and two nodes agree on each. Weakness: keys are hashes; some moments get a few more than others.
+//! So targets are spread over the interval, and restarts and other nodes use the same times.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,10 +1,7 @@
-//! The loop that sends somebody out at every stroke: one for all targets, whatever is asked of them.
+//! The loop that starts the scrapes of all targets when they are due.
 //!
-//! A dispatcher with a timetable and a telephone. He looks at the clock, sends out whoever is due, and never waits for one to come back;
-//! a target is never visited by two at once, because there is one notebook for it and whoever is out has it with him. What is done at a
-//! door he does not know ([`Errand`]): numbers and profiles are fetched by the same loop.
-//!
-//! Weakness: he sends all who are due at the same millisecond at once; how many may knock together is decided in the client.
+//! It never waits for one, and a target has at most one scrape in flight. [`Errand`] is the work itself: metrics or profiles. The
+//! client limits concurrency.
 
 use crate::client::Fault;
 use crate::schedule::{stamp, too_late};

@@ -1,8 +1,6 @@
 //! The gateway's own metrics as series: what `/metrics` says, read by the gateway itself.
 //!
-//! The mirror in the cellar: the numbers come off the same dials as everybody's, through the same print, so that a chart of them and
-//! a scrape from outside cannot disagree. Weakness: printed and read again, some hundred KiB a round, because the print is the only
-//! place where all names meet.
+//! It prints and parses the exposition, some hundred KiB, so it cannot differ from a scrape from outside.
 
 use crate::Target;
 use model::exposition::Fault;

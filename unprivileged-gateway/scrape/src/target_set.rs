@@ -1,11 +1,7 @@
-//! Which targets this node asks, when each is due, and who takes over from whom.
+//! The targets that this node scrapes, and when each is due.
 //!
-//! The duty roster of a delivery depot. A new notice on the board changes the roster, never the deliveries under way. Whoever leaves hands
-//! his notebook to a successor with the same name plate, if there is one; only when nobody has come for two rounds and a bit is the
-//! notebook closed. That is how a target whose path or job changes goes on without a false end, and one that is gone ends properly.
-//!
-//! Here are no tasks and no clock: time is an argument, and what is due is handed to [`crate::scrape_loop`]. Weakness: a job's targets are
-//! compared one by one whenever its sheet is a new one.
+//! Changes do not affect scrapes in flight. A removed target's series pass to a new target with the same labels; without one they get
+//! staleness markers after a little more than two intervals. Time is an argument.
 
 use crate::schedule::{Calendar, stroke};
 use discovery::{Job, Jobs, Owner, Settings, Target};

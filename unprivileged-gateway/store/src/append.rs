@@ -1,11 +1,8 @@
-//! The slot of the letter box: how a frame gets into a log, and how its sender learns that it is safe.
+//! Decides whether a frame may be written (space, slow disk), appends it, and reports when it is synced.
 //!
-//! Image: a registered letter. [`Store::lay`] puts it on the pile and hands over a receipt; [`Store::synced`] waits until the pile is
-//! locked away. [`Store::offer`] is both, for whoever has one letter at a time; the door keeps several receipts and so several letters
-//! on their way. A source that numbers its records says which number it is ([`Offered::origin`]) and is told what is held already.
-//!
-//! Weakness: a receipt is a number, not a promise kept for ever: after many refusals the oldest are forgotten, and then read as synced.
-//! Whoever holds one asks within seconds.
+//! [`Store::lay`] appends and returns a receipt, [`Store::synced`] waits for it, [`Store::offer`] does both. Frames with an
+//! [`Offered::origin`] are deduplicated. Limitation: after many failed writes the oldest receipts are forgotten and read as synced, so
+//! await one within seconds.
 
 use crate::intake::{Intake, Offered, Refusal, RefusalClass};
 use crate::{SignalLog, Store, frame_codec};

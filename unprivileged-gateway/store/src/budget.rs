@@ -1,11 +1,8 @@
 //! The byte budget: how much memory records in flight may use, all parts of the gateway together.
 //!
-//! Like a cloakroom with numbered hooks. Each department owns some hooks ([`Share`]); a guest who brings more coats than his
-//! department has hooks left may use anybody's free ones, but only one such guest at a time. Nobody hangs a coat before he has a
-//! hook, and nobody waits longer than his patience, so two guests with half their coats hung can never wait for each other for
-//! ever. The algorithm: one mutex over the counts and a queue; growing permits stand before new ones, because what they hold is
-//! only freed when they finish. Weakness: a guarantee can be short for the moment that the one borrower needs; and bytes are
-//! counted where we hold them, not where the allocator rounds them up.
+//! Each [`Share`] has a guaranteed part; one permit at a time may borrow from the others, which can delay their guarantee briefly.
+//! Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. They are served before new ones,
+//! since they free their memory only when they finish.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,11 +1,11 @@
-//! The postman of one log: a thread that turns waiting requests into one write and one `fdatasync`.
+//! The commit thread of one WAL: one write and one `fdatasync` for all waiting requests.
 //!
 //! Algorithm: sleep until something waits; a request that finds the disk idle is committed at once; while requests keep coming,
 //! commits start at least `window` apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests.
 //! Records for which no sender waits, such as scraped ones, are in no hurry: they wait up to [`PATIENCE`] for company.
 //! Once a second it commits without requests too, which carries cursors that moved. A log whose intake is closed is reopened here.
 //!
-//! Weakness: the pace is per log, not per device; five logs on one disk may sync five times in a window.
+//! Limitation: the pace is per log, not per device; five logs on one disk may sync five times in a window.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;

@@ -1,10 +1,7 @@
-//! A frame, opened: the one way from what lies in a log to what was offered.
+//! Compresses and opens the payloads of frames.
 //!
-//! Image: down jackets are pressed flat for the shelf and shaken out again for whoever wants to wear one. Scraped series repeat their
-//! labels in every scrape and shrink to a tenth, so [`press`] lays them down as one LZ4 block; so it does with what travels on to another
-//! gateway as it lies, except profiles, which are compressed already. Everything else lies as it came. [`open`] shakes out and reads the envelope. A length is held against what LZ4 can do before memory is taken for it.
-//!
-//! Weakness: a pressed frame is shaken out once a reader.
+//! [`press`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that go on to another gateway, except
+//! profiles. [`open`] checks the length against LZ4's maximum ratio before it allocates. Each reader decompresses for itself.
 
 use bytes::Bytes;
 use model::Malformed;

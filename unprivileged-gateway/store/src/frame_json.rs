@@ -1,8 +1,6 @@
-//! What lies in a frame, for people: opened as far as this version understands it.
+//! A frame's payload as JSON.
 //!
-//! Like a customs officer with a letter: the envelope is read, the letter translated if the language is known, and handed on as it
-//! is otherwise. A payload that is not what its envelope says is no error here; it comes out as base64 with a word on what is wrong.
-//! Weakness: JSON of a request takes several times its bytes; whoever must stay small passes a limit.
+//! A payload that cannot be decoded is shown as base64 with the error. JSON is several times as large, so callers can pass a limit.
 
 use crate::{frame_codec, quarantine};
 use bytes::Bytes;

@@ -1,8 +1,6 @@
-//! Keeps the read-side index fed: sled learns where records lie and what each segment holds, off the commit threads.
+//! Updates the sled index of segments and offsets once a second, off the commit threads.
 //!
-//! Image: a librarian who walks behind the shelves once a second and updates the card catalogue. Readers that are behind look places
-//! up in it; without it they walk the shelf. It is opened after the logs are ready, and a doubt about it costs the catalogue, never a
-//! book (ADR 0013).
+//! It only speeds up readers that are behind, is opened after the WALs, and is rebuilt on any error (ADR 13).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

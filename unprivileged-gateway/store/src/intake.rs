@@ -1,7 +1,4 @@
-//! The words that receivers, store, destinations and page share.
-//!
-//! Like the flange between two pipes: no logic, only shapes both sides agree on. A receiver knows [`Intake`] and nothing of the
-//! disk; the store knows [`Offered`] and nothing of HTTP. Weakness: a closed set; a fifth signal touches every `match`, on purpose.
+//! The interface between sources and the store: a source hands [`Offered`] to an [`Intake`].
 
 use bytes::Bytes;
 use model::envelope::{Kind, Sidecar};

@@ -1,11 +1,10 @@
-//! The store: one write-ahead log a signal, and the one way in.
+//! The store: one WAL for each signal, and the way into it.
 //!
-//! Image: a row of letter boxes, each emptied by its own postman. Whoever drops a letter waits at the box until the postman has
-//! locked it away; one walk serves everybody who stood there. [`Store::offer`] copies a request into its log's open group and
-//! waits; the log's [`commit`] thread writes and syncs the group once and wakes all who were in it.
+//! Invariant: [`Store::offer`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
+//! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`Quarantined`] keeps
+//! what was rejected, and [`reader`] serves the delivery loops.
 //!
-//! Weakness: a disk whose sync never returns holds its waiters. What they may pile up meanwhile is bounded by
-//! `offer::PENDING_MAX`; beyond it the senders are told to keep their data.
+//! While a sync hangs, pending bytes are bounded and further requests are refused.
 
 mod append;
 pub mod budget;

@@ -1,8 +1,6 @@
-//! What an operator may ask of a running gateway's logs: the clerk behind the counter of `/api/v1/wal/*`.
+//! Inspection of a running gateway's WALs ([`wal::inspect`]), and [`Store::forget`], which removes an unconfigured destination.
 //!
-//! He looks with clean hands ([`wal::inspect`]) and changes one thing only: [`Store::forget`] gives up what waits for a destination
-//! that has left the configuration, as a synced tombstone. Logs that this start does not serve lie in the folder too; they are shown,
-//! and left alone. Weakness: a look reads the disk, so verifying a large backlog competes with the destinations for it.
+//! WALs that this start does not serve are shown and not changed. Verifying reads the disk and competes with delivery.
 
 use crate::{Quarantined, Store, destinations_of, log_json};
 use config::Config;

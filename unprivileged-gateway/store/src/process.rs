@@ -1,12 +1,8 @@
-//! The sorting table between every source and the log.
+//! Applies `process` to everything that is appended ([`Stages::work`]), except frames of other gateways.
 //!
-//! Whatever enters here passes it once ([`Stages::work`], called by [`crate::Store::lay`] and nowhere else): what `process` lets
-//! fall never reaches the disk, and what it blacks out is black there too. Frames that other gateways pass on were sorted where they
-//! entered and go by another door. What falls is counted when the rest is laid, so that an attempt which the log refuses counts nothing.
-//!
-//! A source that numbers its records keeps its numbers: if everything of a piece falls, an empty frame with its place is laid, and nobody
-//! is asked for it again. Weakness: what was decided of a line that goes on in the next piece of its file is known to this process alone;
-//! after a restart or a change of the stages the rest of such a line is judged by itself.
+//! Invariants: dropped and redacted text never reaches the disk; drops are counted only once the rest is appended; a numbered piece
+//! that is dropped whole leaves an empty frame, so it is not requested again. After a restart or a change of stages, the rest of a line
+//! that spans two chunks is matched alone.
 
 use crate::intake::{Offered, Refusal, RefusalClass};
 use crate::reader::file_lines;

@@ -1,12 +1,11 @@
-//! The lost-letters cupboard: what a backend refused for good, kept readable until an operator looks at it.
+//! The quarantine: a fifth WAL with the records that backends rejected permanently.
 //!
-//! It is the fifth log, in the same format with its own commit thread. An item is written and synced before the cursor that passes it
-//! moves. The cupboard holds 1/50 of `storage.max`; when it is full the oldest go out, counted as dropped.
+//! Invariant: an item is synced here before the cursor passes it. It holds 1/50 of `storage.max`; beyond that the oldest items are
+//! dropped and counted.
 //!
 //! Payload of a frame: envelope (kind 7) | header length u32 LE | header (MessagePack map, [`Header`]) | the refused bytes.
 //!
-//! What an operator has dealt with is crossed off in the same log: a note with the hashes of the pieces' frames ([`Quarantined::cross_off`]),
-//! which holds wherever the two lie. Weakness: a piece that is crossed off keeps its room until all older ones are, too.
+//! [`Quarantined::cross_off`] appends the hashes of resolved items. Their space is freed when all older ones are resolved too.
 
 mod summary;
 #[cfg(test)]

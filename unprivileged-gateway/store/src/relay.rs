@@ -1,9 +1,6 @@
-//! The way in for frames that another gateway has held: stored as they come, numbered as they were there.
+//! Appends the frames of other gateways unchanged, with one more hop and their node, epoch and sequence number.
 //!
-//! A parcel that changes trains is not unpacked: payload, codec and count stay, one hop is added, and the stamp says which node, which of
-//! its starts and which number. What is held already is recognised by that stamp, however often it comes.
-//!
-//! Weakness: what is inside is believed to be what the sender's own intake has checked; a reader that cannot open it lays it aside.
+//! Duplicates are recognised by that origin. The payload is not validated again; a reader that cannot decode it quarantines it.
 
 use crate::Store;
 use crate::append::unavailable;

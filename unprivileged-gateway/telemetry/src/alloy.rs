@@ -1,8 +1,7 @@
-//! The same dials under the names that Alloy's dashboards and alerts ask for (alloy-parity 9.3, 9.5, 9.6).
+//! The same counters under the names that Alloy's dashboards and alerts use.
 //!
-//! A translation, not a second measurement: each value is read from the counters or ledgers that `families` prints too. Where
-//! Alloy counts something that cannot happen here (a queue that refuses), the series exists and stays at zero. Weakness: "requests
-//! in a queue" has no twin, because the queue is the log; size and capacity are given in bytes, so that their ratio is right.
+//! Where Alloy counts something that cannot happen here (a queue that refuses), the series exists and stays at zero. Queue size and
+//! capacity are the WAL's bytes, so their ratio is right.
 
 use crate::destination::{Destination, NOT_OTLP, Wire, lock};
 use crate::exposition::{Family, Labels};

@@ -1,8 +1,7 @@
-//! One destination's account: what left the log, and where it went.
+//! The counters of one destination.
 //!
-//! A cash book with one pen: whoever moves the cursor writes the line while holding the book, and whoever reads the sum asks the
-//! log for the rest while holding it too. So a record is never seen in two places, nor in none. Weakness: the closure that moves
-//! the cursor runs under the lock, so it must be memory work only.
+//! The cursor is moved and the counters are read under one lock, so a record is counted exactly once. The closure that moves the cursor
+//! must not do I/O.
 
 use crate::remote_storage::RemoteStorage;
 use crate::snapshot::{Held, LedgerSnapshot, Loss};

@@ -1,7 +1,6 @@
-//! The hop's dials, of both ends: who is connected, who was turned away, what was declared missing, what went out twice.
+//! Counters of the edge protocol: connections, rejections, gaps and duplicates.
 //!
-//! A visitors' list at the gate and a note at the mail room. Records are counted elsewhere, as those of every other source and
-//! destination. Weakness: names on the list are what the edges call themselves; their certificates' names stand beside them.
+//! An edge is listed with the name it gives and that of its certificate.
 
 use crate::destination::lock;
 use crate::exposition::Family;

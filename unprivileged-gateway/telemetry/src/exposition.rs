@@ -1,8 +1,7 @@
-//! Printing the dials: OpenMetrics, the classic text and protobuf, from one list of families.
+//! Prints metric families as OpenMetrics, classic text and protobuf.
 //!
-//! One typesetter, three papers. The list is set once by prometheus-client; the classic text is its OpenMetrics text with the
-//! headers re-lettered, because the two differ only there (a counter's TYPE line carries `_total` in the old one). Weakness: no
-//! exemplars and no native histograms yet; both would need more than new headers.
+//! prometheus-client writes OpenMetrics; the classic text differs only in its headers. Exemplars and native histograms are not
+//! supported.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_protobuf, text};

@@ -1,7 +1,6 @@
-//! Our own metric families (interface.md "Own metrics"), read off the dials and one photograph of the log.
+//! The `bulkhead_` metric families, built from the counters and one snapshot of the WALs.
 //!
-//! The table of contents of `/metrics`: a name stands here or in `alloy`, nowhere else, and `docs/metrics.md` lists both (a test
-//! compares). Weakness: the rows are built anew for each scrape, some hundred small strings; a scrape is rare.
+//! A test compares the names with `docs/metrics.md`.
 
 use crate::destination::lock;
 use crate::exposition::{Family, Labels};

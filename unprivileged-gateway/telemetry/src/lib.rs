@@ -1,9 +1,7 @@
-//! The gateway's own numbers: counted once, shown three times.
+//! The gateway's own counters, spans and process log.
 //!
-//! Like the meter in a house: the bill, the display and the meter man read the same dial. Receivers, store and destinations turn
-//! the dials here; `/metrics`, `/api/v1/status` and the page print them together with one [`StatusSnapshot`] of the log. Alloy's
-//! names are second labels on the same dials, never second dials. Weakness: a number that nobody registered in `families` or
-//! `alloy` is counted and never seen; the golden test of names is the guard.
+//! Components count in [`Telemetry`]. `/metrics`, `/api/v1/status` and the web UI print those counters with one [`StatusSnapshot`] from
+//! a [`StatusSource`]. A counter is exported once it is listed in [`families`] or [`alloy`].
 
 mod alloy;
 mod buckets;

@@ -1,8 +1,6 @@
-//! What this program says of itself: to stderr, and for a while to memory.
+//! The process log: to stderr, and its newest lines in memory for `gateway support`.
 //!
-//! A ship's log with a carbon copy: the page goes to whoever collects stderr, the last copies stay in the drawer for `gateway support`. How
-//! much is written can be changed while it runs ([`set_filter`]). One log a process, as there is one stderr; whoever starts the process
-//! opens it. Weakness: the drawer is emptied by a restart, and a burst of debug lines empties it too.
+//! [`set_filter`] changes the level at run time.
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};

@@ -1,8 +1,6 @@
-//! The probe's counters on our dials.
+//! Exports the probe's counters so that they do not reset when it restarts.
 //!
-//! The probe counts from its own start; whoever reads `/metrics` expects a dial that never turns back. So each of its numbers has a dial
-//! here that is moved by what it grew since the last word, and by all of it when the probe has started anew. Weakness: what a probe
-//! counted between its last word and its end is lost, a second at most.
+//! Each grows by the difference between two status messages. At most the last second before a restart is lost.
 
 use crate::exposition::Family;
 use ipc::stacks::End;

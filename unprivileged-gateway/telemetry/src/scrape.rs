@@ -1,8 +1,7 @@
-//! What scraping counts, under Prometheus' own names (alloy-parity 9.4).
+//! Metrics of scraping, under Prometheus' own names.
 //!
-//! One set of dials for all targets; what can be seen by looking (how many targets, which limits) is read off the roll of targets when
-//! somebody asks. Quantiles are those of the last [`KEPT`] values, as Prometheus shows them for ten minutes. Weakness: the exposition
-//! library knows no summaries, so theirs come as gauges with the same names and labels.
+//! Quantiles cover the last [`KEPT`] values. Limitation: the exposition library knows no summaries, so theirs come as gauges with the
+//! same names and labels.
 
 use crate::alloy::component;
 use crate::buckets;

@@ -1,8 +1,4 @@
-//! What the log knows, as one photograph.
-//!
-//! Counters run on their own; how much waits, how full a log is and whether it is open are facts of the log. A photograph of all
-//! of them is taken once a scrape, and page, `/api/v1/status` and `/metrics` are printed from that one negative. Weakness: two
-//! scrapes a moment apart differ, so numbers are compared only within one photograph.
+//! One consistent snapshot of the WALs and destinations, from which metrics, status and the web UI are printed.
 
 use crate::destination::{DestinationInfo, Pace};
 use crate::kubernetes::Look;

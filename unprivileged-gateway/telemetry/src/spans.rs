@@ -1,11 +1,8 @@
 //! The gateway's own spans: commits of the log and pushes to backends, a few a second.
 //!
-//! A traffic counter by the roadside that photographs a few cars a minute and most accidents: of each second the first commit of each
-//! log and the first push to each destination, and beyond them those that were slow or failed, all within small numbers. A push whose last record lies in a
-//! photographed commit becomes that commit's child, so that a waterfall shows a record's way from the disk to the backend.
-//!
-//! The photographs go to the local view in memory and never into a log. So no commit and no push is ever caused by a span, and
-//! there is nothing to keep out of a circle. Weakness: they are gone after a restart, and a backend never gets them.
+//! Sampled are of each second the first commit of each log and the first push to each destination, and beyond them those that were slow
+//! or failed, all within small numbers. A push is the child of the sampled commit that holds its last record. Spans go to the local
+//! view only, so they cause no further commits or pushes.
 
 use crate::destination::{DestinationInfo, Request, Wire, lock};
 use model::signal::Signal;

@@ -1,8 +1,7 @@
-//! A name server of the scene's own: a few names, and the scene decides from one moment to the next who is behind them.
+//! A DNS server whose records a test changes.
 //!
-//! A telephone book with pages that are written in pencil. Processes are started in a mount namespace in which `/etc/resolv.conf` names this
-//! server, so that they ask as they always do. Weakness: port 53 and the namespace need root or user namespaces; where neither is to be
-//! had, [`Dns::open`] says so.
+//! Processes are started in a mount namespace in which `/etc/resolv.conf` names this server, so that they ask as they always do.
+//! Limitation: port 53 and the namespace need root or user namespaces; where neither is to be had, [`Dns::open`] says so.
 
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;

@@ -1,8 +1,8 @@
 #![forbid(unsafe_code)]
-//! The stage of the capability tests: a gateway process, recording sinks, loads, and a judge.
+//! The harness of the end-to-end tests: a gateway process, recording sinks, loads, and verdicts.
 //!
-//! Like a film set: every scene builds its own small street (folder, ports, configuration), plays, and is torn down by dropping it.
-//! Weakness: the binary is taken as found; build it first (`cargo build -p gateway`), or name its folder in `BULKHEAD_BIN_DIR`.
+//! Each test has its own folder, ports and configuration. Limitation: the binary is taken as found; build it first (`cargo build -p
+//! gateway`), or name its folder in `BULKHEAD_BIN_DIR`.
 
 pub mod dns;
 pub mod gateway;

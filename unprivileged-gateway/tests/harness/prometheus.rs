@@ -1,8 +1,7 @@
-//! Prometheus itself, as the scraper that is always right and as the receiver of what we send.
+//! A real Prometheus, as the reference scraper and as a receiver.
 //!
-//! A second pair of eyes: two scrapers look at the same targets, two databases are read in the same way, and what differs is ours to
-//! explain. Plain samples are read over remote read, which gives every bit and every staleness marker; native histograms over the query
-//! API, because 2.42 leaves them out of remote read. Weakness: a staleness marker of a native histogram is therefore not seen.
+//! Plain samples are read over remote read, which gives every bit and every staleness marker; native histograms over the query API,
+//! because 2.42 leaves them out of remote read. Limitation: a staleness marker of a native histogram is therefore not seen.
 
 use crate::{http, wait_for};
 use loadgen::sink::decode::decompress;

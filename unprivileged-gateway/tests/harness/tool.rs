@@ -1,6 +1,6 @@
 //! Senders of other languages, unpacked under `target/tools` when first needed.
 //!
-//! Each is installed once per list of versions: a stamp file holds the list that was installed. Weakness: needs the registries the
+//! Each is installed once per list of versions: a stamp file holds the list that was installed. Limitation: needs the registries the
 //! first time; without them the scene is skipped and says so.
 
 use crate::{free_port, http, tools, wait_for, workspace};

@@ -1,8 +1,7 @@
-//! A stretch of network that a scene can cut: datagrams between one address and another, until somebody says no.
+//! A UDP relay that a test can cut.
 //!
-//! Like a drawbridge. Each client gets a socket of its own on the far side, as a router would give it; raised, the bridge swallows what
-//! comes; [`Bridge::forget`] gives everybody a new address on the far side, as a router does that was restarted. Weakness: it is slower than
-//! the loopback interface, and drops what it cannot carry, as networks do.
+//! Each client gets its own outgoing socket; [`Bridge::forget`] replaces them, as a restarted NAT router does. Under overload it drops
+//! datagrams.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -1,10 +1,7 @@
-//! The local view: the last minutes of every signal in memory, for the page of this one machine.
+//! The local view: the last minutes of every signal in memory, for the web UI.
 //!
-//! A shop window: goods from the store behind it, only the newest, and nothing is lost when the window is cleared, because the
-//! store has it. Frames come in log order from a reader of the log; [`View::logs`] and its sisters decode them, count every
-//! byte they keep, and let the oldest go when `max` bytes or the `window` are passed. No signal may push another below a quarter
-//! of the room. Weakness: bytes are counted from sizes and lengths, so the allocator's own slack is only
-//! estimated.
+//! The [`reader`] feeds frames to the [`View`], which decodes them and evicts the oldest beyond `max` bytes or the `window`. No signal
+//! pushes another below a quarter of the space. Allocator overhead is estimated.
 
 mod log_line;
 mod logs;

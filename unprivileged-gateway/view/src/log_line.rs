@@ -1,8 +1,6 @@
 //! One OTLP log request, or lines of files, with labels and metadata: what a reader of Loki would see.
 //!
-//! Like sorting a mail bag by sender first: lines of one resource and scope share one envelope (labels and common metadata), and
-//! each carries only what is its own. The rules are those of interface.md's row "OTLP logs". Weakness: a line is cut at
-//! [`LINE_BYTES_MAX`], shorter than in Loki; the page shows lines, it does not archive them.
+//! Lines of one resource and scope share their labels and common metadata. A line is cut at [`LINE_BYTES_MAX`].
 
 use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
 use model::ansi;

@@ -1,8 +1,6 @@
-//! The last minutes of log lines, and questions about them.
+//! The last minutes of log lines, and queries over them.
 //!
-//! A conveyor belt with a window: chunks come in on one side, fall off the other, and a reader photographs the belt and takes its
-//! time with the photograph. Nothing is indexed; a whole belt of 64 MiB is walked for each question. Weakness: that walk takes
-//! tens of milliseconds, which is right for a page and wrong for a dashboard; that is what Loki is for.
+//! A query scans a snapshot without an index: tens of milliseconds for 64 MiB.
 
 use crate::Covers;
 use crate::log_line::{Chunk, Group, Line};

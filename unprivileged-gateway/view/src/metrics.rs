@@ -1,9 +1,7 @@
-//! The last minutes of series, and questions about them.
+//! The last minutes of series, and queries over them.
 //!
-//! A wall of paper strips, one a series, and one clock beside the wall: each scrape writes its number on every strip it touches, and
-//! the clock's page says what time that number was. So a sample is twelve bytes, and the oldest scrape is torn off all strips in one
-//! pass. Strips hang in order of their names and labels. Weakness: that pass looks at every strip, some thousands a scrape; for the
-//! series of one machine that is nothing, for those of a cluster it is what Prometheus is for.
+//! A sample takes 12 bytes: a value and the number of its scrape. Series are sorted by name and labels. Evicting a scrape visits every
+//! series, which suits one machine and not a cluster.
 
 mod points;
 mod select;

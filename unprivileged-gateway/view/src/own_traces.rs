@@ -1,7 +1,4 @@
-//! The gateway's own spans on their way to the page.
-//!
-//! The boy who carries the photographs from the roadside to the shop window, once a second. He does not pass the store: see
-//! `telemetry/spans.rs` for why nothing can go round in a circle. Weakness: what he carries when the process ends is lost.
+//! Moves the gateway's own spans into the local view once a second, without passing the WAL.
 
 use crate::View;
 use model::envelope::Sidecar;

@@ -1,10 +1,7 @@
-//! Profiles of the last minutes: who used the processors, and in which functions.
+//! Profiles of the last minutes.
 //!
-//! A drawer of sealed letters with a summary on each envelope. A window is kept as it lies in the log, gzip and all, which is a tenth of
-//! what its frames take unpacked; who ran, how often and how stacks ended is noted when it comes. The list of processes reads envelopes;
-//! a flame graph opens the letters that were asked for, outside the view's lock, and lays their stacks into one [`tree`].
-//!
-//! Weakness: opening costs with each question, some milliseconds a minute of a busy machine.
+//! Each window is kept gzipped, a tenth of its size, with a summary for the list of processes. A flame graph decodes its windows
+//! outside the lock into one [`tree`], some milliseconds for a minute of a busy machine.
 
 mod tree;
 

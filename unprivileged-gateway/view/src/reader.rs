@@ -1,7 +1,6 @@
 //! The local view as a destination: one reader a signal that never fails, never waits and never holds back deletion.
 //!
-//! After a start it goes back to where its window begins, however far its cursor was: the page shows the last minutes again.
-//! Image: turning a book back to the page that was open fifteen minutes ago; the place is found by halving, not by leafing.
+//! After a start it finds the beginning of its window by binary search and reads from there.
 
 use crate::View;
 use config::{Config, LocalView};

@@ -1,6 +1,6 @@
 //! One OTLP trace request, as spans ready to be shown.
 //!
-//! Each span is translated once, at arrival, into the JSON that the page will get: the view holds text, not trees. Weakness: a
+//! Each span is translated once, at arrival, into the JSON that the page will get: the view holds text, not trees. Limitation: a
 //! search inside attributes would have to parse that text again; the page searches names.
 
 use crate::log_line::ALLOCATION_BYTES;

@@ -1,7 +1,4 @@
-//! Finding a text within a text, whatever the case.
-//!
-//! A finger along the page: the first letter in either case stops it, then the rest is compared. Without a letter beyond ASCII
-//! nothing is copied. Weakness: a search with other letters lower-cases each line anew, some five times slower.
+//! Case-insensitive search. ASCII needs no copy; other patterns lower-case each line, about five times slower.
 
 /// What is looked for.
 pub(super) struct Needle {

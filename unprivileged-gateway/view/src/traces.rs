@@ -1,8 +1,7 @@
 //! Traces put together from spans that arrive in any order.
 //!
-//! Pigeon holes, one a trace id: whatever arrives goes into its hole, and the label on the front (root, length, errors) is
-//! corrected at each arrival, so that a list needs no look inside. The hole that was opened first is emptied first. Weakness: a
-//! trace that lives longer than the window loses its first spans with the rest, and its late ones open a new hole.
+//! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later spans begin a new
+//! one.
 
 use crate::Covers;
 use crate::log_line::ALLOCATION_BYTES;

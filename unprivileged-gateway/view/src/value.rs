@@ -1,7 +1,6 @@
 //! OpenTelemetry's loosely typed values, as text and as JSON.
 //!
-//! A translator who stops listening after a while: any nesting and any length is accepted, and what lies deeper than
-//! [`DEPTH_MAX`] or beyond [`VALUE_BYTES_MAX`] is left out visibly. Weakness: what was cut is not in the view; the log has it.
+//! Values deeper than [`DEPTH_MAX`] or longer than [`VALUE_BYTES_MAX`] are cut with a marker.
 
 use model::base64;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;

@@ -1,10 +1,11 @@
-//! The carrier: takes the tray, writes it once, syncs it once, and only then says "it is safe".
+//! Group commit: one write and one sync, and only then the acknowledgement.
 //!
-//! A failed write or sync is final for its segment. What had not been acknowledged is laid anew, under the same
-//! numbers, for the next segment, whose cover page says where the failed one ends. Two failures in a row close the
-//! intake; reading, sending and deleting go on. Rolling, snapshots and deletion happen here too, between two trays. The
-//! weakness: one thread does all of it, so a slow deletion delays the next group. A panic in here would leave a log
-//! that believes more than the disk knows, so it ends the process on purpose.
+//! Invariants: a segment is never written again after a failed write or sync. Its unacknowledged frames go to the next segment under
+//! the same sequence numbers, whose header says where the failed one ends. Two failures in a row close the intake; reading and deletion
+//! continue.
+//!
+//! Rolling, snapshots and deletion run on the same thread between groups. A panic here ends the process, since memory would be ahead of
+//! the disk.
 
 use crate::disk::DiskFile;
 use crate::group::{Group, Place, Totals};

@@ -1,10 +1,9 @@
-//! Throwing out: a segment goes when everybody on the list has crossed it off, in ink.
+//! Deletes segments, oldest first.
 //!
-//! Deletion asks synced cursors and synced tombstones, wants two later snapshots on the disk, and takes segments oldest
-//! first. Under pressure an active segment that is delivered is rolled so that it can go, `retain` and yielding
-//! destinations are passed over, and a full disk's reserve is given up for cursors and deletions; intake opens again once
-//! it is allocated anew. The weakness: one destination that never moves holds everything from its cursor on; status
-//! names it.
+//! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are
+//! on the disk. Under pressure an active segment that is delivered is rolled so that it can go, `retain` and yielding destinations are
+//! passed over, and a full disk's reserve is given up for cursors and deletions; intake opens again once it is allocated anew.
+//! Limitation: one destination that never moves holds everything from its cursor on; status names it.
 
 use crate::commit::{Committer, RESERVE};
 use crate::log::{Inner, lock};

@@ -1,8 +1,8 @@
-//! The list on the door, kept: who is entered, renamed, crossed off.
+//! Registers, renames and removes destinations.
 //!
-//! Everything here is synced before it returns, and written twice. `from: now|oldest` is applied at the first entry and
-//! never again; if any of the state was unreadable, an unknown destination starts at the oldest frame, because it may
-//! not be unknown at all. The weakness: nobody is ever crossed off by silence; status names those who hold the store.
+//! Everything here is synced before it returns, and written twice. `from: now|oldest` is applied at the first entry and never again; if
+//! any of the state was unreadable, an unknown destination starts at the oldest frame, because it may not be unknown at all. A
+//! destination is never removed for being idle.
 
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
 use crate::log::{Inner, Log, lock};

@@ -1,8 +1,7 @@
-//! The disk, seen through a keyhole: one flat folder, and files that are read, written, synced and nothing more.
+//! The WAL's interface to the disk: one flat folder, and files that are read, written and synced.
 //!
-//! Everything the log does to a disk passes through these two traits, so that a test can be the disk. [`RealDisk`] is
-//! the thin one over the operating system; `forgetful::ForgetfulDisk` loses whatever was not synced. The weakness of a
-//! small trait is that it promises little: nothing is durable before `sync_data` (bytes) and `sync_dir` (names).
+//! [`RealDisk`] uses the operating system; tests use a simulated one. Nothing is durable before `sync_data` (bytes) and `sync_dir`
+//! (names).
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,7 +1,7 @@
-//! The storage folder: one key on one hook. Whoever holds the lock owns the logs inside; the next one is told who has it.
+//! The storage folder and its lock.
 //!
 //! `lock` is held by `flock` and names its holder's pid, `identity` is a random 128-bit node id drawn once, `epoch`
-//! counts starts. Identity and epoch are replaced atomically and synced before anything is accepted. The weakness:
+//! counts starts. Identity and epoch are replaced atomically and synced before anything is accepted. Limitation:
 //! `flock` does not reach across machines, so a folder on a shared file system must have one user only.
 
 use crate::disk::RealDisk;

@@ -1,8 +1,7 @@
-//! The tray on which a group of records is laid before one write and one sync carry it to the disk.
+//! The buffer of one group commit.
 //!
-//! A payload is copied onto the tray once and summed there. The committer takes the whole tray; the next one is filled
-//! meanwhile. Should the write fail, what lies on it is laid anew for the next segment, because checksums belong to a
-//! place. After the sync the tray stays in memory: readers that keep up eat from it.
+//! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its records are
+//! encoded again, since checksums depend on the position. After the sync it stays in memory for readers that keep up.
 
 use crate::origin::Seen;
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};

@@ -1,11 +1,7 @@
-//! What a log still owes, on its way to another node that takes it over: who has had which frame, and what is signed for.
+//! Reads undelivered frames for transfer to another node, in sequence order ([`Desk::load`]).
 //!
-//! Clearing a desk on the last day. Letters are put on the trolley in their order ([`Desk::load`]), each with a note of who has had a copy.
-//! What the colleague signs for ([`Desk::signed`]) is crossed off for everybody who had not. So the desk's own book is right at every moment,
-//! and whoever sits down here next finds no more than what was not signed for.
-//!
-//! The cursors themselves are moved by the caller, who may have accounts to keep beside them ([`Crossed`]). The weakness: nothing here waits for
-//! more to come: intake and destinations must have stopped.
+//! Each carries the destinations that already have it. [`Desk::signed`] returns the cursor movement for each destination ([`Crossed`]);
+//! the caller applies it. Intake and delivery must have stopped.
 
 use crate::log::Log;
 use crate::reader::{Frame, ReadBatch, ReadError, Reader, Skipped};

@@ -1,10 +1,7 @@
-//! The card catalogue beside the shelves: it shortens the walk to a book, and burning it costs nothing but walking.
+//! A disposable index in sled: offsets at every MiB, times and counts of segments, and the quarantine list (ADR 13).
 //!
-//! sled holds what can be read from the segments again: (log, segment, seq) to offset at every MiB, times and counts per
-//! segment, and short notes (the quarantine list). Nothing here is believed without looking: a place counts only when
-//! the record that stands there carries the seq. Any error, any panic inside sled, any card that lies: the whole thing is
-//! thrown away and written anew from the segments. It has no background flusher and a small cache; the log works without
-//! it. The weakness: after it is burnt, the first reader far behind walks up to one segment. ADR 0013 has the evidence.
+//! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch discards the
+//! index, which is rebuilt from the segments. Without it a reader scans up to one segment.
 
 use crate::group::{POINT_EVERY_BYTES, Point};
 use crate::log::{Log, lock};

@@ -1,9 +1,9 @@
-//! Reading a log with clean hands: a coroner's look, behind glass.
+//! Read-only inspection of a WAL.
 //!
 //! [`Inspection`] opens a storage folder that nobody holds, [`LogView::live`] looks at a log that this process holds. Neither
 //! writes a byte: no epoch is counted, no tail copied, no leftover removed; the disk they read through cannot write. What
 //! recovery would make of the folder is asked of recovery itself; every record is then read and checked ([`Walk`]).
-//! Segment by segment, so that memory does not grow with the backlog. The weakness: the lock is probed, not kept, so a
+//! Segment by segment, so that memory does not grow with the backlog. Limitation: the lock is probed, not kept, so a
 //! process that starts meanwhile may change the folder under the reader's eyes; [`Inspection::still_free`] tells.
 
 mod verify;

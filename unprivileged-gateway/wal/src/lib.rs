@@ -1,4 +1,4 @@
-//! A durable log of opaque frames: what was acknowledged is on the disk, and stays until everybody has taken it.
+//! A durable log of opaque frames: an acknowledged frame is on the disk and stays until every destination has passed it.
 //!
 //! One [`Log`] per signal in a locked [`Folder`], over a small [`Disk`] trait. The format is drawn in `docs/wire.md`;
 //! why it is our own is ADR 0002. No clock, no randomness and no runtime of its own: time (unix nanoseconds), nonces

@@ -1,9 +1,7 @@
-//! One signal's log: a conveyor belt with a scale at its head and any number of takers along it.
+//! The WAL of one signal.
 //!
-//! `append` lays a frame on the current tray ([`crate::group`]) and never touches the disk. `commit` carries the tray
-//! to the segment with one write and one sync, and only what it returns allows an acknowledgement. Readers see nothing
-//! past the synced end. Locks are taken in the order committer, intake, registry, shown. The weakness: one lock guards
-//! the tray, so that copying and summing a payload is done by one thread at a time.
+//! Invariants: `append` only fills the current [`crate::group`]; only the result of `commit` allows an acknowledgement; readers see
+//! nothing past the synced end. Locks are taken in the order committer, intake, registry, shown. Appends are serialised by one lock.
 
 use crate::commit::{Committer, Synced};
 use crate::disk::Disk;

@@ -1,8 +1,8 @@
-//! Beginning, and beginning again: the same stairs whether the process is new or the disk has come back.
+//! Opens a WAL, at a start or after a disk failure.
 //!
-//! Recovery reads; this file writes what it found into a new segment (cover page, snapshot, the copied tail) under a
-//! temporary name, syncs it, renames it, syncs the directory. Until then nothing of the tail is shown to anybody. If
-//! the disk takes no data, the log opens all the same with its intake closed.
+//! The recovered state goes into a new segment (header, snapshot, the copied tail) under a temporary name, which is synced and renamed
+//! before the directory is synced. Invariant: the tail is not visible before that. If the disk rejects writes, the WAL opens with its
+//! intake closed.
 
 use crate::commit::{AbortOnPanic, Committer, cover_page};
 use crate::disk::Disk;

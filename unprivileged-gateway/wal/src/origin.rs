@@ -2,7 +2,7 @@
 //!
 //! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Mark`] is what is
 //! held of it: the contiguous end plus the islands beyond it, normally none. Intake trims against marks; nothing can be
-//! stored twice because the stamp and the frame live or die together. The weakness: a stream forgotten (a file not seen
+//! stored twice because the stamp and the frame live or die together. Limitation: a stream forgotten (a file not seen
 //! for 7 days, more than 65,536 of them) is read anew.
 
 use crate::record::Epoch;

@@ -1,8 +1,7 @@
-//! A reader: somebody with a finger on a line of the ledger. Near the end of it he reads over the writer's shoulder, in
-//! memory and without a copy; far behind he reads from the shelf, and checks every line.
+//! Reads a WAL: from memory without a copy near its end, from the disk with checksums further behind.
 //!
 //! It sees nothing past the synced end, reads a seq once, and never stops at damage: what could not be read comes back
-//! as a range of seqs in front of the frames that follow it. The weakness: a payload handed out keeps the whole group
+//! as a range of seqs in front of the frames that follow it. Limitation: a payload handed out keeps the whole group
 //! it lies in alive.
 
 use crate::disk::DiskFile;

@@ -1,5 +1,4 @@
-//! One record: a parcel with its own waybill. The waybill (header) says how long the parcel is and where it stands;
-//! both carry a checksum that is right in one place of one segment only.
+//! One WAL record: a header with length and position, and a payload, each with a checksum.
 //!
 //! The seed of either CRC32C is made from the segment's random nonce and the offset, so that neither a log line that
 //! looks like a record nor an old block that comes back can pass for one. Drawn byte by byte in `docs/wire.md`. The

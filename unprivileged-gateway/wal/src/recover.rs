@@ -1,9 +1,9 @@
-//! What a restart knows: reading the ship's log backwards from the last page on which everything was still written down.
+//! Recovers the state of a WAL.
 //!
-//! Cover pages say where earlier segments end. The newest whole snapshot is the state; frames and state records behind
-//! it are replayed. Below a stated synced offset a hole is damage; above the last one lies the tail, which nobody may
-//! see before it has been copied and synced again. Only the last segment is read, so that a restart costs the same
-//! whatever the backlog. The weakness: damage in older segments is found by whoever reads them, not here.
+//! Segment headers say where earlier segments end. The newest whole snapshot is the state; frames and state records behind it are
+//! replayed. Below a stated synced offset a hole is damage; above the last one lies the tail, which nobody may see before it has been
+//! copied and synced again. Only the last segment is read, so that a restart costs the same whatever the backlog. Limitation: damage in
+//! older segments is found by whoever reads them, not here.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{POINT_EVERY_BYTES, Point};

@@ -1,8 +1,7 @@
-//! Numbers of another node, as they are held here: where a stream of them begins, how far it has come, and what of that node's whole log is here.
+//! Tracks which sequence numbers of another node are stored here, across restarts of either.
 //!
-//! A left-luggage office keeps the sender's own labels. So whoever asks "how far are you with my things?" gets his own number back, after any
-//! restart on either side. Frames come by [`Log::append`] with an [`Origin::Hop`](crate::Origin); here are the questions around them. The
-//! weakness: a folder that was put back from an old copy gives numbers a second time, and what is new under them passes for what is held.
+//! Frames come by [`Log::append`] with their [`Origin`](crate::Origin). Limitation: a folder that is restored from an old copy reuses
+//! numbers, and its new frames pass for duplicates.
 
 use crate::log::{Log, Refused};
 use crate::origin::{Mark, NodeId, Stream};

@@ -1,9 +1,7 @@
-//! Walking along a segment on disk: stepping stones, and what to do where one is missing.
+//! Scans a segment and checks every record.
 //!
-//! Every step is checked. A stone that is rotten is stepped over by its stated length if the next one lines up there,
-//! otherwise the walk goes on at the next sync marker. The walker names every stretch it could not read; it never
-//! stops and never panics. The weakness: between a lost length and the next marker up to 64 KiB of whole records are
-//! passed over with the bad one.
+//! A damaged record is skipped by its length if a valid one follows there, else up to the next sync marker, which loses at most 64 KiB.
+//! Every unreadable range is reported; the scan never stops or panics.
 
 use crate::disk::DiskFile;
 use crate::record::{self, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, Marker};

@@ -1,8 +1,7 @@
-//! The cover page of a segment file: whose it is, where it begins, and where every earlier one ends.
+//! The segment header: the owner, the first sequence number, and where every earlier segment ends.
 //!
-//! A later cover page is the only authority on where an earlier segment ends: what a failed sync left beyond that is
-//! never read again. If the page itself is unreadable, the sync markers inside still give the nonce, so that one bad
-//! sector costs a page and not a segment. Drawn in `docs/wire.md`.
+//! Invariant: a later header decides where a segment ends, so bytes behind a failed sync are never read. If a header is unreadable, the
+//! sync markers still give the nonce. The layout is in `docs/wire.md`.
 
 use crate::origin::NodeId;
 use crate::record::{Epoch, MARKER_MAGIC, Marker};

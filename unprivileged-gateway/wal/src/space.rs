@@ -1,4 +1,4 @@
-//! One barrel for all logs, with a dipstick for each: every log is promised a share, the rest belongs to whoever comes.
+//! Shares `storage.max` between the WALs.
 //!
 //! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a
 //! fiftieth; 70, 85, 95 and 100 % are judged per log against its guarantee plus what is free of the shared part. The

@@ -1,8 +1,7 @@
-//! Who is reading, and how far: the list on the door of the cold store. Nothing is thrown out before everybody on the
-//! list has crossed it off, whether or not they still come by.
+//! The destinations of a WAL and their cursors.
 //!
-//! A destination exists from its synced record. Names are written twice, because one bad sector must not make the log
-//! forget somebody it keeps data for. Cursors in memory run ahead of cursors on disk; deletion asks the latter.
+//! Invariants: a destination exists once its record is synced; its name is written twice, so one bad sector does not lose it; deletion
+//! follows the cursors on disk, which may lag those in memory.
 
 use crate::group::Totals;
 use crate::origin::{Mark, Marks, Seen, Stream};

@@ -1,4 +1,4 @@
-//! What readers may see: the shop window. Everything in it is synced; nothing else ever gets there.
+//! What readers may see. Invariant: all of it is synced.
 //!
 //! The segment table, totals and marks of what is synced, and the last written groups, kept in memory up to a limit so
 //! that a reader that keeps up never touches the disk. Places that readers have passed are noted, so that a cursor's

@@ -4,7 +4,7 @@
 //!     scrape-rate [ROUNDS [BODY]]        prints one line of JSON
 //!
 //! Both make the same series of the same body (that is checked first), and take turns in every round. Processor time is counted, so
-//! that a busy machine hurts less. The first scrape of a target is measured apart: it reads by the book and remembers. Weakness: one
+//! that a busy machine hurts less. The first scrape of a target is measured apart: it reads by the book and remembers. Limitation: one
 //! body, hot in the cache.
 
 mod naive;

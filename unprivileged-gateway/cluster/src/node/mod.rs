@@ -1,18 +1,9 @@
-//! One member: what it knows of the others, and what it does about it.
+//! One member of the cluster: SWIM with suspicion, by `foca`, and a periodic exchange of the full state.
 //!
-//! Villagers keep track of each other by calling on a neighbour now and then. Nobody answers: others are asked to knock as
-//! well, and somebody walks over. Still nothing: the word goes round that the neighbour may be dead, and unless the
-//! neighbour objects in time, is. Now and then two compare all they know, so that what was lost on the way is made good.
+//! [`packet`] handles datagrams; an unanswered probe is repeated over a stream, so blocked UDP marks no member dead. [`exchange`]
+//! handles joins and state exchanges, [`peers`] names, states and conflicts, [`periodic`] the timers.
 //!
-//! The calling is SWIM with suspicion, done by `foca`; it has neither clock nor socket, and neither has this. Around it:
-//! - `packet`: what comes and goes as datagrams. A probe that gets no answer is repeated over a stream, so that two nodes,
-//!   or nodes whose datagrams are blocked, do not bury each other.
-//! - `exchange`: streams. Who joins proves that it is here now, then both sides put together all they know.
-//! - `roster`: names, states, round-trip times; who is shown, and who holds a name that two claim.
-//! - `chores`: what is done by the clock.
-//!
-//! Weakness: two halves of a split cluster each go on alone, and both ask every target until they meet again. Twice beats
-//! never.
+//! Limitation: both halves of a partitioned cluster scrape every target.
 
 mod exchange;
 mod packet;

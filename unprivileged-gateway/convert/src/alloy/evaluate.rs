@@ -1,6 +1,6 @@
 //! Operators and functions, as far as they can be computed without Alloy running.
 //!
-//! A pocket calculator, not a guess: what it has no key for becomes [`Value::Opaque`] under the function's name, and whoever needs the value says so.
+//! Anything else becomes [`Value::Opaque`] and is reported where its value is needed.
 
 use crate::value::{Node, Piece, Text, Value};
 

@@ -1,9 +1,6 @@
-//! Which part leads where.
+//! The graph of components, by `forward_to` and `output`, for each signal.
 //!
-//! A map of pipes: every part is a junction, `forward_to` and `output` are the pipes, and water of one kind (a signal) stays in its pipe. Sources
-//! from which nothing reaches a destination are dry, and so are destinations that nothing reaches.
-//!
-//! Weakness: a pipe that is computed (`forward_to = some_function(...)`) is not on the map; it is reported as lost.
+//! It finds sources and destinations that are not connected. A computed edge is reported as lost.
 
 use crate::conversion::Part;
 use crate::source::At;

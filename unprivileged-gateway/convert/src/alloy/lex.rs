@@ -1,6 +1,4 @@
-//! Alloy's text as words.
-//!
-//! A slicer: one word at a time, each with its place, nothing kept. Line ends are words of their own, because they end an attribute.
+//! The lexer of Alloy's syntax. Line ends are tokens, because they end an attribute.
 
 use crate::source::{At, Mistake};
 

@@ -1,8 +1,7 @@
-//! Grafana Alloy's configuration.
+//! Converts Grafana Alloy's configuration.
 //!
-//! A move from a house of many rooms into one with few: the plan of the pipes is drawn first ([`graph`]), then each part is carried over in the order in
-//! which data flows: sources, what stands between, destinations. Here every signal goes to every destination that takes it, so a pipe that ran
-//! elsewhere is said to be lost rather than bent in silence.
+//! It builds the [`graph`], then converts sources, processors and destinations. The gateway sends every signal to every destination
+//! that takes it, so any other routing is reported as lost.
 
 mod destinations;
 mod evaluate;

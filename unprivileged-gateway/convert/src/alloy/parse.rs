@@ -1,10 +1,7 @@
-//! Alloy's words as settings.
+//! The parser of Alloy's syntax.
 //!
-//! A reader who computes as far as the page allows: `"http://" + host` of two strings is one string at once, a variable stays a variable, and what
-//! only the running program knows is kept as the name of the function that would compute it. Alloy's rules for line ends inside brackets are
-//! stricter than ours: what it accepts is accepted here.
-//!
-//! Weakness: after a syntax error nothing more of that file is read.
+//! Constant expressions are evaluated, variables stay variables, and other calls are kept by name. It accepts more line ends inside
+//! brackets than Alloy does. Limitation: after a syntax error nothing more of that file is read.
 
 use super::evaluate;
 use super::lex::{Lexer, Word};

@@ -1,7 +1,7 @@
 //! Steps that become stages of `process`.
 //!
-//! There is one way in, and everything takes it; a step that stood on a side road needs a sign that says for whom it is ([`scope`]). Lines of containers are
-//! known by their output, series by their job. Whoever has no such mark cannot be told from the others, and the step is lost.
+//! All records pass `process`, so a step for one branch needs a condition ([`scope`]): the stream of containers' lines, or the job of
+//! series. Without one the step is reported as lost.
 
 use super::Move;
 use super::graph::Signal;

@@ -1,7 +1,6 @@
 //! Stages of `loki.process` and of Promtail's pipelines.
 //!
-//! A guided walk along somebody else's conveyor belt, one station at a time. What a station throws away, blacks out or takes off the label is written down as
-//! a stage of ours; what it reads out of a line for later stations is not, because nothing here carries such notes along, and whoever asked for them is told.
+//! Dropping, redaction and removal of labels are converted. Extraction of fields has no counterpart and is reported.
 
 use super::{Action, Tests, exactly, percent, put, selector, within};
 use crate::conversion::{Desk, Part};

@@ -1,10 +1,7 @@
 //! `process`: what other collectors do to records on their way, as stages of ours.
 //!
-//! A translator of recipes: the steps keep their order, but the measures differ. There an expression is looked for anywhere in a label, here a label must
-//! match whole; there a condition may say "not", here it may not. So expressions are rewritten ([`within`], [`but`]) until both kitchens cook the same, and
-//! a step that cannot be written down so that it does the same is reported instead.
-//!
-//! Weakness: there are no lookarounds, so "does not contain" cannot be said of a line.
+//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`but`]); a step
+//! without an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be said of a line.
 
 pub(crate) mod lines;
 pub(crate) mod otel;

@@ -1,7 +1,6 @@
 //! Processors of OpenTelemetry's collector, which Alloy has under the same names.
 //!
-//! A clerk who takes over another office's standing orders: who gets a stamp, who loses one, who is sent away. Theirs are written on each record, ours on the
-//! cover of the file (the resource) and win over what stands in it; that is said once for each order, because for most it is all the same.
+//! They write attributes of records, ours write those of the resource and override the record's; the report notes this.
 
 use super::{Action, Tests, UNHIDDEN, but, exactly, ottl, percent, put, within};
 use crate::conversion::{Desk, Part};

@@ -1,7 +1,7 @@
-//! OTTL, the language of `filter` and `transform`, as far as it says plain things.
+//! The supported subset of OTTL, the language of `filter` and `transform`.
 //!
-//! A phrase book for a language that can say almost anything: `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set`, `delete_key` and `replace_pattern`. Whoever
-//! says more is not understood, and no sentence is half translated.
+//! `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set`, `delete_key` and `replace_pattern`. A statement is converted
+//! whole or reported.
 
 use super::{Tests, but, exactly, within};
 

@@ -1,7 +1,6 @@
 //! The selector of a `match` stage: `{app="shop", pod!~"web-.*"} |= "healthz"`.
 //!
-//! A doorman's list in Loki's language, rewritten in ours. Conditions that say "not" become the expression for everything else; of a line that is
-//! impossible, and such a selector is refused as a whole rather than applied without its negation.
+//! A negated label condition becomes the complementary expression. That is impossible for a line, so such a selector is refused whole.
 
 use super::{Tests, but, exactly, words};
 

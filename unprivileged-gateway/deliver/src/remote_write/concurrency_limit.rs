@@ -1,12 +1,8 @@
-//! How many requests are on the road at once.
+//! Adapts the number of concurrent requests, as TCP Vegas does.
 //!
-//! A bridge without traffic lights: as long as cars cross as fast as on an empty road, one more may drive on; when they begin to take
-//! longer, they stand in a queue on the other side and more cars only lengthen it. For each answer the time is compared with the best that
-//! a request of its size has seen; from the two follows how many of ours must be waiting over there (TCP Vegas). Few: one more. Many, or an
-//! error: fewer.
-//!
-//! Prometheus computes a number of shards from rates instead, and moves every series to another shard when it changes. Here a number is
-//! all that changes, so it can follow each answer. Weakness: a receiver that is always slow shows no best time; then there are a few too many.
+//! Each response time is compared with the best for a request of that size, which gives the number of requests queued at the receiver.
+//! Few raise the limit; many, or an error, lower it. No series is resharded when it changes. Limitation: an always slow receiver gets a
+//! few requests too many.
 
 use std::time::Duration;
 

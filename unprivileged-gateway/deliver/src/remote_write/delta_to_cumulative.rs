@@ -1,11 +1,8 @@
 //! Running sums of metrics that come as deltas, kept over restarts.
 //!
-//! A shopkeeper's day book: at the top of each page (a segment of the log) stands what the page before came to, so that after a fire only the
-//! last page has to be added up again. [`Sums`] holds the translator of one destination and follows the three rules that
-//! [`model::translate`] asks of whoever reads the log: each record once and in order, a checkpoint on the disk before the cursor enters a
-//! segment, and after a start everything from the newest checkpoint to the cursor once more, without sending it.
-//!
-//! Weakness: a checkpoint is written by the destination's own thread, which sends nothing meanwhile; it is some MiB at most.
+//! [`Sums`] holds the translator of one destination. Invariants: each record once and in order, a checkpoint on the disk before the
+//! cursor enters a segment, and after a start everything from the newest checkpoint to the cursor once more, without sending it.
+//! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile; it is some MiB at most.
 
 use model::Malformed;
 use model::envelope::Sidecar;

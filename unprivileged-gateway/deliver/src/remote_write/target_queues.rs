@@ -1,13 +1,7 @@
-//! What may go next.
+//! One queue for each target, from which requests are filled.
 //!
-//! A motorway with a lane for each target: cars of a lane stay behind each other, lanes do not wait for each other. A ferry ([`Load`]) takes
-//! cars off the front of any lanes whose last ferry is back. So the samples of a series arrive in order whatever the number of ferries, and
-//! a lane that is held up holds nobody else.
-//!
-//! No series has two samples in one load. A receiver that keeps the good part of a refused request can then be asked again piece by piece:
-//! what it has already is the newest of its series, and taken again in silence.
-//!
-//! Weakness: a load is looked for among the first [`HEADS_MAX`] lanes; a small part behind many large ones waits a little longer.
+//! Invariants: a target has at most one [`Load`] in flight, so its samples arrive in order and it delays no other. A load has at most
+//! one sample of a series, so a partly stored request can be retried in pieces. A load is filled from the first [`HEADS_MAX`] queues.
 
 use model::remote_write::Part;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};

@@ -1,11 +1,7 @@
-//! `gateway wal quarantine replay`: what destinations had refused goes to them once more.
+//! `gateway wal quarantine replay`: sends quarantined records again, oldest first and one request each.
 //!
-//! A clerk goes through the cupboard from the oldest piece on and takes each to the counter that would not have it. What is taken now is crossed
-//! off; what is refused again, or finds its counter closed, stays where it lies. Nothing is moved, so an end in the middle costs at most
-//! what was sent since the last note ([`NOTE_EVERY`]): that is sent again by the next round.
-//!
-//! Accounts do not change: the destination had quarantined these records, and that is still true. Weakness: one piece after another, each in
-//! a request of its own.
+//! Accepted ones are marked as resolved, others stay. Progress is persisted every [`NOTE_EVERY`], which bounds duplicates after an
+//! interruption. Ledgers do not change.
 
 use crate::replay_sender::{Again, Outcome};
 use bytes::Bytes;

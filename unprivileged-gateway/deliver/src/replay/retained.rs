@@ -1,11 +1,7 @@
-//! `gateway wal replay`: records that the log still holds go to one destination once more.
+//! `gateway wal replay`: sends retained records of a time range ([`Span`]) to one destination again, in WAL order.
 //!
-//! A librarian reads the old volumes aloud again for somebody whose notes have burnt. He begins at the volume in which the wanted hour lies
-//! ([`Span`]), passes over what is older, and reads in the order of the log to its end. When nobody listens any more he waits a while, then says up
-//! to which hour he came, so that the next reading can begin there.
-//!
-//! How far back it reaches is `storage.retain`'s business. Weakness: a backend that keeps what it has twice will have it twice: Loki knows a line
-//! that comes again, Tempo and Pyroscope do not.
+//! If the backend stays unavailable, the result names the time to continue from. `storage.retain` decides how far back it reaches. Loki
+//! discards duplicates; Tempo and Pyroscope store them.
 
 use crate::replay_sender::{Again, Given};
 use config::Config;

@@ -1,11 +1,7 @@
-//! From what the watches tell to scrape jobs on the board.
+//! Turns the events of the watches into scrape jobs.
 //!
-//! A newspaper's desk: reports come in at any time, the paper goes to press when the wires have been quiet for a moment, and never later
-//! than a few seconds after the first report. Nothing is printed before every correspondent has called once, since half a picture gives
-//! targets with half their labels. What has not changed is not set anew ([`Monitors`] and [`AnnotatedPods`] remember it), and an edition
-//! equal to the last one is not printed.
-//!
-//! Weakness: one desk. While jobs are made, reports wait; a press that takes long therefore rests nine times as long, so that it costs at
+//! Events are debounced for at most a few seconds. Nothing is published before every kind has been listed, since targets would lack
+//! labels. [`Monitors`] and [`AnnotatedPods`] reuse what has not changed. After a rebuild it pauses nine times as long, so it uses at
 //! most a tenth of a core.
 
 use super::secrets::{self, Vault};

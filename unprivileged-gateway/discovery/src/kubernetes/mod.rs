@@ -1,10 +1,7 @@
-//! The Kubernetes API, as far as a collector needs it: who runs where, and what is to be scraped.
+//! Watches the Kubernetes API for pods and for scrape targets.
 //!
-//! A town registrar with one clerk a register: each kind is watched once ([`watch`]), whoever needs it, and only the kinds that the
-//! configuration needs. Objects are cut down while they are read ([`wire`]) to what `pods::object` keeps. Pods go to enrichment at once; with
-//! everything else they go to [`job_publisher`], which makes scrape jobs of them. [`status`] shows how it goes; [`client`] knows the way there.
-//!
-//! Weakness: without the API nothing here works, and nothing else stops: targets stay as they were last known.
+//! Each needed kind is watched once ([`watch`]) and reduced while it is parsed ([`wire`]). Pods go to the pod index, and all objects to
+//! [`job_publisher`]. Without the API, targets stay as last known and other components continue.
 
 pub mod status;
 

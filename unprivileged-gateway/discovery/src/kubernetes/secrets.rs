@@ -1,10 +1,8 @@
-//! Keys of Secrets and ConfigMaps that monitors name: read when one is first asked for, and again while it is used.
+//! Fetches the keys of Secrets and ConfigMaps that monitors name, and rebuilds their jobs.
 //!
-//! A locksmith's order book: whoever makes a job asks here for a key; one that is not in the drawer is written down, fetched, and the
-//! job is made once more. Only the keys that somebody named are kept, not the whole object. They are read again at an interval instead
-//! of being watched: a watch needs the right to list, which for Secrets is the right to read them all; `get` can be granted by name.
-//!
-//! Weakness: a rotated key is noticed after the interval, not at once.
+//! Only the named keys are kept. They are read again at an interval instead of being watched: a watch needs the right to list, which
+//! for Secrets is the right to read them all; `get` can be granted by name. Limitation: a rotated key is noticed after the interval,
+//! not at once.
 
 use super::status::Trouble;
 use config::Secret;

@@ -1,8 +1,4 @@
-//! What is known about the API itself: is it there, which kinds are watched, what goes wrong.
-//!
-//! The board in a signal box: a lamp for the line, one for each track, and beside each lamp the last complaint in words. A lamp that
-//! changes is said once in the log; one that stays red is not said again. Weakness: it shows what the watches met, not what the server
-//! thinks of itself.
+//! The status of the Kubernetes API and of each watched kind. A change is logged once.
 
 use super::watch::News;
 use kube::runtime::watcher;

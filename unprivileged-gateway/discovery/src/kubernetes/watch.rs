@@ -1,12 +1,8 @@
-//! One watch of one kind, for everybody who needs it.
+//! The watch of one kind.
 //!
-//! A subscription to a gazette: first the whole back volume in instalments, then each issue as it appears. `kube`'s watcher does the
-//! reading: paged lists, bookmarks, going on after a broken connection, a new list after 410 Gone. Here the objects are compared with
-//! what is known, so that a pod of which only a timestamp changed is no news, and errors get their pause: short and growing while the
-//! server is away, long while it does not know the kind. A kind that appears later (its definition was installed) is found by the same
-//! list.
-//!
-//! Weakness: one page is held as text while it is read, some MiB; the API server is trusted not to send an endless one.
+//! `kube`'s watcher handles paging, bookmarks, reconnects and 410 Gone. Changes of fields that we do not keep cause no event. Retries
+//! back off while the server is away and are slow while it lacks the kind, so a kind that is installed later is found. The size of a
+//! page is not limited.
 
 use super::status::{Status, Trouble};
 use super::wire::{Arrived, Kind};

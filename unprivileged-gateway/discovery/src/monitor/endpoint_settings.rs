@@ -1,10 +1,7 @@
-//! How the targets of a monitor's endpoint are asked: times, limits, protocols, credentials.
+//! The scrape settings of a monitor's endpoint: times, limits, protocols, credentials.
 //!
-//! An order form read by a patient clerk: what is left open gets the house's usual, what cannot be is refused with the box's name, and a
-//! wish that cannot be met to the letter (a timeout longer than the interval) is met as far as it goes, and said.
-//!
-//! Weakness: a monitor may name files of this machine (`bearerTokenFile`, `caFile`), as those for the kubelet do; whoever may write
-//! monitors can then have the token in that file sent to a target of his choice, unless [`Secrets::file`] refuses.
+//! An invalid field is refused by name; a timeout above the interval is lowered with a warning. Limitation: a monitor may name local
+//! files (`bearerTokenFile`, `caFile`), so its author can have them sent to any target, unless [`Secrets::file`] refuses.
 
 use super::Secrets;
 use super::rules::written;

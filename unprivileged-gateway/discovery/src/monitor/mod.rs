@@ -1,7 +1,6 @@
 //! ServiceMonitor and PodMonitor: objects of the cluster in, scrape jobs out.
 //!
-//! A seating plan that is redone after every change and yet mostly copied: [`Monitors::jobs`] looks at everything each time and works
-//! only for what is new. In this order:
+//! [`Monitors::jobs`] visits all objects and recomputes only what has changed:
 //!
 //! 1. A monitor that is the same object as last time keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
 //! 2. The selector is held against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
@@ -10,9 +9,7 @@
 //!    written, the remaining rules run, and the result is remembered.
 //! 4. A job in which nothing changed is the same `Arc<Job>` as before, so that scrapers see at a glance that there is nothing to do.
 //!
-//! A changed pod thus costs the relabelling of its own targets, and a look at the others.
-//!
-//! Weakness: endpoints come in pieces (`EndpointSlice`, at most 100 by default), and one changed address makes its piece new.
+//! Limitation: endpoints come in pieces (`EndpointSlice`, at most 100 by default), and one changed address makes its piece new.
 
 mod endpoint_settings;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! As Prometheus finds them with the roles `endpoints` and `pod`: every address of a service with every port of it, ready or not; then
 //! ports that the pods behind it declare and the service does not have, which only `targetPort` can mean.
 //!
-//! Weakness: of a service with both IPv4 and IPv6 addresses one family is asked, that of its first pod; objects of kind `Endpoints`,
+//! Limitation: of a service with both IPv4 and IPv6 addresses one family is asked, that of its first pod; objects of kind `Endpoints`,
 //! which older collectors read, hold one family too.
 
 use super::rules::{self, Step};

@@ -1,9 +1,6 @@
-//! The command line of Alloy, understood as far as it has a meaning here.
+//! Accepts the flags of `alloy run`, so that a copied command line starts the gateway.
 //!
-//! A porter who takes a letter with the old address, delivers it, and says what to write next time. So a command line that was copied from Alloy's chart or
-//! unit starts this program; each flag is named with ours. What has no meaning here is said and left aside.
-//!
-//! Weakness: the file that Alloy's line names is in Alloy's language, which is not run but converted once (`gateway convert`).
+//! Each flag is logged with its replacement, or as ignored. The configuration file must have been converted (`gateway convert`).
 
 use config::{Finding, Given, Layer, Override};
 use std::ffi::OsString;

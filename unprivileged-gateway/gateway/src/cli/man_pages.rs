@@ -1,6 +1,4 @@
-//! What packages ship beside the program, made from the very definition of its command line.
-//!
-//! Weakness: a page says what a flag does, not when to use it; that is what `docs/` is for.
+//! Generates manual pages and shell completions from the definition of the command line.
 
 use super::{Cli, Exit};
 use clap::CommandFactory;

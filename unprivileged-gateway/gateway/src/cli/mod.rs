@@ -1,8 +1,6 @@
-//! The command line: words in, one [`Invocation`] out.
+//! Parses the command line into an [`Invocation`].
 //!
-//! Like a reception desk: it understands what is wanted and sends everybody to whoever does the work; what can be answered from the book
-//! on the desk (`check`, `config`) is answered by [`config_commands`]. Every flag has a variable, `BULKHEAD_` and the flag's name; a flag wins over its variable, both over the
-//! files. Weakness: variables are read by the parser from the process, so a test of them needs a process.
+//! Every flag has a variable, `BULKHEAD_` and the flag's name; a flag wins over its variable, both over the files.
 
 mod alloy;
 mod config_commands;

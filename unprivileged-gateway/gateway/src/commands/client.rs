@@ -1,8 +1,7 @@
-//! A telephone to the gateway that holds the folder: one call a question, over HTTP/1.1 on port 12345.
+//! The commands' HTTP client for the running gateway at `http.listen`.
 //!
-//! The number is `http.listen`, the password whatever `http.auth` asks for (the token file beside the log, unless something else is
-//! configured). With `http.tls` the voice must be the one of `http.tls.cert_file`: that very certificate, not merely one that some
-//! authority signed. Weakness: with `auth: mtls` there is no client certificate to show, so that door stays closed to us.
+//! It authenticates as `http.auth` demands, by default with the token file. With `http.tls` it accepts exactly the certificate of
+//! `cert_file`. Limitation: it has no client certificate for `auth: mtls`.
 
 use admin::TOKEN_FILE;
 use config::{Auth, Config, Secret};

@@ -1,8 +1,7 @@
-//! `gateway demo`: a small shop that does not exist, speaking real OTLP over HTTP.
+//! `gateway demo`: sends the OTLP of a simulated shop over HTTP.
 //!
-//! Image: a shop window with three dolls. `frontend` calls `cart`, which calls `payment`; some payments are slow, a few fail, and each
-//! call leaves spans and log lines that carry its trace id. Numbers come from a seeded generator, so two runs look alike.
-//! It is an ordinary client: what it sends goes through the same door as everybody's.
+//! `frontend` calls `cart`, which calls `payment`; some payments are slow, a few fail, and each call leaves spans and log lines that
+//! carry its trace id. Numbers come from a seeded generator, so two runs look alike.
 
 use anyhow::{Context, bail};
 use config::ClientTls;

@@ -1,4 +1,6 @@
-//! TODO
+//! The commands of `gateway` other than `run`, one module each.
+//!
+//! [`client`] talks to a running gateway; [`text`] formats tables.
 
 pub mod client;
 pub mod cluster;

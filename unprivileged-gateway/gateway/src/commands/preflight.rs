@@ -1,9 +1,6 @@
-//! Whether the world outside agrees with the configuration: folders, files, backends.
+//! The online part of `gateway check`: storage, credential files, the probe socket, and a TCP handshake with each backend.
 //!
-//! Like knocking at each door on the street before moving in: is the cellar dry (storage), do the keys exist (credential and
-//! certificate files), does anybody open (one TCP handshake a backend; the probe's socket is only looked at). All doors are knocked
-//! at once, so the wait is that of the slowest. Weakness: a handshake proves an open port, not the right server behind it; and
-//! nothing is reserved by asking.
+//! The checks run concurrently. A handshake proves an open port, not the right server.
 
 use config::check::host_and_port;
 use config::secret::read_file;

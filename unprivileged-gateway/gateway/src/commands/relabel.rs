@@ -1,10 +1,7 @@
 //! `gateway relabel`: what a list of rules makes of a label set, rule by rule.
 //!
-//! A train line with a stop after every rule: one gets off, looks at the labels, and sees which rule it was that put them so, or dropped
-//! them. The rules are read and applied by the very code that relabels targets and series.
-//!
-//! Weakness: what surrounds the rules there (labels set beforehand, `__` labels removed at the end) is not played here; give the labels
-//! that a target has, as `/api/v1/targets` lists them.
+//! It uses the gateway's own relabelling. Default labels are not set and `__` labels are not removed: pass the labels that
+//! `/api/v1/targets` lists.
 
 use crate::cli::{Exit, Format};
 use config::{Findings, read_rules};

@@ -1,8 +1,6 @@
-//! `gateway support`: everything that somebody who helps will ask for, in one file, and nothing that he may not see.
+//! `gateway support`: collects the running gateway's state ([`PAGES`]) in one archive.
 //!
-//! A patient's folder for the next doctor: the running gateway is asked page by page ([`PAGES`]), the folder's first sheet lists what lies
-//! in it, and every sheet is held against the list of known secrets before it goes in. Weakness: log lines and labels of other people's
-//! records are not in it, but names of hosts, pods and files are; read it before you send it on.
+//! Every file is checked against the known secrets. The archive holds no records, but names of hosts, pods and files.
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, Trouble};

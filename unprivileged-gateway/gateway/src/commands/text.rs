@@ -1,8 +1,6 @@
-//! The answers in words and tables, for a person at a terminal.
+//! Formats tables, sizes and ages for a terminal.
 //!
-//! A printed form: columns as wide as their widest entry, numbers to the right, sizes and ages in units a person thinks in. What
-//! others wrote (a backend's words, labels) is shown without control characters, so that it cannot repaint the terminal. Weakness:
-//! wide characters count as one column.
+//! Control characters in untrusted text are removed. Limitation: wide characters count as one column.
 
 use serde_json::Value;
 use std::io::{self, Write};

@@ -1,8 +1,7 @@
-//! What can be started anew alone, and what of the configuration it may see.
+//! The components that a reload can restart alone.
 //!
-//! Each cook gets a copy of the page with his dishes and no other. So the question "must he begin anew?" is answered by comparing pages, and
-//! nobody can depend on a line that the comparison forgets. Weakness: who adds a reader of the configuration must give it its lines in
-//! [`Part::slice`], or it finds defaults there.
+//! Each gets only its slice of the configuration and is restarted when that differs, so it cannot depend on a setting that the
+//! comparison omits. A new setting must be added in [`Part::slice`], or the component sees its default.
 
 use config::{Config, Logs, OutTls, Profiles, Scrape};
 use model::signal::Signal;

@@ -1,8 +1,7 @@
 //! Whether a file of the configuration has changed.
 //!
-//! A look at the clock tower instead of a bell in every room: files are looked at every two seconds, through all links, so an editor that
-//! writes a new file, a ConfigMap whose folder is swapped and a network disk count alike. What has just changed is looked at once more
-//! before it is read: nobody saves a file in one stroke. Weakness: a change waits up to two looks.
+//! Files are polled every two seconds through all links, which covers editors, ConfigMaps and network disks. A change counts when a
+//! second poll finds the file unchanged.
 
 use config::Request;
 use net::tls::Stamp;

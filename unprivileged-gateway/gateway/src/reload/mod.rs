@@ -1,11 +1,7 @@
-//! The configuration, changed while everything runs.
+//! Reloads the configuration on SIGHUP, POST `/-/reload`, or a change of a file ([`files`]), one reload at a time.
 //!
-//! A theatre that changes the play between two acts. The new script is read in the office first (`config::load`); one with mistakes
-//! goes back to its author, with all of them marked, and the old play goes on. Then the [`supervisor`] changes only the scenes that differ. What is
-//! part of the house itself ([`restart_only`]) waits for the next morning, and a note at the door says what.
-//!
-//! Three ways to ask: SIGHUP, POST `/-/reload`, and a change of a file ([`files`]). One reload at a time, whoever asked.
-//! Weakness: what a part does between its end and its new beginning lies in the log for that moment, and leaves a little later.
+//! An invalid configuration changes nothing. Otherwise the [`supervisor`] restarts the components that differ. Settings in
+//! [`restart_only`] keep their values and are reported.
 
 mod component;
 mod files;

@@ -1,7 +1,6 @@
-//! What only a restart can change, and what the running gateway does with it meanwhile.
+//! Settings that only a restart changes. A reload keeps their old values and lists them.
 //!
-//! The walls of the house: whoever draws a plan with other walls gets the new furniture at once, the old walls, and a list of them.
-//! Weakness: what is left as it was may not fit what is new; where that would be unsafe, both are left ([`keep`]).
+//! Where a new setting would be unsafe with a kept one, it is kept too ([`keep`]).
 
 use config::Config;
 

@@ -1,10 +1,7 @@
-//! Everybody at work, by the page of the configuration that they were given.
+//! Starts, restarts and stops the components.
 //!
-//! A foreman with a list: who works, from which page. With a new plan he first asks whether each new job can be done at all (keys that open,
-//! addresses that are free); then he sends home whoever has another page now, writes the new names into the log's register, and lets the new
-//! ones begin. Whoever's page is the same does not look up from his work.
-//!
-//! Weakness: a destination that is changed breaks off its request under way and sends it again: twice at the backend, never less than once.
+//! A reload first checks that every new component can start, then stops the changed ones, registers the destinations in the WALs, and
+//! starts the new ones. A restarted destination repeats its request in flight.
 
 use super::component::{Part, certificates};
 use crate::status::Status;

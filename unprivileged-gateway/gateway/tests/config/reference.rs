@@ -1,7 +1,4 @@
-//! The reference in docs/ against the types: schema, tables and examples.
-//!
-//! Like a proof-reader with the manuscript beside the print: what the types say is written out again and held against what is
-//! committed. `BULKHEAD_REGENERATE=1` writes it instead. The weakness: prose between the tables is nobody's but the reader's.
+//! Compares the schema, tables and examples in `docs/` with the types. `BULKHEAD_REGENERATE=1` rewrites them.
 
 use super::{Test, load_texts};
 use gateway::cli;

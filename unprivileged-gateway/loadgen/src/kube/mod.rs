@@ -1,11 +1,10 @@
-//! A Kubernetes API server for tests: list, watch and write over loopback HTTP, and it can be as unpleasant as a real one.
+//! A Kubernetes API server for tests, over loopback HTTP.
 //!
-//! A stage village: every house has a front and nothing behind it. Objects are kept as they were written ([`store`]), lists come in
-//! pages, watches go on from a resource version ([`serve`]), selectors choose ([`select`]); no controller acts on anything, so a pod
-//! runs only if its `status` says so. On request it forgets its history (410 Gone), hangs up, stalls, fails or forbids a kind.
-//! Custom resources are served once their CustomResourceDefinition has been applied, and no longer than it stays.
-//!
-//! Weakness: it checks neither schemas nor rights, and knows only the selectors and verbs that a collector and its tests use.
+//! Objects are kept as they were written ([`store`]), lists come in pages, watches go on from a resource version ([`serve`]), selectors
+//! choose ([`select`]); no controller acts on anything, so a pod runs only if its `status` says so. On request it forgets its history
+//! (410 Gone), hangs up, stalls, fails or forbids a kind. Custom resources are served once their CustomResourceDefinition has been
+//! applied, and no longer than it stays. Limitation: it checks neither schemas nor rights, and knows only the selectors and verbs that
+//! a collector and its tests use.
 
 pub mod generate;
 pub mod select;

@@ -1,6 +1,6 @@
 //! Bodies opened: decompressed within a limit, then walked for records.
 //!
-//! Loki pushes and OTLP exports become the same thing here: records with a text in which the number is looked for. Weakness: the
+//! Loki pushes and OTLP exports become the same thing here: records with a text in which the number is looked for. Limitation: the
 //! walk of a Loki push is complete for what Loki reads (labels, timestamp, line, metadata) and blind for everything else.
 
 use super::fault::Faults;

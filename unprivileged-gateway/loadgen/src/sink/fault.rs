@@ -1,7 +1,7 @@
-//! A switchboard of misfortunes: what a backend may do instead of its duty.
+//! Faults that the sink can simulate.
 //!
-//! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it by itself. Ratios are
-//! counted, not rolled, so that a run can be repeated. Weakness: no two faults at once.
+//! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it by itself. Ratios are counted,
+//! not rolled, so that a run can be repeated.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Mutex;

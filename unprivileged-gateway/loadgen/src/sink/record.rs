@@ -1,8 +1,6 @@
-//! The sink's ledger: what really arrived, counted where it arrived.
+//! Records what arrived at the sink, by protocol, sender and sequence number.
 //!
-//! Every record carries `(sender, sequence)`; the ledger ticks it in that sender's register and never trusts a client's count.
-//! Lanes are kept apart, because two destinations may each receive every record. Weakness: senders are bounded at
-//! [`SENDERS_MAX`], later ones are only counted.
+//! Limitation: senders are bounded at [`SENDERS_MAX`], later ones are only counted.
 
 use super::profile::Profiles;
 use crate::sequence_set::{Budget, Presence};

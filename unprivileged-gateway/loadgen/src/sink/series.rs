@@ -1,8 +1,7 @@
-//! A receiver of Prometheus remote write that remembers every sample, and is as strict as the one it plays.
+//! A remote-write receiver that remembers every sample and detects conflicting ones.
 //!
-//! Like a time clock that keeps all cards: each series has a card, each sample is a stamp on it, and a stamp that says something else about a
-//! moment already stamped is a conflict. [`Order`] decides what happens to stamps that come late: Prometheus' 1.0 receiver throws the whole
-//! request back, Mimir keeps the good ones and complains. Weakness: series are told apart by a hash of 64 bits; labels themselves are not kept.
+//! [`Order`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are told apart
+//! by a hash of 64 bits; labels themselves are not kept.
 
 use crate::wire::{Fields, Malformed, Value, messages};
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Bodies that look like an exporter's, made for next to nothing.
 //!
-//! A printed form with blanks: names and labels are written once for all targets, and a request fills in the numbers. Two of three series
-//! are counters that move at a pace of their own, as in real exporters some stand still. Weakness: all targets have the same series, so
-//! what a scraper shares between targets it shares fully.
+//! Names and labels are written once for all targets, and a request fills in the numbers. Two of three series are counters that move at
+//! a pace of their own, as in real exporters some stand still. Limitation: all targets have the same series, so what a scraper shares
+//! between targets it shares fully.
 
 use std::fmt::Write as _;
 

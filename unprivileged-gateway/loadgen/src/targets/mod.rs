@@ -1,10 +1,7 @@
 //! Thousands of scrape targets in one process, each with an address of its own.
 //!
-//! A street of façades: one listener on the loopback device answers for all of 127.0.0.0/8, and the house number (the address that was
-//! dialled) says who answers. Scrapers open a connection to every target, as in real life. [`generated`] targets move their counters,
-//! [`script`]ed ones play recorded answers. Who came when is written down, so that lateness is judged from outside the scraper.
-//!
-//! Weakness: Linux only, because elsewhere 127.0.0.2 does not exist.
+//! One listener serves all of 127.0.0.0/8 (Linux only), and the dialled address selects the target: [`generated`] or from a [`script`].
+//! Requests are recorded, so lateness is measured outside the scraper.
 
 pub mod generated;
 pub mod script;

@@ -1,7 +1,7 @@
-//! The visitors' book: which scraper came to which target, and when.
+//! Records which scraper requested which target, and when.
 //!
 //! Lateness needs no knowledge of the scraper's plan: it comes at the same moment of every interval, so whatever is later than the earliest
-//! moment seen is late. Weakness: a scraper that is always late by the same time looks punctual.
+//! moment seen is late. Limitation: a scraper that is always late by the same time looks punctual.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};

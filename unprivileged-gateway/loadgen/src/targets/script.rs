@@ -14,7 +14,7 @@
 //!
 //! Words: a status; `text`, `openmetrics` or `type=REST OF THE LINE` for the content type (without one there is none); `gzip`; `delay=NUMBERms`;
 //! `base64` for a body that is no text. `<+1500ms>` becomes a time after the start of the process, in the unit of the format. Each scraper
-//! (told by its user agent) sees the scenes in order, and the last one again and again. Weakness: one scraper must ask in turn.
+//! (told by its user agent) sees the scenes in order, and the last one again and again. Limitation: one scraper must ask in turn.
 
 use crate::wire::base64_decode;
 use bytes::Bytes;

@@ -1,14 +1,13 @@
-//! Chunks in, whole lines out: what a file's bytes say once they lie in a row.
+//! Joins chunks into whole lines.
 //!
-//! A mosaic layer with a small tray. Stones come in boxes; most lines are whole within one box and never touch the tray. What
-//! begins in one box and ends in another waits in the tray: at most [`OPEN_NS`] of receive time, at most [`OPEN_FRAMES`]
-//! frames, at most so many bytes, the oldest leaving first. A container's piece tagged `P` waits in the same way for its `F`,
-//! each of its two outputs on its own, across a rotation too.
+//! An unfinished line is buffered for at most [`OPEN_NS`] of receive time, at most [`OPEN_FRAMES`] frames, at most so many bytes, the
+//! oldest leaving first. A container's piece tagged `P` waits in the same way for its `F`, each of its two outputs on its own, across a
+//! rotation too.
 //!
 //! Nothing here knows a clock: time passes when a frame says so ([`Joiner::pass`]), so the same frames give the same lines
 //! whenever they are read. Frames that other gateways held for a while tell the time of back then: it passes for their own
 //! lines only. Whoever reads on after a stop must begin at [`Joiner::needs`], not at the frame behind the last.
-//! Weakness: a line that was closed unfinished comes out in pieces, and a reader that begins in the middle of an endless one
+//! Limitation: a line that was closed unfinished comes out in pieces, and a reader that begins in the middle of an endless one
 //! cuts it elsewhere.
 
 use super::Source;

@@ -1,10 +1,10 @@
 //! Protobuf expositions: `io.prometheus.client.MetricFamily` behind `MetricFamily`, each after its length.
 //!
-//! A parcel of parcels, opened one layer at a time and only as far as asked: [`families`] cuts the body into families, [`Family::metrics`]
-//! a family into metrics, [`Metric::read`] lays out one of them in lists that are used again for the next. Nothing is copied but numbers.
+//! [`families`] cuts the body into families, [`Family::metrics`] a family into metrics, [`Metric::read`] lays out one of them in lists
+//! that are used again for the next. Nothing is copied but numbers.
 //!
 //! Only this form carries native histograms, and beside each value the time at which counting began. A histogram that has both kinds of
-//! buckets is read as both. Weakness: a wrong length is noticed at the family it breaks, not at the field.
+//! buckets is read as both. Limitation: a wrong length is noticed at the family it breaks, not at the field.
 
 use super::{Fault, number, plain_name};
 use crate::series::{Count, Histogram, Reset, Type, deltas, double, doubles, span, unzigzag, varint};

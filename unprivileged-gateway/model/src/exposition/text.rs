@@ -1,11 +1,10 @@
 //! Text expositions, line by line: Prometheus' format (0.0.4, 1.0.0) and OpenMetrics (0.0.1, 1.0.0).
 //!
-//! A proof-reader with two rule books. The older book is generous with blanks, comments and commas; the younger counts every space and
-//! wants `# EOF` at the end. [`Lines::line`] reads a line by the book. [`Lines::expected`] is for a reader who knows what comes next: he
-//! lays his card beside the line, and if it matches, only the number behind it is read. The card was read by the book once, so its
-//! match is a legal series. Verdicts are those of Prometheus' own readers (table in `tests/expositions.txt`).
+//! [`Lines::line`] parses a line fully; OpenMetrics is stricter about blanks and needs `# EOF`. [`Lines::expected`] compares it with a
+//! series that was parsed before, and then reads only the value. Verdicts are those of Prometheus' own readers (table in
+//! `tests/expositions.txt`).
 //!
-//! Weakness: a series is given as it is written, so `a{b="1",c="2"}` and `a{c="2",b="1"}` look like two until their labels are read.
+//! Limitation: a series is given as it is written, so `a{b="1",c="2"}` and `a{c="2",b="1"}` look like two until their labels are read.
 
 mod comment;
 

@@ -1,14 +1,13 @@
 //! One log record to one entry, in one forward pass. This is the hottest function of the gateway.
 //!
-//! A translator who speaks while listening: fields go out in the order in which they come in, and only the few whose place
-//! is elsewhere (times, severity, ids) are remembered as slices. What all records of a scope share is rendered before and
-//! copied. Nothing is owned, and nothing is allocated but the output.
+//! Fields go out in the order in which they come in, and only the few whose place is elsewhere (times, severity, ids) are remembered as
+//! slices. What all records of a scope share is rendered before and copied. Nothing is owned, and nothing is allocated but the output.
 //!
 //! ```text
 //! Entry { timestamp = 1 { seconds = 1, nanos = 2 }, line = 2, structuredMetadata = 3 { name = 1, value = 2 } }
 //! ```
 //!
-//! The weakness: a record in which something appears twice cannot be put right while it streams by; it is given up
+//! Limitation: a record in which something appears twice cannot be put right while it streams by; it is given up
 //! ([`Odd::Twice`]) and [`super::duplicate_fields`] does it again, slowly.
 
 use super::Limits;

@@ -2,7 +2,7 @@
 //!
 //! Three levels feed it, resource, scope and record, and the stronger level wins a name. Names are compared by hash while
 //! records stream past: a level's names are a [`Names`] (a bitmap that answers nearly always, and the hashes behind it).
-//! A hit sends the record to the slow path, which compares for real. The weakness: an application that sets the same name
+//! A hit sends the record to the slow path, which compares for real. Limitation: an application that sets the same name
 //! on resource and record pays the slow path for every record.
 
 use super::label::{clean, metadata_name};

@@ -1,13 +1,10 @@
 //! OTLP log requests in, Loki pushes out, and no struct in between.
 //!
-//! A typesetter at a conveyor belt: lines come by as bytes, are set in the form of the newspaper they go to, and a page is
-//! pressed as soon as it is full. Nothing on the belt is picked up twice, and no page waits unpressed.
-//!
 //! [`Encoder::add`] walks a request forward (`entry.rs`), with what belongs to a resource rendered once (`resource.rs`) and
 //! each stream compressed while it fills (`stream.rs`); [`Encoder::finish`] lays the streams side by side, sharded by label
 //! set. The output is a function of the input alone: not of time, not of what was seen before, not of the cache.
 //!
-//! Weakness: a record can become much larger than it was, since its resource goes out with each of them. So a push is
+//! Limitation: a record can become much larger than it was, since its resource goes out with each of them. So a push is
 //! bounded by what it has become, not by what went in: use [`Encoder::add_from`].
 
 pub mod push_response;

@@ -5,7 +5,7 @@
 //! a hash is a hint. What the gateway knew at receipt is part of the key: the same bytes from two pods are two streams.
 //!
 //! Memory is bounded by bytes, in two generations: what was not asked for while one filled goes when the next is full.
-//! The weakness: a sender that puts a fresh id into every resource makes the cache useless, though never large.
+//! Limitation: a sender that puts a fresh id into every resource makes the cache useless, though never large.
 
 use super::label::Labels;
 use super::metadata::{Level, lone_string};

@@ -4,7 +4,7 @@
 //! and in the collector's string form), lists and maps are compact JSON with sorted keys. The walk follows the nesting of
 //! the input, which [`crate::otlp::check`] bounds, and stops early once more has been written than anybody will keep.
 //!
-//! The weakness: protobuf allows a singular field to appear twice, and then the two are merged. No encoder does it; here
+//! Limitation: protobuf allows a singular field to appear twice, and then the two are merged. No encoder does it; here
 //! it is only noticed ([`Odd::Twice`]) and the caller takes the slow path, which merges first.
 
 use crate::wire::{Fault, Fields, NESTING_MAX, Value};

@@ -1,11 +1,7 @@
-//! What a profile that counts from the start of its process says of the time since the last one.
+//! Turns cumulative profiles into differences.
 //!
-//! A meter reader's notebook: one line a tap (a stack with its labels), and on it what the meter showed last time. What is written on the
-//! bill is the difference. Lines are hashes in order, twenty-four bytes each, so that the notebook of a large program is some hundred
-//! KiB. When the whole house's meters together show less than last time, they were exchanged: the process has begun anew, and everything
-//! they show is new.
-//!
-//! Weakness: after a start of ours the first profile has nothing to be compared with, so one interval is not billed.
+//! The last values are kept by the hash of stack and labels, 24 bytes each. A lower total means that the process has restarted, and all
+//! values count as new. The first profile after a start of the gateway has no difference.
 
 use super::{Foreign, Limits, bad};
 use crate::Malformed;

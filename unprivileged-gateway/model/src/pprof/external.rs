@@ -1,12 +1,10 @@
-//! Profiles that others made: taken apart just far enough to write parts of them anew.
+//! Splits and filters the profiles of other programs.
 //!
-//! A library moves house a van at a time: a box of books (samples) takes along the shelf marks, catalogue cards and names that its own
-//! books refer to, renumbered for the new place, and nothing else. So a profile that a backend would refuse for its size becomes several
-//! that it takes, and one of which little is left (see [`super::Before`]) becomes small.
+//! Each part holds only the locations, functions and strings that its samples refer to, renumbered.
 //!
 //! Everything that the form has comes along: mappings, inlined lines, labels, comments. The first mapping is in every part, because
 //! readers take it for the program itself.
-//! Weakness: a single sample that is larger than the limit makes a part that is.
+//! Limitation: a single sample that is larger than the limit makes a part that is.
 
 use super::{Limits, bad, fault, repeated};
 use crate::Malformed;

@@ -1,7 +1,6 @@
-//! Attributes where they lie: lists of `KeyValue`s under some number of a message.
+//! Reads and rewrites encoded lists of `KeyValue`s.
 //!
-//! Luggage labels that are read and rewritten without unpacking. Values are compared as the text that a person would see. Weakness: an
-//! attribute that stands twice is met twice; whoever looks for one takes the first, whoever changes one changes both.
+//! Values are compared as text. Of a repeated attribute the first is read and all are changed.
 
 use super::edit::{Change, Failed, all, edit};
 use crate::attributes::put;

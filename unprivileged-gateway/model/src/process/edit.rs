@@ -1,8 +1,7 @@
-//! Changing a message without taking it apart.
+//! Edits a protobuf message without decoding it.
 //!
-//! A film editor's table: the reel runs by, and only where a cut is made is anything spliced. [`edit`] asks about each field; what is kept
-//! is copied in long stretches, and a message in which everything was kept is not copied at all. Weakness: a change deep inside is copied
-//! once for each message around it.
+//! [`edit`] asks about each field; what is kept is copied in long stretches, and a message in which everything was kept is not copied
+//! at all. Limitation: a change deep inside is copied once for each message around it.
 
 use crate::loki::value::Odd;
 use crate::wire::{Fault, Fields, Value, put_bytes};

@@ -1,8 +1,6 @@
-//! What a stage may look at, by the name that people give it.
+//! The fields that a stage can match: `line`, `name`, `level`, or any attribute or label.
 //!
-//! A form with three printed boxes (`line`, `name`, `level`) and a blank for anything else: an attribute or a label. Kubernetes' names
-//! are written in two ways, as labels and as attributes; either finds both. Weakness: a field that is not there reads as the empty text,
-//! so an expression that matches nothing at all matches what is missing.
+//! Kubernetes' names are written in two ways, as labels and as attributes; either finds both. A missing field is the empty text.
 
 use super::Over;
 use crate::relabel::{Budget, Pattern, Search};

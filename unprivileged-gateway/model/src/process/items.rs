@@ -1,8 +1,7 @@
 //! The records of one resource, one after the other.
 //!
-//! A clerk who turns the sheets of a folder and holds each up with the folder's own headings. Log records and spans lie flat in their
-//! scope; data points lie one floor deeper, within a metric that may say twice what it is, of which only the last counts. Weakness: a
-//! resource or scope that is there twice is read by its last.
+//! Log records and spans are children of their scope, data points of a metric. Of a repeated resource, scope or data field the last
+//! counts.
 
 use super::Over;
 use super::attributes::{get, text_of};

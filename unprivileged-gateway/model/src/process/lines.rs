@@ -1,14 +1,10 @@
-//! Bytes of log files on their way through the stages.
+//! Applies the stages to chunks of log files.
 //!
-//! A proof-reader with the galley in front of him: he strikes out whole lines and blacks out words, and the margin still says from where
-//! to where in the book the galley went ([`crate::envelope::FileRef::len`]). What he writes on the heading ([`Passed::labels`]) is for
-//! all lines of the galley.
+//! A changed chunk keeps its range in the file ([`crate::envelope::FileRef::len`]); [`Passed::labels`] apply to all its lines. Partial
+//! records (`P`) are matched as one line and written back as the same number of records. Where a chunk ends within a line, the decision
+//! to keep or drop it holds for the rest ([`Open`]).
 //!
-//! A container's long line comes in pieces tagged `P`; they are read as one line, and what is put in its place is laid back into as many
-//! pieces, so that the number of records stays what it was. Where a galley ends within a line, what was decided of its beginning holds
-//! for the rest ([`Open`]): a line that has fallen falls as a whole, and one whose beginning is written down is not dropped any more.
-//!
-//! Weakness: of such a line each part is read by itself, so a secret that lies exactly across the border of two galleys is not seen.
+//! Limitation: a secret that spans two chunks is not redacted.
 
 use super::edit::Failed;
 use super::field::Field;

@@ -1,13 +1,11 @@
-//! What an operator wants done to records before they are written down: dropped, blacked out, named differently.
+//! The stages of `process`: drop, redact, sample and rename records before they are appended.
 //!
-//! A sorting table in front of the archive. Every sheet passes the same few people in the same order; each looks for what concerns him
-//! and either lets it by, blacks out a word, changes the heading or lets it fall into his own bin, where it is counted. What nobody
-//! touches is not copied: a request comes out as the very bytes that went in, unless something in it had to change.
+//! Stages run in order and count their drops. An unchanged request is not copied.
 //!
 //! [`Chain::new`] compiles the stages or says all that is wrong with them; [`otlp`], [`lines`] and [`series`] send the three forms of
 //! records through. Pure: the same bytes and the same stages give the same bytes, on every node.
 //!
-//! Weakness: each stage walks the request anew, so ten stages cost ten walks.
+//! Limitation: each stage walks the request anew, so ten stages cost ten walks.
 
 mod attributes;
 mod check;

@@ -1,11 +1,7 @@
-//! OTLP requests on their way through the stages.
+//! Applies the stages to OTLP requests.
 //!
-//! Folders within folders: a request holds resources, a resource scopes, a scope records. A stage that lets records fall lifts them out
-//! of their scope, and an emptied folder goes with its last sheet. One that writes on the folder itself (`set`, `delete`, `rename`) must
-//! not speak for sheets that it was not meant for: then the folder is divided in two first, one for those it is meant for.
-//!
-//! What was known of a resource at receipt (the names of its pod) lies beside the request in a [`Table`], is changed with it, and goes
-//! where its resource goes. Weakness: in a divided resource the order of records between the halves is lost; their times tell it.
+//! Emptied scopes and resources are removed. A resource is split first where `set`, `delete` or `rename` applies to only some of its
+//! records; their order across the halves is lost. The pod metadata in the [`Table`] follows its resource.
 
 use super::attributes::{self, Fate};
 use super::edit::{Change, Failed, edit, edit_each, last};

@@ -1,8 +1,6 @@
-//! Something else in the place of what nobody may read.
+//! Replaces matched text with a fixed text or a hash.
 //!
-//! A censor's pen: the line stays, the word is black. With [`With::Hash`] the same word is always the same blot, so that one can still
-//! count how many different ones there are. Weakness: an expression that does not match leaves the secret where it is, and nobody can
-//! tell; `gateway check` can say whether an expression is sound, not whether it is the right one.
+//! With [`With::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
 
 use super::attributes::{any_text, text_of};
 use super::edit::{Change, Failed, edit, edit_each};

@@ -1,7 +1,6 @@
-//! Scraped series on their way through the stages.
+//! Applies the stages to the labels of scraped series; samples are copied.
 //!
-//! Name tags at a door: only the tag of a series is read and rewritten, its samples are carried past unopened. Weakness: two series whose
-//! tags become the same are one to the receiver, and their samples quarrel.
+//! Limitation: series whose labels become equal conflict at the receiver.
 
 use super::edit::{Change, Failed, all, edit};
 use super::field::Field;

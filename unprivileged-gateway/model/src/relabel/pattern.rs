@@ -1,9 +1,9 @@
 //! An expression that must match a whole text.
 //!
-//! Most keys in a bunch open simple locks: a list of words, or a word with something before or behind it. Such an expression is told by
-//! its letters and never meets the locksmith; all others are translated ([`re2`](super::re2)) and compiled, for time linear in the text.
+//! Lists of words, prefixes and suffixes are matched directly; all others are translated ([`re2`](super::re2)) and compiled, for time
+//! linear in the text.
 //!
-//! Weakness: what is compiled cannot be weighed, only refused above a limit. So it is tried with small limits first, and the smallest
+//! Limitation: what is compiled cannot be weighed, only refused above a limit. So it is tried with small limits first, and the smallest
 //! that it fits is taken off the [`Budget`] of its list.
 
 use super::re2;

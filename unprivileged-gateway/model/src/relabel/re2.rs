@@ -1,14 +1,13 @@
-//! Expressions as Go and RE2 read them, written down again so that the crate `regex` reads the same.
+//! Translates expressions of Go and RE2 for the crate `regex`.
 //!
-//! A court interpreter between two dialects: nearly every word is the same, and the few that are not are where innocent people end up
-//! convicted. One pass over the text; whatever means the same is copied, the rest is spelled out:
+//! One pass over the text; whatever means the same is copied, the rest is spelled out:
 //!
 //! - `\d \w \s \b` and `[[:alpha:]]` know ASCII only, and `\s` has no vertical tab.
 //! - `[a&&b]`, `[[a]`, `[a--b]` have no set operations: all characters stand for themselves.
 //! - `\Q...\E`, octal `\077`, `a{,5}` (plain text), `(?)`, `(?ii)` are taken, as are group names that begin with a digit.
 //! - `a**`, `a{1001}` and `(a{100}){11}` are refused.
 //!
-//! Weakness: an expression must be whole by itself. Prometheus would take `a)|(b`, because it puts it between brackets first, and would
+//! Limitation: an expression must be whole by itself. Prometheus would take `a)|(b`, because it puts it between brackets first, and would
 //! then match half of it without anchors.
 
 use std::fmt::Write;

@@ -1,7 +1,4 @@
-//! Taking a part apart again, to find the one series that a receiver does not want.
-//!
-//! Looking for the bad apple by weighing half the basket: [`Part::halves`] gives two parts that hold the series of one, in order. Only
-//! refused parts come here, so it costs nothing on a good day. Weakness: it needs the part uncompressed, once a halving.
+//! Splits a rejected part in halves ([`Part::halves`]), keeping the order, to find the series that a receiver rejects.
 
 use super::{Part, Protocol, Tally, put_label, text};
 use crate::snappy::Snappy;

@@ -1,12 +1,10 @@
 //! One scraped body becomes one record of the log.
 //!
-//! A ticket inspector on a commuter train who knows his passengers: the same faces in the same seats every morning, so a glance is
-//! enough, and only a new face has to show its papers. [`Memory`] holds the series of a target in the order of its last body
-//! (`shelf.rs`). While the next body repeats that order, a series costs one hash, a copy of its labels and the number behind it. A face
-//! that is new is read by the book, joined with the target's labels, relabelled and remembered (`labels.rs`); one that is missing gets
-//! a staleness marker. Meaning and verdicts are Prometheus': a scrape is whole or it is none.
+//! [`Memory`] holds a target's series in the order of its last body. While the next body repeats that order, a series costs one hash, a
+//! copy of its labels and the number behind it. A new series is parsed, relabelled and cached; a missing one gets a staleness marker.
+//! As in Prometheus, a scrape succeeds or fails as a whole.
 //!
-//! Weakness: a target that shuffles its series at every scrape is looked up through a table that has to be built anew each time,
+//! Limitation: a target that shuffles its series at every scrape is looked up through a table that has to be built anew each time,
 //! which costs about three times as much.
 
 mod frames;

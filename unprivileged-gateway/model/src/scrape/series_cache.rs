@@ -1,11 +1,7 @@
 //! The series known of one target, in the order of its last body.
 //!
-//! A shelf of index cards where each card says only how it differs from its left neighbour: "the first 61 bytes as there, then this".
-//! Neighbours in an exposition differ in one label, so a card is some ten bytes instead of a hundred. Every sixteenth card is written
-//! out, so that a reader may begin there. Walking from left to right ([`Shelf::step`]) costs a short copy a card.
-//!
-//! Beside each card lies a [`Shelf::keys`] entry, the hash of the series as the target wrote it, and a byte of marks. Weakness: a card
-//! in the middle is found by reading up to fifteen others, and a new one can only be put at the right end.
+//! Entries are prefix-compressed to some ten bytes; every sixteenth is complete, so random access reads up to fifteen others. Each has
+//! the hash of the series as the target wrote it ([`Shelf::keys`]) and a byte of flags. Entries can only be appended.
 
 use crate::wire;
 

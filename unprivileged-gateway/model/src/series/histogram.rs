@@ -1,10 +1,7 @@
 //! A native histogram: one sample that holds a whole distribution.
 //!
-//! A rack of jars whose sizes grow by a fixed factor, so that only the filled jars need to be listed: [`Span`]s say where rows of filled
-//! jars stand, [`Buckets`] how much is in each. Eight jars a doubling (schema 3) become four by pouring neighbours together
-//! ([`Histogram::coarser`]), and nothing is lost but sharpness. The form is `prometheus.Histogram` of remote write; 1.0 and 2.0 share it.
-//!
-//! Weakness: jars of hand-picked sizes (schema -53) cannot be poured together.
+//! [`Span`]s locate the filled buckets and [`Buckets`] holds their counts. [`Histogram::coarser`] merges adjacent buckets, except
+//! custom ones (schema -53). The form is `prometheus.Histogram` of remote write; 1.0 and 2.0 share it.
 
 use crate::Malformed;
 use crate::wire::{self, Fault, Fields, Value};

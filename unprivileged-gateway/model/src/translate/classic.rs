@@ -1,7 +1,4 @@
-//! Histograms with bounds of their own: one counter a bound.
-//!
-//! A staircase seen from the side: OpenTelemetry says how many stand on each step, Prometheus how many stand on this step or below.
-//! Weakness: all steps of a staircase go out again with every point, however few have changed.
+//! Histograms with explicit bounds: OpenTelemetry's count for each bucket becomes Prometheus' cumulative counter for each bound.
 
 use super::point::Common;
 use super::series_writer::Pen;

@@ -1,9 +1,6 @@
 //! The labels of a series while they are put together.
 //!
-//! A tray with name cards: those of the resource lie at the bottom, then those of the scope, then those of the point; the upper layer is
-//! swept off and laid anew for each point. Of two cards with one name the upper counts; an empty one takes the name off the tray.
-//!
-//! Weakness: sorting happens for every point, though most points of a metric carry the same names in the same order. Trays are small.
+//! Point overrides scope, which overrides resource; an empty value removes a label. The labels are sorted for each point.
 
 use crate::loki::value::{Any, Odd, key_value, text};
 use crate::metric_names::put_label;

@@ -1,8 +1,6 @@
 //! OTLP metrics as Prometheus' series: `ExportMetricsServiceRequest` in, `prometheus.WriteRequest` out.
 //!
-//! An interpreter between two guilds. The one speaks of resources, scopes and points, the other of names and labels; he follows the phrase
-//! book of the collector's Prometheus exporter, sentence by sentence, and keeps no transcript: points are read where they lie and written
-//! at once. What one guild says as "three more" and the other only as "forty-two in all" he adds up in a notebook (`memory.rs`).
+//! The mapping is that of the collector's Prometheus exporter. Deltas become running sums ([`series_state`]).
 //!
 //! **Deltas.** A running sum must survive a restart, or the receiver sees a reset that never was; and a request that is made a second time
 //! must have the same bytes. So the notebook is a function of the records read, in their order, and of nothing else: no clock, no answer of
@@ -15,7 +13,7 @@
 //! The log holds every segment from the cursor's on, so what rule 3 reads is always there. Without a checkpoint sums begin at zero, which
 //! is a counter reset to every receiver: rates stay right but for the first interval.
 //!
-//! Weakness: a request can become much larger than it was, since labels of the resource go out with each series. So output comes in rounds
+//! Limitation: a request can become much larger than it was, since labels of the resource go out with each series. So output comes in rounds
 //! of some MiB ([`Place`]), and walking to the place of the next round costs time again.
 
 mod classic;

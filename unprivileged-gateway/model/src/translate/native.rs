@@ -1,11 +1,10 @@
 //! Exponential histograms of OpenTelemetry as native histograms of Prometheus.
 //!
-//! Two rulers with the same marks and another zero: bucket `i` of the one is bucket `i + 1` of the other, for the one names a bucket by its
-//! lower and the other by its upper edge. Prometheus' finest ruler has 256 marks a doubling (schema 8), so finer ones have their buckets put
-//! together in pairs until they fit. Buckets are held as a list of (index, count) without the empty ones; on the wire they become runs
-//! (*spans*) of counts, each written as the difference to the one before.
+//! OpenTelemetry's bucket `i` is Prometheus' `i + 1`. Scales above 8 are reduced by merging pairs. Buckets are held as a list of
+//! (index, count) without the empty ones; on the wire they become runs (*spans*) of counts, each written as the difference to the one
+//! before.
 //!
-//! Weakness: a sender whose histogram has more than 16,384 filled buckets is not translated.
+//! Limitation: a sender whose histogram has more than 16,384 filled buckets is not translated.
 
 use crate::wire::{self, FIXED64, Fault, Fields, VARINT, Value, len_key, put_varint};
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,11 @@
 //! What is remembered of series between requests: when each was last written, and the running sums of those that come as deltas.
 //!
-//! Two guest books, a new one and the last one. Whoever comes is entered in the new book, taken over from the last if he stands there;
-//! when the new book is full, or an hour has passed, it becomes the last one and the old last one is thrown away. So a series that was
-//! silent for long is forgotten, memory is bounded, and nothing is ever searched for the oldest entry.
+//! There are two generations. A used series moves to the new one; when that is full or an hour old, the old one is discarded. This
+//! bounds memory without a search for the oldest entry.
 //!
 //! Everything here follows from the records read so far and from nothing else: times are those of receipt, not of a clock. That is what
 //! lets a checkpoint and the records since then give the same memory again.
-//! Weakness: names are 128-bit hashes of the label sets; two sets with one hash would be one series.
+//! Limitation: names are 128-bit hashes of the label sets; two sets with one hash would be one series.
 
 use super::classic::Buckets;
 use super::native::Native;

@@ -1,9 +1,7 @@
 //! Writes series as `prometheus.TimeSeries`, straight into the request.
 //!
-//! A pen with a carbon sheet: the labels are written once into the output, and what they hash to is read off there; if it turns out that
-//! nothing is to be said of the series, the line is taken back.
-//!
-//! Weakness: lengths are filled in afterwards and take three bytes each, however short the series.
+//! Labels are hashed in the output; a series that gets no sample is removed again. Limitation: lengths are filled in afterwards and
+//! take three bytes each, however short the series.
 
 use super::Sums;
 use super::label_builder::{Mark, Name, Row};

@@ -1,7 +1,6 @@
-//! Under which address the others reach this machine.
+//! Finds the address that this member advertises.
 //!
-//! Asking the street which way one would leave the house: a UDP socket that is "connected" sends nothing, but the kernel has then chosen the
-//! address that the first packet would carry. Weakness: behind address translation that is the inner one; then somebody must write it.
+//! Connecting a UDP socket sends nothing, but makes the kernel choose the source address. Behind NAT it must be configured.
 
 use super::OpenError;
 use config::Advertise;

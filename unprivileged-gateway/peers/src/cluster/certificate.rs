@@ -1,10 +1,7 @@
-//! HTTPS between members, where the page's port wants it.
+//! HTTPS between members, where `http.tls` is set.
 //!
-//! A letter with a seal goes into any envelope. What members say is sealed with the cluster's key, inside and both ways, so whose certificate
-//! the other side shows is not asked: members know each other by addresses, which change, and certificates seldom name those. Where the port
-//! asks its callers for a certificate (`http.tls.client_ca_file`), a member shows the one that it serves, read again when its files change.
-//!
-//! Weakness: who can put himself in between learns how much is said, and when.
+//! Gossip is sealed with the cluster key, so the peer's certificate is not verified: it seldom names a pod's address. With
+//! `client_ca_file` a member presents its server certificate. An interceptor learns only sizes and times.
 
 use config::ServerTls;
 use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, Stamp, TlsError, identity};

@@ -1,8 +1,6 @@
-//! The loop that keeps a member going: what came in goes to the node, what the node wants done is done.
+//! The event loop of a member: feeds packets, timers and resolved seeds to the crate `cluster` and performs its actions.
 //!
-//! A secretary for somebody who thinks but has no hands: she reads out the post, writes what is dictated, wakes him when he asked to be woken,
-//! and looks up addresses while he knows nobody. Decisions are his (crate `cluster`), except one: whether he takes part at all. Weakness: she
-//! does one thing at a time; only calls and look-ups go on beside.
+//! It decides only whether this member is fit to own targets. Exchanges and DNS lookups run concurrently.
 
 use super::seeds::Seeds;
 use super::transport::{self, Wire};

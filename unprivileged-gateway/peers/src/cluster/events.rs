@@ -1,6 +1,6 @@
-//! What has happened in the cluster lately, for the page and the log.
+//! Recent changes of membership, for the web UI and the log.
 //!
-//! The notes on the back of the guest list. Weakness: who vanishes right after saying that he will leave is written down as having left.
+//! A member that vanishes after announcing its departure is recorded as having left.
 
 use ::cluster::{Member, Name, State};
 use serde::Serialize;

@@ -1,11 +1,8 @@
-//! Gateways that share their targets out among each other.
+//! Cluster membership over the network; the decisions are those of the crate `cluster`.
 //!
-//! Neighbours who water each other's gardens. Everybody has the same list of gardens and the same rule for who does which, so that nobody
-//! gives orders; all that has to be known is who is at home this week. That is gossip, and the crate `cluster` knows how it is done without
-//! a network: here are the doors and the postman ([`transport`]), the address book ([`seeds`]), the one who keeps it going ([`engine`]), and the
-//! table of who is at home ([`Cluster`]), at which the scraper looks before each garden.
-//!
-//! Weakness: for some seconds after somebody vanished his gardens stay dry, and for a moment after news two may come to one.
+//! [`transport`] carries gossip, [`seeds`] resolves `join`, [`engine`] is the event loop. The scrape loop queries [`Cluster`] for
+//! owners when targets or members change. Limitation: a crashed member's targets are not scraped for some seconds, and after a change a
+//! target may be scraped twice.
 
 mod address;
 mod certificate;

@@ -1,7 +1,6 @@
-//! The address book: who is asked for the others.
+//! Resolves the addresses in `cluster.join`.
 //!
-//! Names are looked up anew each time, because a headless service answers with whoever lives now. Weakness: a name that DNS does not know yet
-//! and a name that is misspelt look the same; both are asked again.
+//! Names are resolved at every attempt, since a headless service changes. Unknown names are retried.
 
 use config::{Seed, SeedKind};
 use net::dns::Names;

@@ -1,7 +1,6 @@
-//! What can be seen of the cluster: on the page, in `/api/v0/web/*`, in `/metrics` and at `/-/ready`.
+//! The cluster's status for the web UI, `/api/v0/web/*`, `/metrics` and `/-/ready`, and its comparison between members.
 //!
-//! The guest list on the door, and a walk round the table to hear whether everybody sees the same faces. All is computed from the table of
-//! members and the board of targets at the moment somebody looks. Weakness: with ten thousands of targets that is some milliseconds a look.
+//! It is computed on request, which takes milliseconds with ten thousand targets.
 
 use super::events::Event;
 use super::{Cluster, Idle, Membership, lock};

@@ -1,9 +1,8 @@
-//! How bytes of the cluster cross the network: datagrams and short streams on one port, or both as POSTs to the page's port.
+//! Carries gossip as datagrams and short streams on one port, or as POST requests to `http.listen`.
 //!
-//! Postcards and telephone calls. A postcard may be lost and nobody is told; a call is one question and one answer, at most
-//! [`EXCHANGE_BYTES_MAX`] each way, over within [`CALL_MAX`], and only so many at once. What is said is sealed, so that the line need not be; if the page wants HTTPS it is all the same (`certificate.rs`).
-//! On a stream each side sends a length (u32, little-endian) and as many bytes (`docs/wire.md`). Weakness: over HTTP a postcard costs as much
-//! as a call.
+//! An exchange is one request and one response of at most [`EXCHANGE_BYTES_MAX`] within [`CALL_MAX`]; their number is limited. Messages
+//! are sealed, so the transport need not be encrypted. On a stream each side sends a length (u32, little-endian) and as many bytes
+//! (`docs/wire.md`).
 
 use super::{Cluster, OpenError, certificate};
 use ::cluster::{EXCHANGE_BYTES_MAX, PACKET_BYTES_MAX};

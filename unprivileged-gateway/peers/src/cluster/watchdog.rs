@@ -1,8 +1,7 @@
 //! Whether this member is fit to own targets.
 //!
-//! The colleague who notices that somebody at the table has fallen asleep: he hears and nods, but his work lies still. A member whose loop over
-//! the targets is two intervals behind its own plan leaves the ring, though its gossip is lively; it comes back once the loop has kept up for a
-//! while. Less than 5 s is never too late: a hand-over costs more. Weakness: who watches runs in the same process; if all of it stands still, the others must notice.
+//! A member whose scrape loop is two intervals and at least 5 s behind leaves the ring, and returns once it has kept up for a while. A
+//! wholly stalled process is detected by the other members.
 
 use std::time::Duration;
 use tokio::time::Instant;

@@ -1,11 +1,7 @@
-//! Frames that travel pressed together, for a road that takes few bytes.
+//! Bundles: several frames compressed together for a slow network path.
 //!
-//! Like moving house over a bridge with a weight limit: what lay in vacuum bags of its own is taken out, folded into one another and pressed
-//! once more, all together; on the other side everything goes back into a bag. What repeats from request to request, names above all, then
-//! crosses the bridge once for the whole load.
-//!
-//! One zstd frame a bundle, by a context that lives as long: nobody remembers anything between two. Drawn in `docs/wire.md`. Nothing in here
-//! knows a socket or a log. Weakness: whoever reads the first frame has waited for the last one.
+//! Frames are decompressed and written into one zstd frame, so text that repeats between requests is sent once. Bundles are independent
+//! of each other; the layout is in `docs/wire.md`. The first frame arrives only with the last.
 
 use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Head, Message};
 use bytes::{Buf, Bytes};

@@ -1,11 +1,7 @@
-//! How two members of a cluster know each other on a QUIC connection: by the key that all of them hold.
+//! Authenticates members on a QUIC connection by the cluster key.
 //!
-//! Like two halves of a banknote. The certificates are made up on the spot and prove nothing; but both ends of one TLS session can draw the
-//! same secret number from it, which nobody in between can, and each shows what the cluster's key makes of that number. So the proof is good
-//! for this connection, this side and this node alone. Beside it stands a hash of `send`: a member that sends elsewhere must not take what
-//! was meant for here.
-//!
-//! Weakness: as everywhere in the cluster, who holds the key is believed.
+//! Certificates are ephemeral and prove nothing. Each side sends a MAC of keying material exported from the TLS session, valid for this
+//! connection, role and node only. A hash of `send` accompanies it, so a member with other destinations takes no data.
 
 use super::wire::{HAND_OVER_ALPN, Pledge, Reason};
 use arc_swap::ArcSwap;

@@ -1,10 +1,7 @@
-//! Everything that a gateway still holds, on its way to another member of its cluster.
+//! Transfers a leaving gateway's undelivered records to another member.
 //!
-//! The removal van. What stands on a desk, what was signed for and what that changes is known to [`wal::Desk`]; here are the doors and the road.
-//! The colleague shows that he belongs to the house, and says what of this desk he has got already; then the letters are carried over.
-//!
-//! The receiving side is that of the hop (`receive/`), by its own entrance. Whom to ask, and when, is decided in `leave/`. Weakness: one
-//! connection for all signals: when it ends, all of them begin again.
+//! [`wal::Desk`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
+//! in `receive/`, and `leave/` chooses it. One connection carries all signals.
 
 use super::cluster_auth::{self, ANYBODY, Bond, Side};
 use super::message_reader::{Arrived, Inbox};

@@ -1,8 +1,6 @@
-//! Bytes of a stream, one message at a time, with memory asked for before it is used.
+//! Reads messages from a stream, reserving memory from the budget before each body.
 //!
-//! Like a porter who reads the slip before he lifts the crate: the head says how much comes, the budget says whether there is room, and
-//! only then is anything carried in. What is half read stays in here, so that [`Inbox::next`] may be given up at any moment and taken
-//! up again. Weakness: a crate that stops halfway holds its room for [`STALL_MAX`].
+//! [`Inbox::next`] is cancel-safe. A stalled message holds its memory for at most [`STALL_MAX`].
 
 use super::wire::{HEAD_BYTES, Head, Message};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -1,10 +1,9 @@
-//! The road between gateways: what an edge holds travels to a core over QUIC, as it lies on the disk, and is there once.
+//! The protocol between gateways: an edge sends its WAL frames to a core over QUIC.
 //!
-//! Like registered mail between two post offices of one company. The edge ([`send`]) reads letters off its own pile, in order, and hands
-//! them over with the numbers they have there; the core ([`receive`]) locks them away, says up to which number, and recognises what comes
-//! again. The edge crosses off what was confirmed, never what was merely sent. [`wire`] is the form both fill in, drawn in `docs/wire.md`.
+//! [`send`] sends frames in order with their sequence numbers; [`receive`] syncs, acknowledges and discards duplicates. Invariant: the
+//! edge's cursor passes acknowledged frames only. [`wire`] has the messages (`docs/wire.md`).
 //!
-//! Weakness: "once" holds for each core. An edge whose core is gone for a minute goes to another one, and that one may get again what was
+//! Limitation: "once" holds for each core. An edge whose core is gone for a minute goes to another one, and that one may get again what was
 //! under way; it is counted.
 
 mod bundle;

@@ -1,10 +1,7 @@
-//! QUIC as both ends of the hop use it: small windows, few streams, no early data, no change of address.
+//! QUIC settings of the edge protocol: small windows, few streams, no early data, no migration.
 //!
-//! Like the rules of a narrow lift: so many at once, so much weight, and the doors do not wait for ever. The library's own defaults are
-//! made for browsers; here each of them is a limit on what a stranger, or an edge gone wrong, can make us hold.
-//!
-//! A core that was restarted tells its edges so at once: the key of its "I do not know this connection" comes from its TLS key, which
-//! outlives the process. Weakness: an edge that changes its address must connect anew, after [`SILENCE_MAX`].
+//! Each bounds what a peer can make us hold. The stateless-reset key is derived from the TLS key, so edges notice a restarted core
+//! immediately. An edge whose address changes reconnects after [`SILENCE_MAX`].
 
 use config::Congestion;
 use quinn::congestion::{BbrConfig, CubicConfig};

@@ -1,12 +1,8 @@
-//! When a gateway ends for good: what it still holds goes to another member of its cluster.
+//! Hands undelivered records to another member when a gateway ends permanently.
 //!
-//! A lodger who moves out, or only goes for a walk. The bell sounds the same (SIGTERM), so he looks at the lease ([`Why::find`]): is his room
-//! still wanted? After a walk everything stays where it was. Before he moves out he hands over what he holds ([`hand_over`]), to the first
-//! neighbour who can take it, and leaves a note on the door saying to whom ([`Paper`]). Should he be thrown out halfway and come back one day,
-//! the note tells him whom to ask first ([`come_back`]), so that nothing is sent twice. Whom he asks, how often, and what he writes down before
-//! is decided without a socket or a clock, in [`Leaving`] and [`Returning`]: simulated members do the same.
-//!
-//! Weakness: without the note's neighbour, what was handed over in the last second before a crash goes out twice.
+//! [`Why::find`] tells that from a restart. [`hand_over`] records each successor on disk ([`Paper`]) before it sends; after an
+//! interruption [`come_back`] queries them, so nothing is sent twice. The decisions are those of [`Leaving`] and [`Returning`]. If that
+//! successor is gone, the last second before a crash is delivered twice.
 
 mod orphans;
 

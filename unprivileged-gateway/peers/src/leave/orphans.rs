@@ -1,6 +1,4 @@
-//! The list of orphaned logs ([`cluster::Orphans`]), kept in a file, because whoever keeps it may be restarted too.
-//!
-//! Weakness: a disk that cannot take the list forgets it with this process.
+//! Persists the list of orphaned WALs ([`cluster::Orphans`]). If the file cannot be written, the list ends with the process.
 
 use crate::edge::wire::Remains;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,6 @@
-//! Who may send.
+//! Authenticates senders.
 //!
-//! Like a doorman with one password, who looks up today's at most once a second. A credential that cannot be read lets nobody
-//! in: the sender keeps its data and comes back. Weakness: a bearer token is as good as whoever holds it; only mTLS ties a sender
-//! to a key.
+//! The credential's file is read at most once a second. While it is unreadable, requests are refused and senders retry.
 
 use super::errors::Fault;
 use arc_swap::ArcSwapOption;

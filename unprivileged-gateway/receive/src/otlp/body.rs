@@ -1,10 +1,8 @@
-//! Taking a request's bytes off the wire, never faster than the memory budget allows.
+//! Reads a request body within the memory budget.
 //!
-//! Like filling a measured jug from a tap: the room is reserved first, in steps, and while there is none the tap is simply not
-//! opened, so the sender's own window fills and it waits. The algorithm: a declared length is reserved up to [`STEP`] ahead;
-//! bytes that nobody declared are taken one chunk at a time through the budget's gate and charged in the same poll. A body that
-//! arrives whole in one chunk is never copied. Weakness: a body in many chunks is gathered into one piece (one copy), because it
-//! is validated as one.
+//! While no memory is free the socket is not read, which slows the sender. A declared length is reserved up to [`STEP`] ahead; bytes
+//! that nobody declared are taken one chunk at a time through the budget's gate and charged in the same poll. A body that arrives whole
+//! in one chunk is never copied. Others are copied once.
 
 use super::errors::Fault;
 use bytes::Bytes;

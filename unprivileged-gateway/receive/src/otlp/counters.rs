@@ -1,7 +1,6 @@
-//! What a door reports about itself.
+//! The counters that the OTLP listeners report to.
 //!
-//! Like the turnstile's counter: the receivers call, whoever keeps the numbers implements. Labels are from closed sets; nothing
-//! that a client wrote ever becomes a label. Weakness: one call each event, so implementations must be cheap (atomics).
+//! Labels are from closed sets; nothing that a client wrote ever becomes a label. They are called for each event and must be cheap.
 
 use model::signal::Signal;
 use std::time::Duration;

@@ -1,9 +1,6 @@
-//! Unpacking compressed bodies without trusting what they say about themselves.
+//! Decompresses bodies in steps that are charged to the memory budget beforehand, up to the size limit.
 //!
-//! Like opening a parcel under a press: it may only grow step by step, each step is paid for in the memory budget before it is
-//! made, and it stops at the size limit. A panic inside a decoder is the parcel's
-//! fault and becomes a refusal. Weakness: the compressed bytes stay in memory until the last step, so a request briefly counts
-//! twice; zstd keeps a window as large as what it has written, which is counted as well.
+//! A panic in a decoder refuses the request. The compressed bytes and zstd's window are charged too.
 
 use super::body::Meter;
 use super::errors::Fault;

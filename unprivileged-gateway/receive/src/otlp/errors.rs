@@ -1,8 +1,6 @@
-//! Every way to say no, and what it looks like on each door.
+//! The errors of a request ([`Fault`]), as a gRPC status or as an HTTP status with a `google.rpc.Status`.
 //!
-//! Like one complaint form in two languages: a [`Fault`] is written once and spoken as a gRPC status or as an HTTP code with a
-//! `google.rpc.Status`. Retryable pressure always carries RetryInfo or Retry-After, because clients drop a RESOURCE_EXHAUSTED
-//! without it. Weakness: texts are English sentences for people; programs should read codes and reasons.
+//! Retryable pressure always carries RetryInfo or Retry-After, because clients drop a RESOURCE_EXHAUSTED without it.
 
 use super::counters::reason;
 use bytes::Bytes;

@@ -1,9 +1,8 @@
 //! OTLP over gRPC: one unary message in, an empty answer out.
 //!
-//! Like a letter slot: the five bytes on the envelope say how large the letter is, and one that is too large is not let in. The
-//! framing of a unary call is read here rather than by a generated service, because that one takes the whole message into its
-//! own buffer, and unpacks it, before anyone can be asked for memory; statuses, codes and their encoding are tonic's. Weakness:
-//! only what OTLP needs of gRPC is here (unary, no compressed answers).
+//! The framing of a unary call is read here rather than by a generated service, because that one takes the whole message into its own
+//! buffer, and unpacks it, before anyone can be asked for memory; statuses, codes and their encoding are tonic's. Limitation: only what
+//! OTLP needs of gRPC is here (unary, no compressed answers).
 
 use super::body::{Reader, STEP};
 use super::decompress::{GRPC_PACKINGS, Packing, inflate};

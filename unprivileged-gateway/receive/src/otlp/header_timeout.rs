@@ -1,8 +1,7 @@
 //! Catches a peer that sends a request's head one byte at a time.
 //!
-//! Like a guard who looks at his watch when somebody starts to fill in a form: an empty hall may wait, a begun form may not.
-//! hyper's own timer runs from the end of the last answer, so it must be as long as a keep-alive; this one starts at the first
-//! byte. Weakness: a head that arrives together with the end of the previous body is timed from that body's answer on.
+//! Hyper's own timer runs from the end of the last answer, so it must be as long as a keep-alive; this one starts at the first byte.
+//! Limitation: a head that arrives together with the end of the previous body is timed from that body's answer on.
 
 use std::io;
 use std::pin::Pin;

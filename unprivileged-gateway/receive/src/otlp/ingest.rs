@@ -1,8 +1,7 @@
 //! Profiles that programs push themselves: `POST /ingest`, the way of Pyroscope's own SDKs.
 //!
-//! A forwarding address. The letter is not opened: its body lies in the log as it came, with the query and the content type that say what
-//! is in it, and goes to every Pyroscope in the same words. So each format that a sender and its Pyroscope understand works, and series keep
-//! the names they always had. Weakness: what is wrong inside is said by the backend, when the sender is long gone; it lies in quarantine then.
+//! The body is stored unparsed with its query and content type and forwarded unchanged, so every format works and series keep their
+//! names. An invalid one is noticed by the backend and quarantined.
 
 use super::errors::Fault;
 use super::http::{admit, body_of, refused_as_json, respond};

@@ -1,9 +1,7 @@
 //! OTLP in, over gRPC and over HTTP/1.1.
 //!
-//! Like a harbour: ships of two kinds, one customs hall. A request's bytes are let in as far as the memory budget has room
-//! ([`body`]), unpacked under a limit ([`decompress`]), translated if they are JSON ([`json`]), checked as a whole ([`request`]) and handed
-//! to the intake as they came; the answer is given once they are on the disk. Where a request waits: in the sender's window until
-//! there is room, then in the intake. Weakness: both doors share one budget, so a flood at one is felt at the other.
+//! A body is read within the memory budget ([`body`]), decompressed ([`decompress`]), translated if it is JSON ([`json`]), validated
+//! ([`request`]) and appended. Invariant: success is answered only after the sync. Both listeners share one budget.
 
 mod auth;
 mod body;

@@ -1,7 +1,6 @@
-//! What both doors do with a request once its bytes are here: check, count, hand to the intake.
+//! Validates, repairs and counts a request of either listener, and hands it to the intake.
 //!
-//! Like the counter behind two entrances: whoever comes in, the parcel is weighed and stamped in the same way. Weakness: the
-//! check reads every byte on the thread that read the socket; a 16 MiB request keeps that thread for some milliseconds.
+//! Limitation: the check reads every byte on the thread that read the socket; a 16 MiB request keeps that thread for some milliseconds.
 
 use super::auth::Gate;
 use super::body::Meter;

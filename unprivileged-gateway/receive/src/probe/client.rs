@@ -1,7 +1,4 @@
-//! Keeps a connection to the probe, whatever becomes of it.
-//!
-//! Like a lamp lighter on his round: a lamp that is out is lit again, at once if it was the wind, after a longer and longer while if
-//! somebody keeps blowing it out. Weakness: a probe that speaks nonsense once a minute is asked once a minute, for ever.
+//! Keeps a connection to the probe: reconnects immediately after a close, and with backoff up to a minute after protocol errors.
 
 use super::inbox::Inbox;
 use super::session::{self, Desk, End};

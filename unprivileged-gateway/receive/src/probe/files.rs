@@ -1,7 +1,6 @@
 //! The files that the probe has open, by its numbers, and the chunks that their bytes become.
 //!
-//! A coat-check: the probe hands over a description once and from then on says a number. Weakness: the description is the probe's
-//! word; a path is shown and makes labels, and is never opened here.
+//! A path is only shown and used for labels; the gateway never opens it.
 
 use super::decode::Decoder;
 use bytes::Bytes;

@@ -1,7 +1,6 @@
-//! Frames off the socket, one at a time, each paid for before it is read.
+//! Reads frames from the probe socket within the memory budget.
 //!
-//! The first 24 bytes say how long a frame is; memory for the rest is asked of the byte budget before a byte of it is read, so that a
-//! probe with much to say waits like every other sender. Weakness: a frame that was begun is waited for, at most [`SILENCE`] a piece.
+//! The first 24 bytes give the length, which is reserved before the rest is read. Each read waits at most [`SILENCE`].
 
 use ipc::{CONTROL_BYTES_MAX, Decoder, Frame, HEADER_BYTES, STACKS_BULK_BYTES_MAX};
 use std::time::Duration;

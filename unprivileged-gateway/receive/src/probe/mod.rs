@@ -1,15 +1,8 @@
-//! The gateway's side of the door: takes what the probe passes out, puts it into the log, and says how far it is safe.
+//! The gateway's side of the probe socket: appends log bytes and stacks, and acknowledges them after the sync.
 //!
-//! Image: a clerk at a hatch. Parcels come through it in numbered order, logs on one slip, stacks on the other; he stacks them on the
-//! pile (`store::Store::lay`) and pushes a slip back through the hatch only when the pile is locked away. When the pile's room
-//! is full he keeps what he has in his hands, takes no more, and never lays a later parcel before an earlier one of the same slip
-//! ([`stream_queue`]). What he has seen before he recognises by its number or its place in its file and lays aside.
-//!
-//! Algorithm: connect, check Hello, answer with what is held already, then three things at once: read a frame while hands are free, lay
-//! what waits, acknowledge what is synced ([`session`]). Anything that is not the protocol ends the connection; the next one comes
-//! after a pause that grows ([`client`]).
-//!
-//! Weakness: one connection carries both slips, so a frame of 4 MiB of stacks delays the log line behind it by its own length.
+//! Invariants: each stream is appended in order ([`stream_queue`]); duplicates are recognised by sequence number or file offset; while
+//! the WAL is full nothing more is read. [`session`] reads, appends and acknowledges concurrently; [`client`] reconnects. Both streams
+//! share a connection, so 4 MiB of stacks delay the next log line.
 
 mod client;
 mod decode;

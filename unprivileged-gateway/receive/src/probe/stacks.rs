@@ -1,11 +1,8 @@
-//! A window of stacks as the probe sends it, turned into profiles as the log keeps them.
+//! Turns the probe's stack tables ([`ipc::stacks`]) into gzipped pprof ([`model::pprof`]).
 //!
-//! A translator between two forms that both say every name once ([`ipc::stacks`] and [`model::pprof`]), and a seal (gzip) on the result.
-//! Algorithm: table in, one pprof out, more if one would be too large for Pyroscope. Every piece gets a number of its own, so that a
-//! window that comes again is recognised piece by piece: the last one laid carries the window's number, the others the same number
-//! in a stream of their own.
-//!
-//! Weakness: a container that no Kubernetes watch knows is called by its id.
+//! A table that is too large for Pyroscope gives several profiles. The last carries the window's sequence number, the others the same
+//! number in streams of their own, so each duplicate is recognised. Limitation: a container that no Kubernetes watch knows is called by
+//! its id.
 
 use super::files::PEER;
 use bytes::Bytes;

@@ -1,7 +1,4 @@
-//! What is known of the probe at this moment, for the page.
-//!
-//! A notice board at the hatch: who is there, what he said of himself last, and what went wrong last. Rates are differences over the
-//! last [`KEPT`] notices. Weakness: a notice is the probe's own word; what the gateway itself counted stands in the ledgers.
+//! The probe's connection, last status and last error, for the web UI. Rates cover its last [`KEPT`] status messages.
 
 use ipc::{Hello, Status};
 use serde::Serialize;

@@ -1,10 +1,7 @@
-//! One numbered slip of the door: what waits to be laid, what is laid and not yet synced, what may be acknowledged.
+//! One stream of the probe socket: frames that wait, that are appended, and that can be acknowledged.
 //!
-//! Image: a queue at a counter, first come, first served, and nobody is sent to the end. A frame that the log refuses stays in front
-//! and is offered again; those behind it wait. A frame is acknowledged when it and all before it are synced. If the log takes a laid
-//! frame back (two failed writes), the connection ends and the probe, which still holds everything unacknowledged, begins again there.
-//!
-//! Weakness: frames that wait are held in memory. How much is bounded ([`Lane::is_full`]); then the socket is not read.
+//! Invariants: a refused frame stays in front; a frame is acknowledged when it and all before it are synced. If the WAL gives up an
+//! appended frame (two failed writes), the connection ends and the probe resends. Waiting frames are bounded ([`Lane::is_full`]).
 
 use super::files::{Known, LogFile, Names};
 use super::session::End;

@@ -1,8 +1,6 @@
-//! How long the probe's windows are, held against what the configuration expects.
+//! Warns when the probe's windows have another length than the configuration expects.
 //!
-//! Like a clerk who checks the delivery note and cannot change the order: nothing but receipts goes to the probe, so a difference is
-//! said, not corrected. The last window before a probe ends is short by nature; a window is judged only when the next begins where it
-//! ended. The weakness: two windows must have come before anything is said.
+//! The last window of a probe is short, so one is compared only when the next begins at its end.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! How many connections to targets may be open: a cloakroom with a side entrance.
+//! Limits the connections to scrape targets.
 //!
-//! Every open connection, idle or not, holds a place. Whoever failed last time waits at the side entrance, which leads to a quarter of
-//! the places: three thousand targets that never answer can fill that quarter, and the others do not notice. A connection stays open
-//! after its question only while a quarter of all places is free. Weakness: the first time that a target fails it stands with the good.
+//! Targets whose last scrape failed share a quarter of the limit, so they cannot delay the others. A connection is kept open between
+//! scrapes only while a quarter is free.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

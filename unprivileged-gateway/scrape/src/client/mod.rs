@@ -1,11 +1,7 @@
-//! Asking a target over HTTP/1.1: one question, one bounded answer.
+//! The HTTP/1.1 client for scrape targets, bounded in time and memory.
 //!
-//! A meter reader at a door. He knocks, shows only the badge that was issued for this door, writes what he is told on paper that he
-//! paid for beforehand, and leaves when his time is up, whatever he has by then. If both sides like, the door stays on the latch until
-//! his next round ([`Line`]); between rounds that costs a socket and no buffer, so ten thousand doors may be on the latch.
-//!
-//! The order of one question: a place for a connection ([`connection_limit`]), a connection ([`dial`]) with certificates from [`tls_cache`], head and
-//! body ([`body`]). Weakness: HTTP/2 is not spoken; every server of it also speaks what we do.
+//! A request takes a slot ([`connection_limit`]), connects ([`dial`], [`tls_cache`]) and reads the [`body`]. Credentials go to the
+//! target only. An idle connection ([`Line`]) holds a socket and no buffer.
 
 mod authorization;
 mod body;

@@ -1,9 +1,6 @@
-//! Certificates towards targets, read again when their files change.
+//! TLS settings of each scrape job, rebuilt within seconds when their files change.
 //!
-//! A key cabinet with one hook a job. The key on a hook is cut from the job's files; every few seconds the next who takes it looks
-//! whether the files are still the same, and has it cut anew if not. A connection that was opened with the old key is not used again.
-//! Whoever is sent elsewhere gets the *bare* key, which has no certificate of ours in it. Weakness: a job that has gone leaves its hook
-//! until the next new one.
+//! Connections of the old settings are not reused. A redirect to another host gets no client certificate.
 
 use super::Fault;
 use discovery::{Access, Pem, Tls};

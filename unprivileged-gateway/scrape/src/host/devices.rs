@@ -1,8 +1,7 @@
 //! Disks and network interfaces: one row of counters a device.
 //!
-//! Two tables of the kernel, turned on their side: a column becomes a family, a line becomes a series of each. Devices that
-//! node-exporter leaves out are left out here: partitions, RAM and loop disks, and the loopback interface. Weakness: the number of
-//! devices is bounded, and those beyond are not said one by one.
+//! Devices that node-exporter leaves out are left out here: partitions, RAM and loop disks, and the loopback interface. The number of
+//! devices is limited.
 
 use super::Page;
 use super::files::{Root, Unread, malformed, number};

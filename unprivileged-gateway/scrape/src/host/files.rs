@@ -1,7 +1,4 @@
-//! Small files of the kernel, read whole and within bounds.
-//!
-//! The caretaker's torch: it lights one meter at a time, and what it cannot light is named by one word out of a short list.
-//! Weakness: a file is read in one go and only then understood; those of `/proc` are made at that moment, so that is also right.
+//! Reads small files of `/proc` whole, with a size limit, and classifies failures.
 
 use std::fmt;
 use std::io::Read;

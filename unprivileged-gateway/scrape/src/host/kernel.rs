@@ -1,7 +1,7 @@
 //! What the kernel says of itself: processors, memory, load, pressure, counters.
 //!
 //! Each function is one of node-exporter's collectors: it reads its file, understands it whole, and only then writes rows.
-//! Weakness: names and units were learnt from node-exporter 1.5; what a later one renames is found by the comparing test alone.
+//! Limitation: names and units were learnt from node-exporter 1.5; what a later one renames is found by the comparing test alone.
 
 use super::Page;
 use super::files::{Root, Unread, malformed, number};

@@ -1,10 +1,8 @@
 //! The host's basics under node-exporter's names: processor, memory, disks, network, pressure, file systems.
 //!
-//! A caretaker with a clipboard: on each round he reads the meters in the cellar (`/proc`), writes down what is on them, and where
-//! a door is locked he notes which and why, and goes on to the next. A collector is one function that reads its files whole and then
-//! writes its rows, so a file that cannot be read takes only its own rows away. Names, labels and exclusions are those of Debian's
-//! node-exporter 1.5, and a test compares both on the same machine. Weakness: the basics only; what hangs on a device (temperatures,
-//! RAID, link speed) is node-exporter's business.
+//! A collector is one function that reads its files whole and then writes its rows, so a file that cannot be read takes only its own
+//! rows away. Names, labels and exclusions are those of Debian's node-exporter 1.5, and a test compares both on the same machine.
+//! Hardware metrics (temperatures, RAID, link speed) are left to node-exporter.
 
 mod devices;
 mod files;

@@ -1,8 +1,7 @@
 //! How full the file systems are.
 //!
-//! A dead network mount never answers: whoever asks it hangs, and nobody can wake him. So a helper is sent to ask all of them, and
-//! the caretaker waits for him a short while; if he does not come back, the file systems are left out, and nobody else is sent
-//! until he does. Weakness: one dead mount hides the others for as long as it is dead.
+//! A dead network mount blocks for ever, so a helper thread queries all mounts. While it has not returned, file systems are left out
+//! and no other helper is started.
 
 use super::Page;
 use super::files::{Reason, Root, Unread, malformed};

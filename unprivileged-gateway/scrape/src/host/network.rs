@@ -1,7 +1,7 @@
 //! Sockets and protocols: how many connections, how much was lost.
 //!
 //! Two files of labelled numbers in the kernel's own spelling, which node-exporter puts behind a prefix and leaves as it is.
-//! Weakness: without IPv6 some files do not exist; then their rows are missing, which is no failure.
+//! Limitation: without IPv6 some files do not exist; then their rows are missing, which is no failure.
 
 use super::Page;
 use super::files::{Reason, Root, Unread, malformed, number};

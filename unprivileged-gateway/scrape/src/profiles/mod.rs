@@ -1,10 +1,7 @@
 //! Profiles that programs offer: fetched at an interval, as Go's `net/http/pprof` serves them.
 //!
-//! The milk round beside the meter reading: the same timetable, the same streets, the same way of knocking ([`crate`]), but what
-//! stands at the door is taken along whole. [`pull`] is what is done there, [`response`] looks into the bottles: what counts from the start
-//! of a process becomes the difference since the last round, and what a backend would refuse for its size becomes several.
-//!
-//! Weakness: a type that is measured while we wait (`cpu`) keeps its connection open for nearly all of the interval.
+//! They use the same loop and client as metrics. [`pull`] fetches; [`response`] turns cumulative profiles into differences and splits
+//! large ones. Limitation: a type that is measured while we wait (`cpu`) keeps its connection open for nearly all of the interval.
 
 mod pull;
 mod response;

@@ -1,6 +1,6 @@
 //! From what a target answered to what the log keeps: the pure half of pulling.
 //!
-//! Weakness: a profile is unpacked to be looked into, which takes some ten times its size for a moment.
+//! Limitation: a profile is unpacked to be looked into, which takes some ten times its size for a moment.
 
 use bytes::Bytes;
 use discovery::annotated_profiles::Profile;

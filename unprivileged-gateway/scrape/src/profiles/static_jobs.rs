@@ -1,7 +1,6 @@
 //! Programs that the configuration lists: a job for each type of profile and each name.
 //!
-//! A postcard to each flat of a house: the address is the same, the door another. Weakness: names are not looked up here but at each visit,
-//! so a name that stands for several machines reaches one of them.
+//! A name is resolved at each request, so one with several addresses reaches one of them.
 
 use config::Pull;
 use discovery::Jobs;

@@ -1,10 +1,10 @@
-//! What the lines of a container's log are told by the watch.
+//! Pod metadata for containers' logs.
 //!
 //! Namespace, pod and container stand in the file's path, so a line is never without them. The watch adds what the path cannot say: the
 //! application, the node, the runtime, and for a static pod the uid by which the API knows it. A file's first bytes may come before the
 //! watch has heard of the pod; they wait a moment, since lines with and without `app` would be two streams.
 //!
-//! Weakness: whoever waits holds up the lines behind. So one wait in vain is the last for a while.
+//! Waiting delays the lines behind, so after a wait without result there is none for a while.
 
 use super::names;
 use model::chunk::{POD_NAME, POD_UID, Pod};

@@ -1,9 +1,7 @@
-//! Names for what comes in: the pod behind a request, a log file or a stack, as the Kubernetes watch knows it.
+//! Adds pod metadata to OTLP requests ([`otlp`]), containers' logs ([`lines`]) and [`stacks`].
 //!
-//! A registry office with one book ([`Pods`]) and three counters: requests over OTLP ([`otlp`]), lines of containers ([`lines`]) and
-//! stacks ([`stacks`]). What is known when something comes in is written beside it into the log and never changed: a retry and a
-//! restart send the same bytes, whatever has become of the pod. Weakness: what comes before its pod is known stays nameless; only lines
-//! and the first moments of a start are waited with.
+//! Invariant: it is stored with the frame at receipt, so retries send the same bytes. Records of a pod that is not yet known get none;
+//! only log lines and the first moments after a start wait for it.
 
 pub mod lines;
 mod names;

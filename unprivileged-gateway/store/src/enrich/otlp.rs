@@ -1,11 +1,10 @@
 //! The pod behind each resource of an OTLP request.
 //!
-//! A porter who reads the labels on the luggage before he asks who carried it. What a resource says of itself comes first (its pod's
-//! address, its pod's uid, its container's id, its pod's name), then the address that the connection came from: the order of the
-//! collector's `k8sattributes`. What is found is held against everything else that the resource says: an agent that forwards the spans of
-//! others has an address too, and they are not its own.
+//! What a resource says of itself comes first (its pod's address, its pod's uid, its container's id, its pod's name), then the address
+//! that the connection came from: the order of the collector's `k8sattributes`. What is found is held against everything else that the
+//! resource says: an agent that forwards the spans of others has an address too, and they are not its own.
 //!
-//! One pass over the attributes of each resource and one lookup; records are stepped over by their length. Weakness: behind a node that
+//! One pass over the attributes of each resource and one lookup; records are stepped over by their length. Limitation: behind a node that
 //! rewrites addresses, or in a node's own network, only what the resource says helps.
 
 use super::names::{self, Names};

@@ -1,6 +1,6 @@
 //! The container behind a window of stacks.
 //!
-//! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Weakness: a container that
+//! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Limitation: a container that
 //! has been restarted since is known by its pod alone, which is enough if it is the only one in there.
 
 use pods::Pods;

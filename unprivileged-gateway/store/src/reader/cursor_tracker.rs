@@ -1,9 +1,7 @@
-//! Which records a destination is finished with: the arithmetic of its cursor.
+//! Computes how far a destination's cursor may advance.
 //!
-//! Image: parcels on a belt. Each batch has a place on the belt; pieces of it are signed for in any order; the cursor stands
-//! behind the last batch of which every piece is signed for. What is finished behind it is counted at once ([`Step::ahead`]), so that one
-//! record that waits long hides no other. A line of a file that is still open holds the cursor at the batch in which it began ([`Belt::needs`]), though
-//! nothing more of that batch is to be sent.
+//! Parts of batches finish in any order; the cursor stops at the first batch with an unfinished part. Records finished beyond it are
+//! counted immediately ([`Step::ahead`]). An unfinished line holds the cursor at the batch where it began ([`Belt::needs`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use telemetry::Loss;

@@ -1,8 +1,4 @@
-//! How long to wait before the next try.
-//!
-//! Image: people leaving a full lift do not all come back after the same minute. The pause doubles from 1 s to 60 s and is then
-//! drawn at random below that (full jitter), so that many gateways do not knock together; a server that names a time is obeyed,
-//! up to five minutes. Weakness: after an outage the first full minute may pass unused; data waits on disk meanwhile.
+//! Exponential backoff with full jitter, so that gateways do not retry together. A server's own delay is obeyed up to five minutes.
 
 use std::time::Duration;
 

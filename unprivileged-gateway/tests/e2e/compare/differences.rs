@@ -2,7 +2,7 @@
 //!
 //! Scrapers do not come at the same moment, so times are translated first: the n-th scrape of a target is scrape n for both, and only
 //! times that the target gave itself stay what they are. Then every series must be in both with the same samples, or one entry of
-//! [`INTENDED`] must explain it; an entry explains by recomputing, never by name alone. Weakness: what the two have never been asked by
+//! [`INTENDED`] must explain it; an entry explains by recomputing, never by name alone. Limitation: what the two have never been asked by
 //! the scripts is not compared.
 
 use e2e::prometheus::{Labels, STALE, Sample, Stored};

@@ -1,6 +1,6 @@
 // A question to the gateway, and the four ways it can go wrong.
 //
-// Weakness: an answer is trusted to have the shape of types.ts; both come out of one build and ship in one binary.
+// Limitation: an answer is trusted to have the shape of types.ts; both come out of one build and ship in one binary.
 
 export type Trouble =
   | 'gone' /* no answer at all: process or network */

@@ -2,7 +2,7 @@
 //
 // A stream that fails, or is silent for SILENCE_MS (the gateway speaks every second), is closed; after RETRY_MS the status is asked
 // for once, which also tells *why* the stream failed (EventSource hides the code), and only then the stream is opened again.
-// Weakness: changing the question of the tail opens a new stream; lines between the two are found by the page's own reload.
+// Limitation: changing the question of the tail opens a new stream; lines between the two are found by the page's own reload.
 import { ApiError, address, ask, type Query } from './client';
 import type { LogsEvent, Status } from './types';
 import { Topic } from '../topic';

@@ -1,7 +1,7 @@
 // A chart of series as they were measured: lines or stacked areas through the points of an answer, on the shared time axis.
 //
 // Points are drawn where they are, not resampled; a pause longer than a few steps and a missing value break the line. Stacking adds
-// values of the same moment, so it suits series of one scrape. Weakness: a series that is scraped at other moments is stacked
+// values of the same moment, so it suits series of one scrape. Limitation: a series that is scraped at other moments is stacked
 // at its last value before.
 import type { Point } from '../api/types';
 import { h } from '../dom/element';

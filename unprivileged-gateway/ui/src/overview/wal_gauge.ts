@@ -1,7 +1,7 @@
 // The tank is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
 // thresholds; the right edge is now. Drawn once a second: water that ripples would stand for nothing.
 //
-// Weakness: a gateway whose history has the total only (`waiting_bytes` without `waiting.logs` …) leaves the water of the time before
+// Limitation: a gateway whose history has the total only (`waiting_bytes` without `waiting.logs` …) leaves the water of the time before
 // this page was opened without a hue.
 import type { Status } from '../api/types';
 import type { PageContext } from '../app';

@@ -1,7 +1,7 @@
 // A flame graph as numbers: who calls whom, how wide, how deep; and the questions that are asked of it. Pure, no recursion.
 //
 // Columns instead of objects, children of each node side by side and widest first: 50,000 nodes are laid out once, and a drawing walks
-// down only while a box is wide enough to be seen. Weakness: widest first means that neighbours in time do not stand side by side.
+// down only while a box is wide enough to be seen. Limitation: widest first means that neighbours in time do not stand side by side.
 import type { ProfileAnswer, ProfileNode } from '../api/types';
 import { shown } from '../dom/format';
 

@@ -1,8 +1,7 @@
 //! From samples to the points of a chart: cut to the asked time, made into rates, thinned to what a screen can show.
 //!
-//! A draughtsman who must draw a thousand readings on three hundred columns: of each column he marks the lowest and the highest
-//! reading, in the order in which they came, so that no spike is lost. Fewer readings than columns are drawn as they are. A counter
-//! that fell was reset: it counts from zero, as in Prometheus. Weakness: a rate over a pause is the average over the pause.
+//! Thinning keeps the lowest and highest sample of each column, so no spike is lost. A decrease of a counter is a reset, as in
+//! Prometheus. A rate over a gap is its average.
 
 use super::RangeQuery;
 

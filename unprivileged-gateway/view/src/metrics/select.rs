@@ -1,8 +1,7 @@
 //! `NAME{label="value", other=~"pattern"}`, as people know it from Prometheus.
 //!
-//! A stencil laid over the labels: each matcher is one hole, and a series passes if light comes through all of them. A label that a
-//! series does not have is the empty text. Patterns are anchored at both ends and run in linear time, whatever they say.
-//! Weakness: Rust's patterns, not RE2's: `\d` and `\w` know more letters than ASCII's, and `[a&&b]` is an intersection.
+//! A label that a series does not have is the empty text. Patterns are anchored at both ends and run in linear time, whatever they say.
+//! Limitation: Rust's patterns, not RE2's: `\d` and `\w` know more letters than ASCII's, and `[a&&b]` is an intersection.
 
 use regex::{Regex, RegexBuilder};
 

@@ -1,10 +1,7 @@
-//! Stacks laid over one another: equal beginnings become one branch.
+//! Merges stacks into a call tree.
 //!
-//! A family tree drawn from many lines of descent. A node is a frame under its caller; the way from the root is looked up step by step
-//! in one table. Names are kept once. A tree that is too large loses its thinnest twigs: a node is never thicker than its parent, so
-//! cutting by thickness never leaves a twig without its branch.
-//!
-//! Weakness: while it grows it may hold [`GROWN_MAX`] nodes, some tens of MiB; beyond that a stack ends where it leaves the known tree.
+//! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most [`GROWN_MAX`]
+//! nodes; beyond that a stack ends at its last known frame.
 
 use model::pprof::{Frame, Kind, Profile, Sample};
 use std::collections::HashMap;

@@ -1,7 +1,7 @@
-//! The sum of a walk: what is there, and what ought to be.
+//! Sums up an inspection: the records that are there, and those that should be.
 //!
 //! Every frame carries how many records were appended before it, so that a hole is counted in records even when nothing of
-//! it can be read. The weakness: what was lost behind the last readable record leaves no trace but unreadable bytes.
+//! it can be read. Limitation: what was lost behind the last readable record leaves no trace but unreadable bytes.
 
 use super::{CoverPage, Entry, Found, LogView, Placed, SegmentInfo, Unreadable};
 

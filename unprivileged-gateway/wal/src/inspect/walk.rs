@@ -1,4 +1,4 @@
-//! From one end of a log to the other: several fingers on the shelves, so that every book is read in its order, and once.
+//! Iterates over all frames of a WAL in sequence order, each once.
 //!
 //! Normally one segment follows the other. Where the end of a segment that failed is no longer known, two of them may
 //! hold the same frames; then both are read side by side, lowest seq first. A segment is opened only when it may hold a

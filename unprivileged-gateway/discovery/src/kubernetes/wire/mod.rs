@@ -1,11 +1,8 @@
 //! Kubernetes' JSON, read straight into the cut-down objects.
 //!
-//! A sieve under the chute: of each object that falls out of a list or a watch only the wanted lines stay in the hand; managed fields,
-//! environment, volumes and conditions are skipped while they are read and are never held, not for one object. [`Kind`] says where a kind
-//! stands in the API and what its sieve looks like; [`Arrived`] is what the `kube` crate carries from there to [`super::watch`].
-//!
-//! Weakness: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types; for custom resources
-//! it may not, so their `spec` is judged later and one by one.
+//! Unneeded fields are skipped while parsing and never held. [`Kind`] gives a kind's API path and form; [`Arrived`] carries it to
+//! [`super::watch`]. Limitation: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types;
+//! for custom resources it may not, so their `spec` is judged later and one by one.
 
 mod endpoints;
 mod monitor;

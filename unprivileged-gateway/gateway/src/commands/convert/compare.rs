@@ -1,9 +1,6 @@
-//! Whom the old side asks and whom the new one would: the two lists side by side.
+//! Compares the old collector's targets with those of the converted configuration: missing, new, and with other labels.
 //!
-//! Like a roll call after a move: every name of the old list is called out in the new rooms. Who answers under the same address has arrived, perhaps
-//! in other clothes (labels); who does not is a loss; faces that nobody called are named too.
-//!
-//! Weakness: a target is known by its URL. Where one URL is asked by several jobs, the pairs whose labels are most alike are taken for the same.
+//! A target is known by its URL. Where one URL is asked by several jobs, the pairs whose labels are most alike are taken for the same.
 
 use super::target_lists::{Asked, Saved};
 use config::{Scrape, secret_like};

@@ -1,10 +1,6 @@
-//! Lists of targets that other collectors gave of themselves.
+//! Reads target lists: `/api/v1/targets` of Prometheus or a gateway, Alloy's `/api/v0/web/components/`, and the output of `kubectl`.
 //!
-//! Like reading two countries' passports: Prometheus answers `/api/v1/targets` (a running gateway too), Alloy describes one part at a time below
-//! `/api/v0/web/components/`. From either come the same two things: who was asked, and who was known before any rule spoke. A third paper is the
-//! cluster's own, which `kubectl` prints; with it monitors can be asked too.
-//!
-//! Weakness: Alloy's makers do not promise the form of its answer; one that cannot be understood is refused, not half read.
+//! Alloy's format is not stable; one that is not understood is refused whole.
 
 use discovery::kubernetes::kubectl_output;
 use discovery::monitor::Cluster;

@@ -1,9 +1,7 @@
 //! `gateway test`: whether the rules of a configuration do what their author meant.
 //!
-//! A driving school on the real streets: the questions come from a file ([`test_file`]), the answers from the very code that relabels targets and
-//! processes records in the running gateway ([`runner`]), and whoever fails is told at which corner ([`runner::road`]).
-//!
-//! Weakness: what other gateways, applications or the cluster would add to a record is known only if the file says it.
+//! Cases come from a file ([`test_file`]) and pass the gateway's own code ([`runner`]). Metadata that senders or the cluster would add
+//! must be given in the file.
 
 mod runner;
 mod test_file;

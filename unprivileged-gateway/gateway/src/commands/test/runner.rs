@@ -1,10 +1,7 @@
-//! One case, sent where the gateway would send it.
+//! Runs one case through the real stages, discovery, scrape parser and remote-write encoder.
 //!
-//! A flight simulator: the controls are the real ones ([`Stages`], the jobs of `discovery::dry_run`, the reader of scraped bodies, the encoder of
-//! remote write), only the weather is made. [`Stand::play`] gives what is there at the end; [`road`] flies the same again with one rule
-//! more at a time, and so finds which of them it was.
-//!
-//! Weakness: a record is alone here, so nothing shows that depends on others: limits of a scrape, two series that become one.
+//! [`Stand::play`] gives the result; [`road`] repeats it with one more rule each time, to show which rule changed what. Limitation: a
+//! record is alone here, so nothing shows that depends on others: limits of a scrape, two series that become one.
 
 use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span, WRITE_RELABEL, trace_id};
 use config::{Asked, Config, Stage};

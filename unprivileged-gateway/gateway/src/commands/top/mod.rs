@@ -1,10 +1,6 @@
-//! `gateway top`: what flows through the running gateway, and what does not.
+//! `gateway top`: rates of the running gateway.
 //!
-//! A nurse who counts the pulse: two looks at the same counters ([`Look`]), a moment apart, and what came between them is the rate. The clock is
-//! the patient's own (`now_ms`), so that a late answer makes no false number. At a terminal the sheet is written anew each time
-//! ([`screen`]); elsewhere one follows the other.
-//!
-//! Weakness: what comes in bursts shorter than the interval is seen as its mean.
+//! They come from two samples ([`Look`]) and the gateway's own clock, so a late response does not distort them.
 
 mod screen;
 

@@ -1,9 +1,6 @@
-//! A terminal that is borrowed: a sheet in place of what was there, keys without the return key, and everything as before at the end.
+//! Full-screen output and unbuffered keys for `gateway top`.
 //!
-//! A guest who moves the furniture and puts it back, whichever way he leaves: by `q`, Ctrl-C, a signal, or an error ([`Drop`]). Where there is
-//! no terminal nothing is moved, and sheets follow each other like pages from a printer.
-//!
-//! Weakness: after `kill -9` the terminal stays as it is; `reset` puts it back.
+//! The terminal is restored on `q`, a signal or an error. Without a terminal, outputs are printed one after the other.
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use std::future::Future;

@@ -1,7 +1,7 @@
 //! Records written out, one JSON object a line: from the folder as it is walked, from a running gateway page by page.
 //!
 //! One frame, or one page, is in memory at a time. What cannot be read is named on stderr and the export goes on; it then ends with
-//! code 1, because somebody may take it for complete. Weakness: a running gateway keeps deleting what it has delivered; an export of
+//! code 1, because somebody may take it for complete. Limitation: a running gateway keeps deleting what it has delivered; an export of
 //! it shows what was there when each page was read.
 
 use super::{Answer, Client, Failure, SOON, Source, asked};

@@ -1,9 +1,7 @@
-//! `gateway wal forget`: the one verb that writes.
+//! `gateway wal forget`: removes a destination and its backlog permanently.
 //!
-//! A name is crossed off the list on the door, for good. Beside a running gateway that gateway does it; otherwise the folder is
-//! locked and each log that knows the name is opened as at a start (which copies its tail), given the tombstone and closed; what
-//! becomes free is deleted by the next start. Weakness: without a configuration nobody can say what is still in use, so then it is
-//! refused.
+//! A running gateway does it itself. Otherwise the folder is locked and each WAL gets a tombstone; the next start frees the space. It
+//! is refused without a configuration, which tells what is still in use.
 
 use super::{Failure, SOON, Source, asked, views};
 use crate::cli::Exit;

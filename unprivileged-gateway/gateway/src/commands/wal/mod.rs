@@ -1,8 +1,7 @@
-//! `gateway wal ...`: asks whoever has the log.
+//! `gateway wal`: inspects the WALs, through the running gateway if one holds the folder's lock, else directly.
 //!
-//! Like asking for a book: if somebody has taken it out, the librarian asks that person ([`crate::commands::client`]); otherwise he takes you to the
-//! shelf, where you may look and not write. The lock of the folder says which of the two it is. Only `forget` writes. Weakness: a
-//! gateway on an address that this configuration does not name is not found, though its folder is seen to be held.
+//! Only `forget` writes. Limitation: a gateway on an address that this configuration does not name is not found, though its folder is
+//! seen to be held.
 
 mod export;
 mod forget;

@@ -1,12 +1,9 @@
-//! The core's side: a UDP port, who may come in, and how it closes.
+//! The core's QUIC listener.
 //!
-//! A gate with a guard. Strangers prove first that they are where they say they are, then who they are, both within a deadline; only then
-//! is there a [`session`]. Certificates that were renewed on the disk are shown to the next who comes, and nobody inside is disturbed.
+//! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates apply to new
+//! connections. Leaving members connect to a second listener and authenticate with the cluster key ([`Bond`]).
 //!
-//! There is a side entrance for members of our own cluster that leave and hand over what they still hold: no certificates there, but the
-//! cluster's key ([`Bond`]).
-//!
-//! Weakness: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
+//! Limitation: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
 
 mod node_connections;
 mod node_owners;

@@ -1,12 +1,8 @@
-//! Which node is connected from where: one seat a node.
+//! Allows one connection for each node id.
 //!
-//! Like a numbered seat in a train: whoever finds it taken says so, and the conductor looks whether somebody really sits there or has
-//! only left a coat. A node that comes back after a cut finds its own coat: the same start of the same process takes the seat at once;
-//! another one gets it if the first gives no sign of life. If it does, two gateways run with one identity (a copied disk), and the
-//! second is turned away with both addresses named.
-//!
-//! All who sit share the room for bytes that have arrived and that nobody has read: the more there are, the less each may have on the
-//! road. Weakness: a process that is alive and cannot be reached for [`SIGN_OF_LIFE`] loses its seat, and takes it again when it is back.
+//! A reconnect of the same process replaces the old connection. Another process replaces it only if the old one does not respond within
+//! [`SIGN_OF_LIFE`]; otherwise it is rejected as a duplicate identity, with both addresses. All connections share one budget of receive
+//! windows.
 
 use super::super::transport::CONNECTION_WINDOW;
 use quinn::{Connection, VarInt};

@@ -1,8 +1,7 @@
-//! Whose node is whose: the list of node ids and the certificate names that own them.
+//! Binds each node id to the certificate name that it first came with.
 //!
-//! Like the key book of a hotel: a guest may take a free room, and from then on the room is his; nobody else gets that key, whatever he
-//! says his name is. The book is a text file in the storage folder, one line a node, synced before the first record of that node is
-//! taken. Removing a line with an editor frees the node. Weakness: it grows by a line for every node that ever came, up to [`NODES_MAX`].
+//! The list is a text file in the storage folder, one line a node, synced before the first record of that node is taken. Removing a
+//! line with an editor frees the node. Limitation: it grows by a line for every node that ever came, up to [`NODES_MAX`].
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -1,7 +1,6 @@
-//! Letters that a backend has refused, of a member whose disk ends with it: into our own cupboard, where a person finds them.
+//! Receives the quarantined records of a leaving member into our quarantine.
 //!
-//! A clerk who takes over a colleague's box of hard cases. He puts them behind his own, in their order, and signs whenever he has locked the
-//! drawer: after every few, and when nobody hands him another. Weakness: a full cupboard loses its oldest letters, whosever they are.
+//! They are appended in order and acknowledged after each sync. A full quarantine drops its oldest records, of any origin.
 
 use super::super::message_reader::{Arrived, Inbox};
 use super::super::wire::{Begin, Durable, Frame, Message, Reason, Refused};

@@ -1,7 +1,6 @@
-//! One connected edge, from its certificate to its goodbye.
+//! One connection of an edge: checks certificate, node owner and uniqueness, then receives one stream for each signal.
 //!
-//! Like a delivery entrance: papers, then the name in the book, then a seat; only then are crates taken in, one lane a signal. When the
-//! shift ends (the connection is old, or the gateway stops) no further crate is begun, and the driver is told what has been locked away.
+//! At its maximum age or at shutdown no further frame is begun, and what is synced is acknowledged.
 
 use super::super::cluster_auth::{Bond, Side};
 use super::super::message_reader::{Arrived, Inbox};

@@ -1,12 +1,7 @@
-//! One signal of one edge: frames into the log in their order, numbers back once they are safe.
+//! Receives one signal of one edge: appends frames in order and acknowledges them after the sync.
 //!
-//! A conveyor with a lamp. A frame is laid in the log behind the one before it; when a commit has carried it to the disk, the lamp shows
-//! its number. The log itself says how far that is ([`Store::reach`]): frames carry their number in the same record, so number and frame
-//! are safe together or not at all, and what was laid and then lost by a failing disk is seen by the same look.
-//!
-//! A bundle is opened when it is here, and its frames are laid one by one as if they had come so.
-//!
-//! Weakness: a frame that the log cannot take ends the stream; the edge begins again at what was confirmed.
+//! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself knows how far it is ([`Store::reach`]).
+//! Bundles are appended frame by frame. A refused frame ends the stream; the edge resumes at the last acknowledgement.
 
 use super::super::bundle::Opened;
 use super::super::message_reader::{Arrived, Fault, Inbox};

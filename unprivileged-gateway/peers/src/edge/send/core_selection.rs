@@ -1,10 +1,7 @@
 //! Which core to go to, when a name has several addresses.
 //!
-//! Like a commuter who has his own line: he takes it as long as it runs, waits a minute when it does not, and then walks to another stop
-//! and stays with that one. Which line is his own follows from who he is, so he finds it again after a sleep, and a thousand commuters
-//! spread over all lines. Staying matters: the core he knows recognises what comes again, another one does not.
-//!
-//! Pure: time comes from outside. Weakness: a core that comes back under another address is a stranger.
+//! The node id decides, so the choice survives a restart and edges spread evenly. An edge moves only after a minute without its core,
+//! since only that one recognises duplicates. A core with a new address counts as another core.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

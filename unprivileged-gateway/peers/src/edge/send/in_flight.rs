@@ -1,11 +1,7 @@
-//! What one stream has on the road: what is queued, what has left, and what is signed for.
+//! The frames of one stream that are queued, or sent and not yet acknowledged.
 //!
-//! Like a belt between a pile and a lorry: letters are laid on it in their order, the lorry takes as much as it can, and each stays on the
-//! list until the other end has signed. On a narrow road ([`Road::look`]) letters are not laid down one by one but packed into a box first
-//! (`bundle.rs`), and no more is put on the belt than keeps the lorry busy: the rest waits better in the log.
-//!
-//! How narrow it is follows from the connection's window. That begins small everywhere and doubles with each round trip, so a road is
-//! believed to be narrow only after some of them. Weakness: until then up to [`QUEUE_MAX`] have left one by one.
+//! On a slow path ([`Road::look`]) frames are bundled, and only as much is queued as keeps the connection busy. The congestion window
+//! tells a slow path after some round trips; until then up to [`QUEUE_MAX`] leave unbundled.
 
 use super::super::bundle::Packer;
 use super::super::wire::{Begin, Cause, Frame as Slip, Gap, Message};

@@ -1,10 +1,7 @@
-//! The edge's side: one thread a destination, one connection, one lane a signal.
+//! The edge's side: one thread and one connection for each destination, one stream for each signal.
 //!
-//! A courier's round. He finds the core ([`core_selection`]), shows his papers, and then each [`signal_sender`] hands over its own pile until the door closes;
-//! he notes why it closed, waits a little longer each time nobody opens, and goes again. Certificates are read anew for each round, so a
-//! renewed one is in use from the next connection on.
-//!
-//! Weakness: one thread encrypts for all signals of a destination, which is about a gigabyte a second.
+//! It chooses a core ([`core_selection`]), runs a [`signal_sender`] for each signal, and reconnects with backoff. Certificates are read
+//! for each connection. Limitation: one thread encrypts for all signals of a destination, which is about a gigabyte a second.
 
 mod core_selection;
 mod in_flight;

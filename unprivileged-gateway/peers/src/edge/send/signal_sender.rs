@@ -1,11 +1,7 @@
-//! One signal on its way to a core: off the log in order, crossed off when the core has it on its disk.
+//! Sends one signal to a core in WAL order ([`Lane::load`]), and advances the cursor on acknowledgement ([`Lane::settle`]).
 //!
-//! Like a messenger with a delivery book. He reads letters off the pile from where the last signature stands ([`Lane::load`]), puts them on
-//! the belt ([`Road`]), and crosses off what is signed for ([`Lane::settle`]). Numbers that hold nothing for this core are declared, so that it never
-//! waits for them. Nothing is kept for a second try: what was not signed for still lies in the log, in the same bytes.
-//!
-//! One stream carries the numbers of one start of this gateway; the next start's frames follow on a stream of their own. Weakness: that
-//! switch waits for all signatures, once for each restart that lies in the backlog.
+//! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries one epoch; the
+//! next begins when all of it is acknowledged.
 
 use super::super::message_reader::{Fault, Inbox};
 use super::super::turned;

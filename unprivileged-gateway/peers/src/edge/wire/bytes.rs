@@ -1,10 +1,7 @@
-//! How a message is written: the codec of the hop, byte for byte the one of `docs/wire.md`.
+//! The codec of the edge protocol, as drawn in `docs/wire.md`.
 //!
-//! Like the forms of a freight office: a short slip that says which form follows and how long it is, the form, and for two forms
-//! the freight itself. Every length is held against its cap in [`Head::read`], before anybody takes memory for what it announces. Fields
-//! behind the known ones are passed over, so that a later version may add some.
-//!
-//! Weakness: a field can only be added at the end of its message, and never taken away.
+//! [`Head::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a field can be added at the
+//! end of a message and never removed.
 
 use super::message::{
     BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Durable, Frame, Gap, Held, Hello, Leaving, Message, Pledge, Reason,

@@ -1,9 +1,6 @@
-//! What an edge and its core say to each other, and what each word of it means. Who says what when is drawn in `docs/wire.md`.
+//! The messages between edge and core; their order is in `docs/wire.md`.
 //!
-//! Like the phrase book of two harbour masters: a dozen sentences, each with its blanks. Numbers behind a `=` are what [`super::bytes`]
-//! writes for a choice; they are never given to another one.
-//!
-//! Weakness: a sentence that is right says nothing about who sent it; certificates do that.
+//! Discriminants are written by [`super::bytes`] and never reused.
 
 use wal::{Codec, Epoch, NodeId};
 

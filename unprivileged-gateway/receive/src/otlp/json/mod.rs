@@ -1,10 +1,9 @@
 //! OTLP/JSON in, OTLP protobuf out, in one pass.
 //!
-//! Like a simultaneous interpreter: each field is spoken in the other language as it is heard, and no one writes down the whole
-//! speech. serde_json reads the text; the tables of [`schema`] say what each name becomes; bytes go straight into one buffer.
-//! Structs in between would cost up to eighty times the text in memory (`{}` is a record) and a published decoder of that kind
-//! was found to lose values silently: a gauge of "NaN", an enum by name. Weakness: nested lengths are not known beforehand, so
-//! each message of 128 bytes or more is moved once, by a byte or two, when its length is written in front of it.
+//! Serde_json reads the text; the tables of [`schema`] say what each name becomes; bytes go straight into one buffer. Structs in
+//! between would cost up to eighty times the text in memory (`{}` is a record) and a published decoder of that kind was found to lose
+//! values silently: a gauge of "NaN", an enum by name. Limitation: nested lengths are not known beforehand, so each message of 128
+//! bytes or more is moved once, by a byte or two, when its length is written in front of it.
 
 mod characters;
 mod schema;

@@ -1,8 +1,7 @@
 //! OTLP's messages as tables: what a JSON name becomes on the wire.
 //!
-//! Like the key of a map: no logic, one row a field. Source: opentelemetry-proto 1.x, `common`, `resource`, `logs`, `trace`,
-//! `metrics`. A test holds it against the descriptors published with the `opentelemetry-proto` crate. Weakness: a field added
-//! upstream is ignored in JSON until its row is added here.
+//! Source: opentelemetry-proto 1.x, `common`, `resource`, `logs`, `trace`, `metrics`. A test holds it against the descriptors published
+//! with the `opentelemetry-proto` crate. Limitation: a field added upstream is ignored in JSON until its row is added here.
 
 /// How a value is written.
 #[derive(Clone, Copy)]
