@@ -28,7 +28,7 @@ in
   lint = cargo "lint" [ pkgs.clippy ] "cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings";
   # Unit tests: scenes with real processes want a network and other people's senders, and are `make test`'s.
   tests = cargo "tests" [ ] "cargo test --offline --workspace --lib --profile ci";
-  docs = cargo "docs" [ ] "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps";
+  docs = cargo "docs" [ ] "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items";
 }
 // scenes
 // {

@@ -4,7 +4,7 @@
     sudo scripts/probe-cost.py --bin target/release [--rounds 6] [--seconds 20] [--hz 97]
 
 Three figures, because each is blind to something: work done by the busy loops (sees everything, but the machine's own noise with it),
-processor time of the probe, its nursery and its parsers (no kernel time in interrupts), and time inside the BPF program (kernel.bpf_stats_enabled).
+processor time of the probe, its parser sandbox and its parsers (no kernel time in interrupts), and time inside the BPF program (kernel.bpf_stats_enabled).
 The gateway runs in both kinds of round and is not counted. Needs root, gcc and setpriv.
 """
 import argparse
@@ -150,7 +150,7 @@ def main():
                 print(f"round {number + 1} {'with' if hz else 'without'} probe: work {work}" + (f", cpu {cpu[-1]:.2f} % of one core, bpf {bpf[-1]} %" if cost else ""), flush=True)
         ratios = [w / o for w, o in zip(with_probe, without)]
         print(f"work with / without: median {statistics.median(ratios):.4f} (from {min(ratios):.4f} to {max(ratios):.4f})")
-        print(f"probe, nursery and parsers: median {statistics.median(cpu):.2f} % of one core (from {min(cpu):.2f} to {max(cpu):.2f})")
+        print(f"probe, sandbox and parsers: median {statistics.median(cpu):.2f} % of one core (from {min(cpu):.2f} to {max(cpu):.2f})")
         known = [b for b in bpf if b is not None]
         print(f"BPF program: median {statistics.median(known):.2f} % of one core (from {min(known):.2f} to {max(known):.2f})" if known else "BPF program: not counted by this kernel")
         print(f"{args.rounds} rounds of {args.seconds:.0f} s each way, {os.cpu_count()} processors busy, {args.hz} Hz")

@@ -85,7 +85,7 @@ if [ -n "$journal" ]; then groups=(--groups="$journal"); else groups=(--clear-gr
 setpriv --reuid="$uid" --regid="$gid" "${groups[@]}" --bounding-set=-all --inh-caps=-all --no-new-privs "$bin/gateway" "$@" &
 gateway=$!
 
-# Until the gateway has ended. The probe asks with 75 to be started again (a processor came, its nursery went).
+# Until the gateway has ended. The probe asks with 75 to be started again (a processor came, its parser sandbox went).
 code=0
 while kill -0 "$gateway" 2>/dev/null; do
     ended=

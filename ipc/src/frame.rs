@@ -9,7 +9,7 @@
 //! ```
 
 use crate::message::{Closed, Hello, LogBytes, Message, Opened, Stacks, Status};
-use crate::{Index, VERSION};
+use crate::{StreamId, VERSION};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -42,9 +42,9 @@ pub struct Frame {
 /// Why bytes are no frame. The connection has no meaning behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The first four bytes are not the door's.
+    /// The first four bytes are not the socket's.
     Magic([u8; 4]),
-    /// Another version of the door.
+    /// Another version of the socket.
     Version(u8),
     /// No such kind of message.
     Kind(u8),
@@ -61,9 +61,11 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Malformed::Magic(m) => write!(f, "frame starts with {m:02x?}, not with \"BKD1\": this is not the door"),
+            Malformed::Magic(m) => {
+                write!(f, "frame starts with {m:02x?}, not with \"BKD1\": this is not the probe socket")
+            }
             Malformed::Version(v) => {
-                write!(f, "frame of door version {v}, this side speaks {VERSION}: update both programs together")
+                write!(f, "frame of protocol version {v}, this side speaks {VERSION}: update both programs together")
             }
             Malformed::Kind(k) => write!(f, "frame of unknown kind {k}"),
             Malformed::Reserved(r) => write!(f, "frame whose reserved bytes are {r:#06x}, not 0"),
@@ -114,10 +116,10 @@ fn bulk_max(kind: u8) -> Option<usize> {
 }
 
 /// Stream of a kind.
-fn index_of(kind: u8) -> Option<Index> {
+fn index_of(kind: u8) -> Option<StreamId> {
     match kind {
-        3 => Some(Index::Logs),
-        5 => Some(Index::Profiles),
+        3 => Some(StreamId::Logs),
+        5 => Some(StreamId::Profiles),
         _ => None,
     }
 }

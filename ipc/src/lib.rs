@@ -1,6 +1,6 @@
 //! The protocol of the probe socket: frames from the probe, acknowledgements of 16 bytes from the gateway.
 //!
-//! The types to know are [`Frame`], [`Decoder`] and [`Durable`]; [`peer`] identifies the other end. The layout is in `docs/wire.md`. A
+//! The types to know are [`Frame`], [`Decoder`] and [`Ack`]; [`peer`] identifies the other end. The layout is in `docs/wire.md`. A
 //! reader refuses other versions than its own, so both programs of a node are updated together.
 
 mod ack;
@@ -11,37 +11,37 @@ pub mod stacks;
 mod sys;
 mod text;
 
-pub use ack::{DURABLE_BYTES, Durable, Judge, Lie};
+pub use ack::{ACK_BYTES, Ack, AckValidator, InvalidAck};
 pub use frame::{
     CONTROL_BYTES_MAX, CONTROL_DEPTH_MAX, Decoder, Frame, HEADER_BYTES, LOG_BULK_BYTES_MAX, Malformed,
     STACKS_BULK_BYTES_MAX, TooLarge, encode_head, write_frame,
 };
 pub use message::{
-    Caps, Closed, Count, CpuCount, DAMAGED, Feature, Hello, LogBytes, LogCounts, Message, Nursery, Opened, Process,
-    Root, Stacks, Status, UNREADABLE,
+    CapabilitySets, Closed, Count, CpuCount, DAMAGED, Feature, Hello, LogBytes, LogCounts, Message, Opened,
+    ParserSandboxStatus, Process, Root, Stacks, Status, UNREADABLE,
 };
 
 pub use text::{ByteOrder, Mark, Text, whole_lines};
 
-/// Version of the door, in every frame header and in Hello.
+/// Version of the socket, in every frame header and in Hello.
 pub const VERSION: u8 = 1;
 
 /// The two numbered streams; each counts its frames from 1 per probe start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
-pub enum Index {
+pub enum StreamId {
     /// [`LogBytes`] frames.
     Logs = 0,
     /// [`Stacks`] frames.
     Profiles = 1,
 }
 
-impl Index {
+impl StreamId {
     /// All streams, in the order of their numbers.
-    pub const ALL: [Index; 2] = [Index::Logs, Index::Profiles];
+    pub const ALL: [StreamId; 2] = [StreamId::Logs, StreamId::Profiles];
 
     /// The stream with this number.
-    pub fn from_number(number: u32) -> Option<Index> {
-        Index::ALL.get(number as usize).copied()
+    pub fn from_number(number: u32) -> Option<StreamId> {
+        StreamId::ALL.get(number as usize).copied()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Fields are named, so an older reader skips those it does not know. File bytes and stack tables follow behind the message.
 
-use crate::{Index, Text};
+use crate::{StreamId, Text};
 use serde::{Deserialize, Serialize};
 
 /// One message of the probe. Numbers of the kinds are part of the wire format.
@@ -36,10 +36,10 @@ impl Message {
     }
 
     /// The stream this message is numbered in; `None` for unnumbered kinds.
-    pub fn index(&self) -> Option<Index> {
+    pub fn stream(&self) -> Option<StreamId> {
         match self {
-            Message::LogBytes(_) => Some(Index::Logs),
-            Message::Stacks(_) => Some(Index::Profiles),
+            Message::LogBytes(_) => Some(StreamId::Logs),
+            Message::Stacks(_) => Some(StreamId::Profiles),
             _ => None,
         }
     }
@@ -197,7 +197,7 @@ pub struct CpuCount {
 pub struct LogCounts {
     /// Bytes read from files.
     pub read: u64,
-    /// Bytes written to the door, repetitions included.
+    /// Bytes written to the socket, repetitions included.
     pub sent: u64,
     /// Bytes whose number returned.
     pub durable: u64,
@@ -211,7 +211,7 @@ pub struct LogCounts {
 
 /// Capability sets as bit masks, read back from the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Caps {
+pub struct CapabilitySets {
     /// What may be used now.
     pub effective: u64,
     /// What may be raised.
@@ -224,10 +224,10 @@ pub struct Caps {
     pub bounding: u64,
 }
 
-/// The nursery and its parsers.
+/// The sandbox and its parsers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Nursery {
-    /// Whether the nursery answers.
+pub struct ParserSandboxStatus {
+    /// Whether the sandbox answers.
     pub alive: bool,
     /// Parsers started.
     pub parsers_run: u64,
@@ -258,7 +258,7 @@ pub struct Status {
     /// Log bytes nobody will read, by reason.
     pub log_dropped: Vec<Count>,
     /// Capabilities, read back.
-    pub caps: Caps,
+    pub caps: CapabilitySets,
     /// `no_new_privs`, read back.
     pub no_new_privs: bool,
     /// Seccomp mode, read back: 0 off, 2 filter.
@@ -271,8 +271,9 @@ pub struct Status {
     pub groups: Vec<u32>,
     /// What was tried after the drop, and whether the kernel refused it.
     pub dropped_proof: Vec<(String, bool)>,
-    /// The nursery.
-    pub nursery: Nursery,
+    /// The sandbox.
+    #[serde(rename = "nursery")]
+    pub sandbox: ParserSandboxStatus,
     /// Unwind rows in use.
     pub rows_used: u64,
     /// Unwind rows there is room for.
@@ -285,7 +286,7 @@ pub struct Status {
     pub cpu_ns: u64,
     /// CPU time of its BPF programs, ns; 0: unknown.
     pub bpf_ns: u64,
-    /// Bytes in the stacks ring of the door.
+    /// Bytes in the stacks ring of the socket.
     pub ring_bytes: u64,
     /// Its size, bytes.
     pub ring_max: u64,

@@ -35,14 +35,14 @@ impl Peer {
 
 /// Who may come in: any of the two is enough; a rule without either lets nobody in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rule {
+pub struct PeerPolicy {
     /// This user.
     pub uid: Option<u32>,
     /// Members of this group (effective or supplementary).
     pub group: Option<u32>,
 }
 
-impl Rule {
+impl PeerPolicy {
     /// Whether this peer may come in.
     pub fn allows(&self, peer: &Peer) -> bool {
         self.uid == Some(peer.uid) || self.group.is_some_and(|g| g == peer.gid || peer.groups.contains(&g))
@@ -71,10 +71,10 @@ mod tests {
     #[test]
     fn a_rule_wants_the_uid_or_a_membership_and_an_empty_rule_nobody() {
         let peer = Peer { pid: 1, uid: 1000, gid: 1000, groups: vec![4, 27] };
-        assert!(Rule { uid: Some(1000), group: None }.allows(&peer));
-        assert!(Rule { uid: None, group: Some(27) }.allows(&peer));
-        assert!(Rule { uid: Some(0), group: Some(1000) }.allows(&peer));
-        assert!(!Rule { uid: Some(0), group: Some(5) }.allows(&peer));
-        assert!(!Rule::default().allows(&Peer { pid: 1, uid: 0, gid: 0, groups: vec![0] }));
+        assert!(PeerPolicy { uid: Some(1000), group: None }.allows(&peer));
+        assert!(PeerPolicy { uid: None, group: Some(27) }.allows(&peer));
+        assert!(PeerPolicy { uid: Some(0), group: Some(1000) }.allows(&peer));
+        assert!(!PeerPolicy { uid: Some(0), group: Some(5) }.allows(&peer));
+        assert!(!PeerPolicy::default().allows(&Peer { pid: 1, uid: 0, gid: 0, groups: vec![0] }));
     }
 }

@@ -25,10 +25,10 @@ const MAPPING_BYTES: usize = 32;
 const LOCATION_BYTES: usize = 25;
 const STACK_BYTES_MIN: usize = 11;
 
-/// Why a walk ended; the metric label is [`End::name`].
+/// Why a walk ended; the metric label is [`UnwindEnd::name`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum End {
+pub enum UnwindEnd {
     /// Walked to the thread's first frame.
     Complete = 0,
     /// The address lies in no known mapping.
@@ -51,40 +51,40 @@ pub enum End {
     KernelOnly = 9,
 }
 
-impl End {
+impl UnwindEnd {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [End; 10] = [
-        End::Complete,
-        End::NoMapping,
-        End::Gap,
-        End::Unsupported,
-        End::ReadFault,
-        End::Depth,
-        End::BadPc,
-        End::FramePointer,
-        End::NoTable,
-        End::KernelOnly,
+    pub const ALL: [UnwindEnd; 10] = [
+        UnwindEnd::Complete,
+        UnwindEnd::NoMapping,
+        UnwindEnd::Gap,
+        UnwindEnd::Unsupported,
+        UnwindEnd::ReadFault,
+        UnwindEnd::Depth,
+        UnwindEnd::BadPc,
+        UnwindEnd::FramePointer,
+        UnwindEnd::NoTable,
+        UnwindEnd::KernelOnly,
     ];
 
     /// Metric label.
     pub fn name(self) -> &'static str {
         match self {
-            End::Complete => "complete",
-            End::NoMapping => "no_mapping",
-            End::Gap => "gap",
-            End::Unsupported => "unsupported",
-            End::ReadFault => "read_fault",
-            End::Depth => "depth",
-            End::BadPc => "bad_pc",
-            End::FramePointer => "frame_pointer",
-            End::NoTable => "no_table",
-            End::KernelOnly => "kernel_only",
+            UnwindEnd::Complete => "complete",
+            UnwindEnd::NoMapping => "no_mapping",
+            UnwindEnd::Gap => "gap",
+            UnwindEnd::Unsupported => "unsupported",
+            UnwindEnd::ReadFault => "read_fault",
+            UnwindEnd::Depth => "depth",
+            UnwindEnd::BadPc => "bad_pc",
+            UnwindEnd::FramePointer => "frame_pointer",
+            UnwindEnd::NoTable => "no_table",
+            UnwindEnd::KernelOnly => "kernel_only",
         }
     }
 
     /// The reason with this number.
-    pub fn from_number(number: u8) -> Option<End> {
-        End::ALL.get(number as usize).copied()
+    pub fn from_number(number: u8) -> Option<UnwindEnd> {
+        UnwindEnd::ALL.get(number as usize).copied()
     }
 }
 
@@ -141,12 +141,12 @@ pub struct Location {
 /// One stack and how often it was seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stack {
-    /// Position in [`crate::Stacks::processes`]; see [`Table::names_processes_below`].
+    /// Position in [`crate::Stacks::processes`]; see [`Table::process_indexes_valid`].
     pub process: u32,
     /// Samples.
     pub count: u32,
     /// Why the walk ended.
-    pub end: End,
+    pub end: UnwindEnd,
     /// Numbers of locations, leaf first.
     pub locations: Vec<u32>,
 }
@@ -270,7 +270,7 @@ impl Table {
     }
 
     /// Whether every stack's process is below `count`, the length of the form's list.
-    pub fn names_processes_below(&self, count: usize) -> bool {
+    pub fn process_indexes_valid(&self, count: usize) -> bool {
         self.stacks.iter().all(|s| (s.process as usize) < count)
     }
 
@@ -375,7 +375,7 @@ impl Reader<'_> {
         const WHAT: &str = "stacks";
         let (process, count) = (self.u32(WHAT)?, self.u32(WHAT)?);
         let [number] = self.take::<1>(WHAT)?;
-        let end = End::from_number(number).ok_or(Malformed::Number { what: "end reason", number })?;
+        let end = UnwindEnd::from_number(number).ok_or(Malformed::Number { what: "end reason", number })?;
         let depth = usize::from(u16::from_le_bytes(self.take::<2>(WHAT)?));
         if depth > DEPTH_MAX {
             return Err(Malformed::TooMany { what: "locations in a stack", count: depth as u64, max: DEPTH_MAX });
@@ -387,18 +387,18 @@ impl Reader<'_> {
 
 /// Gives each text one number; number 0 is the empty text.
 #[derive(Debug)]
-pub struct Strings {
+pub struct StringTable {
     list: Vec<String>,
     numbers: HashMap<String, u32>,
 }
 
-impl Default for Strings {
-    fn default() -> Strings {
-        Strings { list: vec![String::new()], numbers: HashMap::from([(String::new(), 0)]) }
+impl Default for StringTable {
+    fn default() -> StringTable {
+        StringTable { list: vec![String::new()], numbers: HashMap::from([(String::new(), 0)]) }
     }
 }
 
-impl Strings {
+impl StringTable {
     /// The number of `text`; 0 once the table is full ([`STRINGS_MAX`]).
     pub fn number(&mut self, text: &str) -> u32 {
         if let Some(&n) = self.numbers.get(text) {

@@ -1,6 +1,6 @@
-//! The reader of the door against bytes of every kind: whole frames in pieces, cut ones, altered ones, and nonsense.
+//! The reader of the socket against bytes of every kind: whole frames in pieces, cut ones, altered ones, and invalid data.
 
-use ipc::stacks::{End, Kind, Location, Mapping, Stack, Strings, Table};
+use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::*;
 use proptest::prelude::*;
 
@@ -45,14 +45,14 @@ fn samples() -> Vec<(u64, Message, Vec<u8>)> {
 }
 
 fn table() -> Table {
-    let mut strings = Strings::default();
+    let mut strings = StringTable::default();
     let (file, function, cut) = (strings.number("/bin/x"), strings.number("main"), strings.number("[truncated: gap]"));
     let location = |address, mapping, function, kind| Location { address, mapping, function, file: 0, line: 0, kind };
     Table {
         strings: strings.into_list(),
         mappings: vec![Mapping { start: 1, limit: 2, offset: 0, file, build_id: 0 }],
         locations: vec![location(1, 1, function, Kind::User), location(0, 0, cut, Kind::Truncated)],
-        stacks: vec![Stack { process: 0, count: 2, end: End::Gap, locations: vec![0, 1] }],
+        stacks: vec![Stack { process: 0, count: 2, end: UnwindEnd::Gap, locations: vec![0, 1] }],
     }
 }
 
@@ -199,8 +199,8 @@ fn a_broken_decoder_stays_broken() {
 fn a_table_survives_and_a_cut_one_never_does() {
     let bytes = table().encode();
     assert_eq!(Table::decode(&bytes), Ok(table()));
-    assert!(table().names_processes_below(1));
-    assert!(!table().names_processes_below(0));
+    assert!(table().process_indexes_valid(1));
+    assert!(!table().process_indexes_valid(0));
     for cut in 0..bytes.len() {
         assert!(Table::decode(&bytes[..cut]).is_err(), "{cut} bytes of {}", bytes.len());
     }

@@ -5,10 +5,10 @@
 //! second are decoded as the gateway would; the first is shown apart, because a process's first samples precede its table.
 
 use clap::Parser;
-use ipc::stacks::{End, Kind, Table};
+use ipc::stacks::{Kind, Table, UnwindEnd};
 use nix::poll::PollTimeout;
 use probe::outbox::Outbox;
-use probe::parser_sandbox::Nursery;
+use probe::parser_sandbox::ParserSandbox;
 use probe::profiler::{Options, Profiler};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -49,12 +49,12 @@ struct Row {
 fn main() -> ExitCode {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let args = Args::parse();
-    let nursery = match Nursery::start() {
-        Ok(nursery) => Arc::new(nursery),
-        Err(e) => return fail(&format!("nursery: {e}")),
+    let sandbox = match ParserSandbox::start() {
+        Ok(sandbox) => Arc::new(sandbox),
+        Err(e) => return fail(&format!("parser sandbox: {e}")),
     };
     let options = Options { hz: args.hz, tables: !args.no_tables, window: Duration::from_secs(1) };
-    let profiler = match Profiler::load(&options, nursery) {
+    let profiler = match Profiler::load(&options, sandbox) {
         Ok(profiler) => profiler,
         Err(off) => return fail(&format!("{} is off: {off}", off.feature)),
     };
@@ -105,9 +105,9 @@ fn main() -> ExitCode {
         status.rows_used,
         status.rows_max,
         status.processes,
-        status.nursery.parsers_run,
-        status.nursery.failed,
-        status.nursery.killed
+        status.sandbox.parsers_run,
+        status.sandbox.failed,
+        status.sandbox.killed
     );
     ExitCode::SUCCESS
 }
@@ -128,14 +128,14 @@ fn only_ptrace() -> Result<(), String> {
 fn add(rows: &mut BTreeMap<(String, bool), Row>, stacks: &ipc::Stacks, table: &Table, first: bool) {
     let text = |n: u32| table.strings.get(n as usize).map_or("", String::as_str);
     for stack in &table.stacks {
-        if stack.end == End::KernelOnly {
+        if stack.end == UnwindEnd::KernelOnly {
             continue;
         }
         let comm = stacks.processes.get(stack.process as usize).map_or("", |p| p.comm.as_str());
         let row = rows.entry((comm.to_owned(), first)).or_default();
         let n = u64::from(stack.count);
         row.samples += n;
-        row.complete += if stack.end == End::Complete { n } else { 0 };
+        row.complete += if stack.end == UnwindEnd::Complete { n } else { 0 };
         *row.ends.entry(stack.end.name()).or_default() += n;
         let places: Vec<_> = stack.locations.iter().filter_map(|l| table.locations.get(*l as usize)).collect();
         for place in places.iter().filter(|p| p.kind == Kind::User) {
@@ -143,7 +143,7 @@ fn add(rows: &mut BTreeMap<(String, bool), Row>, stacks: &ipc::Stacks, table: &T
             row.named +=
                 if text(place.function).contains("+0x") || text(place.function).starts_with('[') { 0 } else { n };
         }
-        if stack.end != End::Complete {
+        if stack.end != UnwindEnd::Complete {
             let outermost = places.iter().rev().find(|p| p.kind == Kind::User).map_or("", |p| text(p.function));
             *row.cut.entry((stack.end.name(), outermost.to_owned())).or_default() += n;
         }

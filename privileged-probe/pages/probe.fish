@@ -25,14 +25,14 @@ function __fish_probe_using_subcommand
 end
 
 complete -c probe -n "__fish_probe_needs_command" -s c -l config -d 'Configuration file (YAML)' -r -F
-complete -c probe -n "__fish_probe_needs_command" -l socket -d 'The door: Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
+complete -c probe -n "__fish_probe_needs_command" -l socket -d 'Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l state -d 'Folder for positions [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l log-root -d 'Folder of pod logs; may be repeated [default: /var/log/pods]' -r -F
 complete -c probe -n "__fish_probe_needs_command" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_needs_command" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_needs_command" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
-complete -c probe -n "__fish_probe_needs_command" -l peer-uid -d 'User id that may connect to the door' -r
-complete -c probe -n "__fish_probe_needs_command" -l peer-group -d 'Group (name or number) whose members may connect to the door' -r
+complete -c probe -n "__fish_probe_needs_command" -l peer-uid -d 'User id that may connect to the socket' -r
+complete -c probe -n "__fish_probe_needs_command" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_needs_command" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
 text\t'Text'
 json\t'JSON lines'"
@@ -46,14 +46,14 @@ complete -c probe -n "__fish_probe_needs_command" -f -a "doctor" -d 'Check what 
 complete -c probe -n "__fish_probe_needs_command" -f -a "prepare" -d 'Once, as user 0, before the probe starts: give folders to their users, lower a kernel setting (Kubernetes\' init container)'
 complete -c probe -n "__fish_probe_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c probe -n "__fish_probe_using_subcommand run" -s c -l config -d 'Configuration file (YAML)' -r -F
-complete -c probe -n "__fish_probe_using_subcommand run" -l socket -d 'The door: Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand run" -l socket -d 'Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l state -d 'Folder for positions [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l log-root -d 'Folder of pod logs; may be repeated [default: /var/log/pods]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand run" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
-complete -c probe -n "__fish_probe_using_subcommand run" -l peer-uid -d 'User id that may connect to the door' -r
-complete -c probe -n "__fish_probe_using_subcommand run" -l peer-group -d 'Group (name or number) whose members may connect to the door' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l peer-uid -d 'User id that may connect to the socket' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
 text\t'Text'
 json\t'JSON lines'"
@@ -62,14 +62,14 @@ complete -c probe -n "__fish_probe_using_subcommand run" -l no-logs -d 'No log f
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-tables -d 'No unwinding by .eh_frame tables: frame pointers only'
 complete -c probe -n "__fish_probe_using_subcommand run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s c -l config -d 'Configuration file (YAML)' -r -F
-complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'The door: Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l state -d 'Folder for positions [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-root -d 'Folder of pod logs; may be repeated [default: /var/log/pods]' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
-complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-uid -d 'User id that may connect to the door' -r
-complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-group -d 'Group (name or number) whose members may connect to the door' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-uid -d 'User id that may connect to the socket' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
 text\t'Text'
 json\t'JSON lines'"

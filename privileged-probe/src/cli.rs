@@ -48,7 +48,7 @@ pub struct Flags {
     /// Configuration file (YAML).
     #[arg(short = 'c', long = "config", value_name = "FILE", env = "BULKHEAD_PROBE_CONFIG")]
     pub config: Option<PathBuf>,
-    /// The door: Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock].
+    /// Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock].
     #[arg(long, value_name = "PATH", env = "BULKHEAD_PROBE_SOCKET")]
     pub socket: Option<PathBuf>,
     /// Folder for positions [default: $STATE_DIRECTORY, else /var/lib/bulkhead-probe].
@@ -75,10 +75,10 @@ pub struct Flags {
     /// No unwinding by .eh_frame tables: frame pointers only.
     #[arg(long, env = "BULKHEAD_NO_TABLES")]
     pub no_tables: bool,
-    /// User id that may connect to the door.
+    /// User id that may connect to the socket.
     #[arg(long, value_name = "N", env = "BULKHEAD_PEER_UID")]
     pub peer_uid: Option<u32>,
-    /// Group (name or number) whose members may connect to the door.
+    /// Group (name or number) whose members may connect to the socket.
     #[arg(long, value_name = "NAME", env = "BULKHEAD_PEER_GROUP")]
     pub peer_group: Option<String>,
     /// How to write the log on stderr: text, json, or by whether stderr is a terminal.

@@ -4,14 +4,14 @@
 
 use crate::cli::{self, Flags};
 use crate::profiler::WINDOW;
-use ipc::peer::Rule;
+use ipc::peer::PeerPolicy;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
 
-/// Where the gateway looks for the door.
+/// Where the gateway looks for the socket.
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
 /// Where positions are kept unless something else is said.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
@@ -25,12 +25,12 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// What to do, complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The door.
+    /// The socket.
     pub socket: PathBuf,
     /// Folder for positions.
     pub state: PathBuf,
     /// Who may connect.
-    pub peer: Rule,
+    pub peer: PeerPolicy,
     /// CPU profiles, unless off.
     pub cpu: Option<Cpu>,
     /// Log files, unless off.
@@ -166,7 +166,7 @@ fn read(path: &Path) -> Result<File, ConfigError> {
 fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let group = flags.peer_group.as_ref().or(file.peer.group.as_ref()).map(|g| group_id(g)).transpose()?;
     let uid = flags.peer_uid.or(file.peer.uid);
-    // Without a rule, the door is for whoever runs the probe by hand, as the same user.
+    // Without a rule, the socket is for whoever runs the probe by hand, as the same user.
     let own = (uid.is_none() && group.is_none()).then(|| nix::unistd::geteuid().as_raw());
     let hz = flags.hz.unwrap_or(file.cpu.hz);
     if !(1..=1000).contains(&hz) {
@@ -195,7 +195,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     Ok(Options {
         socket: flags.socket.clone().or(file.socket).unwrap_or_else(|| SOCKET.into()),
         state: flags.state.clone().or(file.state).unwrap_or_else(default_state),
-        peer: Rule { uid: uid.or(own), group },
+        peer: PeerPolicy { uid: uid.or(own), group },
         cpu: (file.cpu.enabled && !flags.no_cpu).then_some(Cpu {
             hz,
             tables: file.cpu.tables && !flags.no_tables,
@@ -243,7 +243,7 @@ mod tests {
         let got = with(yaml, Flags { socket: Some("/b".into()), hz: Some(49), ..Flags::default() }).expect("fine");
         assert_eq!(got.socket, Path::new("/b"));
         assert_eq!(got.state, Path::new("/s"));
-        assert_eq!(got.peer, Rule { uid: Some(5), group: Some(0) });
+        assert_eq!(got.peer, PeerPolicy { uid: Some(5), group: Some(0) });
         assert_eq!(got.cpu, Some(Cpu { hz: 49, tables: false, window: Duration::from_secs(5) }));
         let logs = got.logs.expect("on");
         assert_eq!(logs.roots, [Path::new("/r")]);

@@ -18,7 +18,7 @@ const PARANOID_MAX: i32 = 2;
 
 /// One row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Check {
+pub struct CheckResult {
     /// What was looked at.
     pub check: &'static str,
     /// What is there.
@@ -31,9 +31,9 @@ pub struct Check {
     pub ok: bool,
 }
 
-impl Check {
-    fn new(check: &'static str, ok: bool, found: impl Into<String>, needed: &'static str, fix: &str) -> Check {
-        Check { check, ok, found: found.into(), needed, fix: if ok { String::new() } else { fix.to_owned() } }
+impl CheckResult {
+    fn new(check: &'static str, ok: bool, found: impl Into<String>, needed: &'static str, fix: &str) -> CheckResult {
+        CheckResult { check, ok, found: found.into(), needed, fix: if ok { String::new() } else { fix.to_owned() } }
     }
 }
 
@@ -42,7 +42,7 @@ fn text(path: &str) -> Option<String> {
 }
 
 /// All rows.
-pub fn checks(options: &Options) -> Vec<Check> {
+pub fn checks(options: &Options) -> Vec<CheckResult> {
     let mut rows = machine();
     rows.extend(capabilities());
     rows.push(groups());
@@ -51,7 +51,9 @@ pub fn checks(options: &Options) -> Vec<Check> {
     }
     rows.push(folder("state folder", &options.state, "a folder this user may write"));
     rows.push(match std::env::var_os("LISTEN_FDS") {
-        Some(_) => Check::new("socket", true, "from systemd", "from systemd, or a folder this user may write", ""),
+        Some(_) => {
+            CheckResult::new("socket", true, "from systemd", "from systemd, or a folder this user may write", "")
+        }
         None => {
             let parent = options.socket.parent().unwrap_or(Path::new("/"));
             folder("socket", parent, "from systemd, or a folder this user may write")
@@ -60,42 +62,42 @@ pub fn checks(options: &Options) -> Vec<Check> {
     rows
 }
 
-fn machine() -> Vec<Check> {
+fn machine() -> Vec<CheckResult> {
     let release = text("/proc/sys/kernel/osrelease").unwrap_or_default();
     let paranoid = text("/proc/sys/kernel/perf_event_paranoid");
     let level = paranoid.as_deref().and_then(|p| p.parse::<i32>().ok());
     let btf = Path::new("/sys/kernel/btf/vmlinux").exists();
     let actions = text("/proc/sys/kernel/seccomp/actions_avail").unwrap_or_default();
     vec![
-        Check::new(
+        CheckResult::new(
             "kernel",
             version(&release).is_some_and(|v| v >= KERNEL_MIN),
             release,
             "5.17 or newer",
             "boot a newer kernel; log files work on this one",
         ),
-        Check::new(
+        CheckResult::new(
             "cpu architecture",
             cfg!(target_arch = "x86_64"),
             std::env::consts::ARCH,
             "x86_64 for unwind tables",
             "none: frame pointers are followed instead",
         ),
-        Check::new(
+        CheckResult::new(
             "kernel type information (BTF)",
             btf,
             if btf { "/sys/kernel/btf/vmlinux" } else { "no /sys/kernel/btf/vmlinux" },
             "/sys/kernel/btf/vmlinux",
             "boot a kernel built with CONFIG_DEBUG_INFO_BTF=y (every distribution's is)",
         ),
-        Check::new(
+        CheckResult::new(
             "perf_event_paranoid",
             level.is_some_and(|l| l <= PARANOID_MAX),
             paranoid.unwrap_or_else(|| "no perf events in this kernel".into()),
             "2 or lower",
             "sysctl -w kernel.perf_event_paranoid=2",
         ),
-        Check::new(
+        CheckResult::new(
             "seccomp",
             actions.split(' ').any(|a| a == "errno"),
             if actions.is_empty() { "no filters in this kernel".into() } else { actions },
@@ -110,12 +112,12 @@ fn version(release: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn capabilities() -> Vec<Check> {
+fn capabilities() -> Vec<CheckResult> {
     const HOW: &str = "systemd: AmbientCapabilities=CAP_BPF CAP_PERFMON CAP_SYS_PTRACE; shell: setpriv --inh-caps and --ambient-caps \
                        +bpf,+perfmon,+sys_ptrace; container: add BPF PERFMON SYS_PTRACE SETUID SETGID SETPCAP";
     let row = |name, capability: Capability, needed| {
         let held = caps::has_cap(None, CapSet::Permitted, capability).unwrap_or(false);
-        Check::new(name, held, if held { "held" } else { "not held" }, needed, HOW)
+        CheckResult::new(name, held, if held { "held" } else { "not held" }, needed, HOW)
     };
     let mut rows = vec![
         row("capability BPF", Capability::CAP_BPF, "to load programs; dropped after the start"),
@@ -124,7 +126,7 @@ fn capabilities() -> Vec<Check> {
     ];
     if geteuid().is_root() {
         let can = [Capability::CAP_SETUID, Capability::CAP_SETGID].iter().all(|c| privilege::holds(*c));
-        rows.push(Check::new(
+        rows.push(CheckResult::new(
             "user",
             can,
             "0",
@@ -132,12 +134,12 @@ fn capabilities() -> Vec<Check> {
             "start it under a user of its own, or add SETUID, SETGID and SETPCAP",
         ));
     } else {
-        rows.push(Check::new("user", true, geteuid().to_string(), "not 0, or SETUID and SETGID to leave it", ""));
+        rows.push(CheckResult::new("user", true, geteuid().to_string(), "not 0, or SETUID and SETGID to leave it", ""));
     }
     rows
 }
 
-fn groups() -> Check {
+fn groups() -> CheckResult {
     let mut ids: Vec<u32> = getgroups().unwrap_or_default().into_iter().map(|g| g.as_raw()).collect();
     ids.push(getegid().as_raw());
     ids.sort_unstable();
@@ -145,7 +147,7 @@ fn groups() -> Check {
     let adm = nix::unistd::Group::from_name("adm").ok().flatten().map(|g| g.gid.as_raw());
     let ok = ids.contains(&0) || adm.is_some_and(|a| ids.contains(&a));
     let found = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
-    Check::new(
+    CheckResult::new(
         "groups",
         ok,
         found,
@@ -154,22 +156,22 @@ fn groups() -> Check {
     )
 }
 
-fn log_folders(logs: &Logs) -> Vec<Check> {
+fn log_folders(logs: &Logs) -> Vec<CheckResult> {
     logs.roots.iter().map(|root| log_folder(root)).collect()
 }
 
-fn log_folder(root: &Path) -> Check {
+fn log_folder(root: &Path) -> CheckResult {
     const NEEDED: &str = "a folder this user may read";
     // Asked for by nobody: a machine without pods has none, and one that comes later is found.
     if root == Path::new(crate::config::LOG_ROOT) && !root.exists() {
-        return Check::new("log folder", true, format!("no {} (no pods here)", root.display()), NEEDED, "");
+        return CheckResult::new("log folder", true, format!("no {} (no pods here)", root.display()), NEEDED, "");
     }
     let readable = access(root, AccessFlags::R_OK | AccessFlags::X_OK);
     let found = match readable {
         Ok(()) => root.display().to_string(),
         Err(e) => format!("{}: {}", root.display(), e.desc()),
     };
-    Check::new(
+    CheckResult::new(
         "log folder",
         readable.is_ok(),
         found,
@@ -179,7 +181,7 @@ fn log_folder(root: &Path) -> Check {
 }
 
 /// A folder that exists and is writable, or whose nearest existing ancestor is.
-fn folder(check: &'static str, path: &Path, needed: &'static str) -> Check {
+fn folder(check: &'static str, path: &Path, needed: &'static str) -> CheckResult {
     let there = path.ancestors().find(|p| p.exists()).unwrap_or(Path::new("/"));
     let ok = access(there, AccessFlags::W_OK | AccessFlags::X_OK).is_ok();
     let found = match (ok, there == path) {
@@ -188,11 +190,11 @@ fn folder(check: &'static str, path: &Path, needed: &'static str) -> Check {
         (false, _) => format!("{}: not writable", there.display()),
     };
     let fix = format!("install -d -m 0755 -o {} {}", geteuid(), path.display());
-    Check::new(check, ok, found, needed, &fix)
+    CheckResult::new(check, ok, found, needed, &fix)
 }
 
 /// Why CPU profiles cannot work here: the rows that say so, with their fixes; empty if they can.
-pub fn against_cpu() -> String {
+pub fn cpu_profiling_blockers() -> String {
     const FOR_CPU: [&str; 5] =
         ["kernel", "kernel type information (BTF)", "perf_event_paranoid", "capability BPF", "capability PERFMON"];
     let rows = machine().into_iter().chain(capabilities()).filter(|c| !c.ok && FOR_CPU.contains(&c.check));
@@ -200,9 +202,9 @@ pub fn against_cpu() -> String {
 }
 
 /// The table for people.
-pub fn table(rows: &[Check]) -> String {
+pub fn table(rows: &[CheckResult]) -> String {
     let mut out = String::new();
-    let width = |f: fn(&Check) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);
+    let width = |f: fn(&CheckResult) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);
     let (name, found) = (width(|c| c.check.len()), width(|c| c.found.len()));
     for c in rows {
         let mark = if c.ok { "ok     " } else { "missing" };

@@ -7,10 +7,10 @@
 use crate::cli::LogFormat;
 use crate::config::Options;
 use crate::outbox::Outbox;
-use crate::parser_sandbox::Nursery;
-use crate::privilege::{self, Proof, Refusal};
+use crate::parser_sandbox::ParserSandbox;
+use crate::privilege::{self, DropCheck, PrivilegeError};
 use crate::profiler::{self, Profiler};
-use crate::serve::{Door, Limits, ListenError, Serve};
+use crate::serve::{Limits, ListenError, ListeningSocket, SocketServer};
 use crate::{doctor, pod_log, process_status, seccomp};
 use ipc::{Feature, Hello};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -35,7 +35,7 @@ const CPUS_ONLINE: &str = "/sys/devices/system/cpu/online";
 
 /// Why the probe ended, as an exit code and a sentence.
 #[derive(Debug, Error)]
-pub enum End {
+pub enum ExitReason {
     /// 1.
     #[error("{0}")]
     Failed(String),
@@ -44,26 +44,26 @@ pub enum End {
     Listen(#[from] ListenError),
     /// 75: start me again.
     #[error("{0}; start the probe again (systemd: Restart=always does)")]
-    Again(String),
+    Restart(String),
     /// 77.
     #[error(transparent)]
-    Privilege(#[from] Refusal),
+    Privilege(#[from] PrivilegeError),
 }
 
-impl End {
-    /// The exit code of `interface`: 1, 69, 75 or 77.
+impl ExitReason {
+    /// The exit code: 1, 69, 75 or 77.
     pub fn code(&self) -> u8 {
         match self {
-            End::Failed(_) => 1,
-            End::Listen(_) => 69,
-            End::Again(_) => 75,
-            End::Privilege(_) => 77,
+            ExitReason::Failed(_) => 1,
+            ExitReason::Listen(_) => 69,
+            ExitReason::Restart(_) => 75,
+            ExitReason::Privilege(_) => 77,
         }
     }
 }
 
-fn failed<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> End {
-    move |e| End::Failed(format!("{what}: {e}"))
+fn failed<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> ExitReason {
+    move |e| ExitReason::Failed(format!("{what}: {e}"))
 }
 
 /// Runs until SIGTERM or SIGINT (exit 0 within 5 s) or until something ends it.
@@ -94,57 +94,57 @@ fn log(format: LogFormat) {
     if text { subscriber.init() } else { subscriber.json().flatten_event(true).init() }
 }
 
-fn start(options: &Options) -> Result<(), End> {
-    privilege::assume()?;
+fn start(options: &Options) -> Result<(), ExitReason> {
+    privilege::become_probe_user()?;
     // Before there is a thread, a socket or a program in the kernel: what does not exist yet cannot be inherited.
-    let nursery = Arc::new(Nursery::start().map_err(failed("starting the nursery"))?);
+    let sandbox = Arc::new(ParserSandbox::start().map_err(failed("starting the parser sandbox"))?);
     let signals = signals().map_err(failed("taking signals"))?;
-    let cpus = online();
+    let cpus = online_cpus();
     let mut features = Vec::new();
-    let door = Door::open(&options.socket, &options.peer)?;
-    let profiler = load_profiler(options, nursery.clone(), &mut features);
-    let logs = open_logs(options, nursery.clone(), &mut features);
+    let probe_socket = ListeningSocket::open(&options.socket, &options.peer)?;
+    let profiler = load_profiler(options, sandbox.clone(), &mut features);
+    let logs = open_logs(options, sandbox.clone(), &mut features);
 
-    privilege::drop()?;
+    privilege::drop_startup_capabilities()?;
     let mut proofs = privilege::prove_drop();
-    privilege::insist(&proofs)?;
+    privilege::require_refused(&proofs)?;
 
     let outbox = Outbox::new().map_err(failed("making the outbox"))?;
     let hello = hello(options, features).map_err(failed("describing this machine"))?;
     for f in hello.features.iter().filter(|f| !f.on) {
         tracing::warn!("{} is off: {}", f.name, f.reason);
     }
-    let serve = Serve { listener: door.listener, rule: options.peer, hello, limits: Limits::default() };
-    let mut crew = Crew::new(&outbox);
-    crew.spawn("door", move |outbox| serve.run(outbox).map_err(|e| e.to_string()))?;
+    let serve = SocketServer { listener: probe_socket.listener, rule: options.peer, hello, limits: Limits::default() };
+    let mut supervisor = Threads::new(&outbox);
+    supervisor.spawn("door", move |outbox| serve.run(outbox).map_err(|e| e.to_string()))?;
 
     if let Some(logs) = logs {
-        crew.spawn("logs", move |outbox| {
+        supervisor.spawn("logs", move |outbox| {
             logs.run(outbox);
             Ok(())
         })?;
     }
 
     for (name, job) in profiler.map(Profiler::jobs).unwrap_or_default() {
-        crew.spawn(name, move |outbox| {
+        supervisor.spawn(name, move |outbox| {
             job(outbox);
             Ok(())
         })?;
     }
 
     let systemd = systemd();
-    seccomp::apply().map_err(|why| Refusal::Step { step: "locking in", why })?;
+    seccomp::apply().map_err(|why| PrivilegeError::Step { step: "locking in", why })?;
     proofs.extend(privilege::prove_filter());
-    privilege::insist(&proofs)?;
+    privilege::require_refused(&proofs)?;
     publish(&outbox, &proofs);
     // A datagram that gets lost shows as a start that systemd times out.
     let _ = systemd.map(|s| s.send(b"READY=1"));
     tracing::info!(socket = %options.socket.display(), proofs = proofs.len(), "ready: privileges dropped and proven");
 
-    let watched = watch(&signals, cpus.as_deref(), &crew, &nursery);
+    let watched = supervise(&signals, cpus.as_deref(), &supervisor, &sandbox);
     outbox.stop();
-    crew.end();
-    if let Some(path) = door.made {
+    supervisor.end();
+    if let Some(path) = probe_socket.made {
         // The folder may be ours no more; a socket that stays is replaced at the next start.
         let _ = std::fs::remove_file(path);
     }
@@ -160,17 +160,17 @@ fn signals() -> nix::Result<SignalFd> {
     SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
 }
 
-fn online() -> Option<String> {
+fn online_cpus() -> Option<String> {
     std::fs::read_to_string(CPUS_ONLINE).ok()
 }
 
 /// Loads and attaches while that is allowed; says why if it cannot be.
-fn load_profiler(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Feature>) -> Option<Profiler> {
+fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut Vec<Feature>) -> Option<Profiler> {
     let loaded = match &options.cpu {
         Some(cpu) => {
             let wanted = profiler::Options { hz: cpu.hz, tables: cpu.tables, window: cpu.window };
             // What the doctor finds missing explains a refusal better than the refusal.
-            Profiler::load(&wanted, nursery).map_err(|off| match doctor::against_cpu() {
+            Profiler::load(&wanted, sandbox).map_err(|off| match doctor::cpu_profiling_blockers() {
                 why if why.is_empty() => off.to_string(),
                 why => why,
             })
@@ -190,7 +190,11 @@ fn load_profiler(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Fe
 }
 
 /// Opens log roots while that is allowed; says why if there is nothing to read.
-fn open_logs(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Feature>) -> Option<pod_log::Logs> {
+fn open_logs(
+    options: &Options,
+    sandbox: Arc<ParserSandbox>,
+    features: &mut Vec<Feature>,
+) -> Option<pod_log::LogTailer> {
     let opened = match &options.logs {
         None => Err("switched off by configuration".into()),
         Some(logs) => {
@@ -198,7 +202,7 @@ fn open_logs(options: &Options, nursery: Arc<Nursery>, features: &mut Vec<Featur
             let asked = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
             let roots = logs.roots.iter().filter(asked).cloned().collect();
             let wanted = pod_log::Options { roots, files: logs.files.clone(), state: options.state.clone() };
-            pod_log::Logs::open(&wanted, nursery).map_err(|e| e.to_string())
+            pod_log::LogTailer::open(&wanted, sandbox).map_err(|e| e.to_string())
         }
     };
     let reason = opened.as_ref().err().cloned().unwrap_or_default();
@@ -222,27 +226,27 @@ fn hello(options: &Options, features: Vec<Feature>) -> std::io::Result<Hello> {
     })
 }
 
-fn publish(outbox: &Outbox, proofs: &[Proof]) {
+fn publish(outbox: &Outbox, proofs: &[DropCheck]) {
     outbox.status(|s| {
         s.dropped_proof = proofs.iter().map(|p| (p.what.clone(), p.refused)).collect();
-        process_status::refresh(s);
+        process_status::update(s);
     });
 }
 
 /// The threads, and a channel that closes when the last of them has ended.
-struct Crew {
+struct Threads {
     outbox: Outbox,
     send: Option<mpsc::Sender<(&'static str, Result<(), String>)>>,
     ended: mpsc::Receiver<(&'static str, Result<(), String>)>,
 }
 
-impl Crew {
-    fn new(outbox: &Outbox) -> Crew {
+impl Threads {
+    fn new(outbox: &Outbox) -> Threads {
         let (send, ended) = mpsc::channel();
-        Crew { outbox: outbox.clone(), send: Some(send), ended }
+        Threads { outbox: outbox.clone(), send: Some(send), ended }
     }
 
-    fn spawn<F>(&mut self, name: &'static str, work: F) -> Result<(), End>
+    fn spawn<F>(&mut self, name: &'static str, work: F) -> Result<(), ExitReason>
     where
         F: FnOnce(&Outbox) -> Result<(), String> + Send + 'static,
     {
@@ -276,11 +280,16 @@ impl Crew {
 }
 
 /// What the first thread does from here on. `Ok`: asked to end.
-fn watch(signals: &SignalFd, cpus: Option<&str>, crew: &Crew, nursery: &Nursery) -> Result<(), End> {
+fn supervise(
+    signals: &SignalFd,
+    cpus: Option<&str>,
+    supervisor: &Threads,
+    sandbox: &ParserSandbox,
+) -> Result<(), ExitReason> {
     loop {
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        // Nothing comes out of the nursery; a hang-up wakes without being asked for.
-        fds.push(PollFd::new(nursery.gone_fd(), PollFlags::empty()));
+        // Nothing comes out of the sandbox; a hang-up wakes without being asked for.
+        fds.push(PollFd::new(sandbox.exit_fd(), PollFlags::empty()));
         match poll(&mut fds, PollTimeout::from(WATCH_EVERY_MS)) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(e) => return Err(failed("waiting")(e)),
@@ -292,17 +301,17 @@ fn watch(signals: &SignalFd, cpus: Option<&str>, crew: &Crew, nursery: &Nursery)
                 return Ok(());
             }
         }
-        if let Ok((name, how)) = crew.ended.try_recv() {
-            return Err(End::Failed(format!(
+        if let Ok((name, how)) = supervisor.ended.try_recv() {
+            return Err(ExitReason::Failed(format!(
                 "{name} ended: {}",
                 how.err().unwrap_or_else(|| "without a reason".into())
             )));
         }
-        if cpus.is_some() && online().as_deref() != cpus {
-            return Err(End::Again("the list of CPUs changed".into()));
+        if cpus.is_some() && online_cpus().as_deref() != cpus {
+            return Err(ExitReason::Restart("the list of CPUs changed".into()));
         }
-        if !nursery.alive() {
-            return Err(End::Again("the nursery is gone".into()));
+        if !sandbox.alive() {
+            return Err(ExitReason::Restart("the parser sandbox is gone".into()));
         }
     }
 }

@@ -29,7 +29,7 @@ fn pair<N: std::str::FromStr>(text: &str) -> Result<(PathBuf, N), String> {
 pub fn run(wanted: &Prepare) -> Result<String, String> {
     let mut said = String::new();
     for (folder, owner) in &wanted.folders {
-        give(folder, *owner).map_err(|e| {
+        chown_dir(folder, *owner).map_err(|e| {
             let folder = folder.display();
             format!("{folder}: cannot be given to user {owner}: {e}; run this as user 0 with CAP_CHOWN, on a disk that can be written")
         })?;
@@ -37,7 +37,7 @@ pub fn run(wanted: &Prepare) -> Result<String, String> {
     }
     for (file, most) in &wanted.settings {
         let file_name = file.display();
-        let _ = match lower(file, *most) {
+        let _ = match lower_sysctl(file, *most) {
             Ok(Some(was)) => writeln!(said, "{file_name} is {most} now (it was {was})"),
             Ok(None) => writeln!(said, "{file_name} is {most} or less already"),
             Err(e) => writeln!(said, "{file_name} stays as it is: {e}; what needs it will be off"),
@@ -46,7 +46,7 @@ pub fn run(wanted: &Prepare) -> Result<String, String> {
     Ok(said)
 }
 
-fn give(folder: &Path, owner: u32) -> io::Result<()> {
+fn chown_dir(folder: &Path, owner: u32) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(e) if e.kind() != ErrorKind::AlreadyExists => return Err(e),
         _ => {}
@@ -61,7 +61,7 @@ fn give(folder: &Path, owner: u32) -> io::Result<()> {
 }
 
 /// The old value, if it was too high.
-fn lower(file: &Path, most: i32) -> io::Result<Option<i32>> {
+fn lower_sysctl(file: &Path, most: i32) -> io::Result<Option<i32>> {
     let was = fs::read_to_string(file)?.trim().parse().map_err(io::Error::other)?;
     if was <= most {
         return Ok(None);

@@ -16,15 +16,15 @@ use thiserror::Error;
 pub const PROBE_UID: u32 = 62_474;
 
 /// Needed until the programs are attached.
-pub const TO_START: [Capability; 2] = [Capability::CAP_BPF, Capability::CAP_PERFMON];
+pub const STARTUP_CAPABILITIES: [Capability; 2] = [Capability::CAP_BPF, Capability::CAP_PERFMON];
 /// Needed for as long as the probe looks into `/proc/PID`.
-pub const TO_KEEP: [Capability; 1] = [Capability::CAP_SYS_PTRACE];
+pub const RUNTIME_CAPABILITIES: [Capability; 1] = [Capability::CAP_SYS_PTRACE];
 /// Needed to come in as user 0 and become somebody else.
 const TO_CHANGE: [Capability; 2] = [Capability::CAP_SETUID, Capability::CAP_SETGID];
 
 /// Why the probe will not run: exit code 77.
 #[derive(Debug, Error)]
-pub enum Refusal {
+pub enum PrivilegeError {
     /// User 0 without the means to become somebody else.
     #[error(
         "started as user 0 without {missing}, so it could not become user {PROBE_UID}: start it under a user of its own with ambient \
@@ -43,7 +43,7 @@ pub enum Refusal {
         /// What happened.
         why: String,
     },
-    /// A door that should be locked opened.
+    /// A socket that should be locked opened.
     #[error(
         "after the drop, {what} was not refused ({answer}); the probe does not run with privileges it cannot give up"
     )]
@@ -55,13 +55,13 @@ pub enum Refusal {
     },
 }
 
-fn step<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> Refusal {
-    move |e| Refusal::Step { step, why: e.to_string() }
+fn step<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> PrivilegeError {
+    move |e| PrivilegeError::Step { step, why: e.to_string() }
 }
 
 /// One thing that was tried after the drop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proof {
+pub struct DropCheck {
     /// What was tried.
     pub what: String,
     /// Whether the kernel refused it.
@@ -70,8 +70,8 @@ pub struct Proof {
     pub answer: String,
 }
 
-impl Proof {
-    fn of(what: &str, answer: Result<(), Errno>, want: Option<Errno>) -> Proof {
+impl DropCheck {
+    fn of(what: &str, answer: Result<(), Errno>, want: Option<Errno>) -> DropCheck {
         let refused = match (answer, want) {
             (Err(e), Some(want)) => e == want,
             (Err(_), None) => true,
@@ -81,7 +81,7 @@ impl Proof {
             Ok(()) => "done".to_owned(),
             Err(e) => e.to_string(),
         };
-        Proof { what: what.to_owned(), refused, answer }
+        DropCheck { what: what.to_owned(), refused, answer }
     }
 }
 
@@ -93,9 +93,10 @@ pub fn holds(capability: Capability) -> bool {
 /// First act: become a user of our own if we are user 0, and hold nothing that is not needed.
 ///
 /// Before any thread exists: capabilities are a thread's, and threads inherit them.
-pub fn assume() -> Result<(), Refusal> {
+pub fn become_probe_user() -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
-    let wanted: CapsHashSet = TO_START.into_iter().chain(TO_KEEP).filter(|c| permitted.contains(c)).collect();
+    let wanted: CapsHashSet =
+        STARTUP_CAPABILITIES.into_iter().chain(RUNTIME_CAPABILITIES).filter(|c| permitted.contains(c)).collect();
     // Nothing is ever executed again, so nothing has to survive an exec. Without SETPCAP this is the starter's to do.
     if permitted.contains(&Capability::CAP_SETPCAP) {
         caps::raise(None, CapSet::Effective, Capability::CAP_SETPCAP).map_err(step("raising SETPCAP"))?;
@@ -109,16 +110,16 @@ pub fn assume() -> Result<(), Refusal> {
         leave_root(&permitted)?;
     }
     caps::clear(None, CapSet::Ambient).map_err(step("clearing ambient capabilities"))?;
-    keep(&wanted)?;
+    set_capabilities(&wanted)?;
     prctl::set_no_new_privs().map_err(step("setting no_new_privs"))?;
     // No core file with other processes' stacks in it, and no debugger under the same uid.
     prctl::set_dumpable(false).map_err(step("closing the process to debuggers"))
 }
 
-fn leave_root(permitted: &CapsHashSet) -> Result<(), Refusal> {
+fn leave_root(permitted: &CapsHashSet) -> Result<(), PrivilegeError> {
     let missing: Vec<String> = TO_CHANGE.iter().filter(|c| !permitted.contains(c)).map(Capability::to_string).collect();
     if !missing.is_empty() {
-        return Err(Refusal::Root { missing: missing.join(" and ") });
+        return Err(PrivilegeError::Root { missing: missing.join(" and ") });
     }
     for capability in TO_CHANGE {
         caps::raise(None, CapSet::Effective, capability).map_err(step("raising SETUID and SETGID"))?;
@@ -133,7 +134,7 @@ fn leave_root(permitted: &CapsHashSet) -> Result<(), Refusal> {
 }
 
 /// Holds exactly `wanted`.
-fn keep(wanted: &CapsHashSet) -> Result<(), Refusal> {
+fn set_capabilities(wanted: &CapsHashSet) -> Result<(), PrivilegeError> {
     let none = CapsHashSet::new();
     caps::set(None, CapSet::Effective, &none).map_err(step("clearing effective capabilities"))?;
     caps::set(None, CapSet::Inheritable, &none).map_err(step("clearing inheritable capabilities"))?;
@@ -142,44 +143,44 @@ fn keep(wanted: &CapsHashSet) -> Result<(), Refusal> {
 }
 
 /// After everything is loaded and attached: BPF and PERFMON leave. Before any thread exists.
-pub fn drop() -> Result<(), Refusal> {
+pub fn drop_startup_capabilities() -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
-    keep(&TO_KEEP.into_iter().filter(|c| permitted.contains(c)).collect())
+    set_capabilities(&RUNTIME_CAPABILITIES.into_iter().filter(|c| permitted.contains(c)).collect())
 }
 
 /// Tries what must be refused to a process that dropped its capabilities, whether or not a filter stands before the calls.
-pub fn prove_drop() -> Vec<Proof> {
-    let mut proofs: Vec<Proof> = TO_START
+pub fn prove_drop() -> Vec<DropCheck> {
+    let mut proofs: Vec<DropCheck> = STARTUP_CAPABILITIES
         .into_iter()
         .map(|c| {
             let refused = caps::raise(None, CapSet::Effective, c).is_err() && !holds(c);
             let answer = if refused { "EPERM" } else { "done" }.to_owned();
-            Proof { what: format!("raising {c}"), refused, answer }
+            DropCheck { what: format!("raising {c}"), refused, answer }
         })
         .collect();
-    proofs.push(Proof::of("bpf(MAP_CREATE)", sys::try_map_create(), Some(Errno::EPERM)));
+    proofs.push(DropCheck::of("bpf(MAP_CREATE)", sys::try_map_create(), Some(Errno::EPERM)));
     let root =
         |r: nix::Result<nix::unistd::ResUid>| r.map(|r| [r.real, r.effective, r.saved].iter().any(|u| u.is_root()));
     let is_root = root(getresuid()).unwrap_or(true);
     let answer = if is_root { "it is" } else { "no" }.to_owned();
-    proofs.push(Proof { what: "being user 0".into(), refused: !is_root, answer });
+    proofs.push(DropCheck { what: "being user 0".into(), refused: !is_root, answer });
     // Where pid 1 is this process (a pid namespace of our own), its memory is ours to read.
     if std::process::id() != 1 {
         for path in ["/proc/1/mem", "/proc/1/root/etc/shadow"] {
             let answer = File::open(path).map(|_| ()).map_err(|e| Errno::from_raw(e.raw_os_error().unwrap_or(0)));
-            proofs.push(Proof::of(&format!("opening {path}"), answer, None));
+            proofs.push(DropCheck::of(&format!("opening {path}"), answer, None));
         }
     }
     proofs
 }
 
 /// Tries what the filter must refuse, whatever the privileges.
-pub fn prove_filter() -> Vec<Proof> {
+pub fn prove_filter() -> Vec<DropCheck> {
     vec![
-        Proof::of("execve", sys::try_exec(), Some(Errno::EPERM)),
-        Proof::of("perf_event_open", sys::try_perf_event(), Some(Errno::EPERM)),
-        Proof::of("bpf(MAP_CREATE) under the filter", sys::try_map_create(), Some(Errno::EPERM)),
-        Proof::of(
+        DropCheck::of("execve", sys::try_exec(), Some(Errno::EPERM)),
+        DropCheck::of("perf_event_open", sys::try_perf_event(), Some(Errno::EPERM)),
+        DropCheck::of("bpf(MAP_CREATE) under the filter", sys::try_map_create(), Some(Errno::EPERM)),
+        DropCheck::of(
             "socket",
             std::net::UdpSocket::bind(("127.0.0.1", 0))
                 .map(|_| ())
@@ -190,10 +191,10 @@ pub fn prove_filter() -> Vec<Proof> {
 }
 
 /// The first thing that was not refused ends the start.
-pub fn insist(proofs: &[Proof]) -> Result<(), Refusal> {
+pub fn require_refused(proofs: &[DropCheck]) -> Result<(), PrivilegeError> {
     match proofs.iter().find(|p| !p.refused) {
         None => Ok(()),
-        Some(p) => Err(Refusal::Open { what: p.what.clone(), answer: p.answer.clone() }),
+        Some(p) => Err(PrivilegeError::Open { what: p.what.clone(), answer: p.answer.clone() }),
     }
 }
 
@@ -203,18 +204,18 @@ mod tests {
 
     #[test]
     fn a_call_counts_as_refused_only_with_the_error_that_says_so() {
-        assert!(Proof::of("x", Err(Errno::EPERM), Some(Errno::EPERM)).refused);
-        assert!(!Proof::of("x", Err(Errno::ENOENT), Some(Errno::EPERM)).refused, "exec of nothing proves nothing");
-        assert!(Proof::of("x", Err(Errno::EACCES), None).refused);
-        assert!(!Proof::of("x", Ok(()), None).refused);
+        assert!(DropCheck::of("x", Err(Errno::EPERM), Some(Errno::EPERM)).refused);
+        assert!(!DropCheck::of("x", Err(Errno::ENOENT), Some(Errno::EPERM)).refused, "exec of nothing proves nothing");
+        assert!(DropCheck::of("x", Err(Errno::EACCES), None).refused);
+        assert!(!DropCheck::of("x", Ok(()), None).refused);
     }
 
     #[test]
-    fn one_open_door_ends_the_start_and_is_named() {
-        let shut = Proof { what: "a".into(), refused: true, answer: "EPERM".into() };
-        let open = Proof { what: "raising CAP_BPF".into(), refused: false, answer: "done".into() };
-        assert!(insist(std::slice::from_ref(&shut)).is_ok());
-        let why = insist(&[shut, open]).expect_err("not refused").to_string();
+    fn one_open_socket_ends_the_start_and_is_named() {
+        let shut = DropCheck { what: "a".into(), refused: true, answer: "EPERM".into() };
+        let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, answer: "done".into() };
+        assert!(require_refused(std::slice::from_ref(&shut)).is_ok());
+        let why = require_refused(&[shut, open]).expect_err("not refused").to_string();
         assert!(why.contains("raising CAP_BPF was not refused (done)"), "{why}");
     }
 }

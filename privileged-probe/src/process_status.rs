@@ -2,7 +2,7 @@
 //!
 //! That file shows the main thread; the others inherit its sets because they start after the drop.
 
-use ipc::{Caps, Status};
+use ipc::{CapabilitySets, Status};
 use nix::time::{ClockId, clock_gettime};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,7 +15,7 @@ pub(crate) fn unix_ns() -> u64 {
 }
 
 /// Brings the fields about the process up to date. What cannot be read keeps its last value.
-pub fn refresh(status: &mut Status) {
+pub fn update(status: &mut Status) {
     if let Ok(text) = std::fs::read_to_string("/proc/self/status") {
         privileges(&text, status);
     }
@@ -35,7 +35,7 @@ fn privileges(text: &str, status: &mut Status) {
     let mask = |name: &str| u64::from_str_radix(field(name), 16).unwrap_or(u64::MAX);
     // Real, effective, saved, filesystem: the effective one is what counts.
     let id = |name: &str| field(name).split_whitespace().nth(1).and_then(|n| n.parse().ok()).unwrap_or(0);
-    status.caps = Caps {
+    status.caps = CapabilitySets {
         effective: mask("CapEff"),
         permitted: mask("CapPrm"),
         inheritable: mask("CapInh"),
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn this_process_has_a_size_and_a_cost() {
         let mut status = Status::default();
-        refresh(&mut status);
+        update(&mut status);
         assert!(status.rss_bytes > 100_000 && status.cpu_ns > 0);
         assert_eq!(status.uid, nix::unistd::geteuid().as_raw());
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// What of a call is let through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Only {
+pub enum ArgFilter {
     /// All of it.
     Any,
     /// With one of these values in this argument (32 bits).
@@ -24,20 +24,20 @@ pub enum Only {
 
 /// One line of the list.
 #[derive(Clone, Copy, Debug)]
-pub struct Call {
+pub struct AllowedCall {
     /// Number on this architecture.
     pub number: c_long,
     /// Name.
     pub name: &'static str,
     /// What of it.
-    pub only: Only,
+    pub only: ArgFilter,
     /// Who needs it, for what.
     pub why: &'static str,
 }
 
 macro_rules! calls {
     ($($name:ident $only:expr, $why:literal;)*) => {
-        &[$(Call { number: libc::$name, name: stringify!($name), only: $only, why: $why }),*]
+        &[$(AllowedCall { number: libc::$name, name: stringify!($name), only: $only, why: $why }),*]
     };
 }
 
@@ -57,24 +57,24 @@ const IOCTLS: &[u64] = &[PROCMAP_QUERY, PERF_EVENT_IOC_PERIOD, PERF_EVENT_IOC_EN
 /// `PR_SET_NAME` and `PR_SET_VMA`: a thread that has just started names itself, the allocator names its memory.
 const PRCTLS: &[u64] = &[15, 0x5356_4d41];
 
-use Only::{Any, Arg, NoExec, OwnPid};
+use ArgFilter::{Any, Arg, NoExec, OwnPid};
 
 /// The list for every architecture.
-pub const CALLS: &[Call] = calls! {
+pub const CALLS: &[AllowedCall] = calls! {
     SYS_read Any, "files, eventfd, signalfd, inotify";
     SYS_readv Any, "files";
     SYS_pread64 Any, "log files at an offset";
-    SYS_write Any, "the door, eventfd, stderr, positions";
+    SYS_write Any, "the socket, eventfd, stderr, positions";
     SYS_writev Any, "stderr";
     SYS_pwrite64 Any, "positions";
-    SYS_sendto Any, "the door; requests to the nursery";
-    SYS_sendmsg Any, "the door; a read-only descriptor to the nursery";
-    SYS_recvfrom Any, "answers of the nursery";
+    SYS_sendto Any, "the socket; requests to the parser sandbox";
+    SYS_sendmsg Any, "the socket; a read-only descriptor to the parser sandbox";
+    SYS_recvfrom Any, "answers of the parser sandbox";
     SYS_recvmsg Any, "durable numbers, with room for no descriptor";
     SYS_accept4 Any, "the gateway";
     SYS_getsockopt Any, "who the gateway is";
     SYS_getsockname Any, "who the gateway is";
-    SYS_shutdown Any, "the door";
+    SYS_shutdown Any, "the socket";
     SYS_close Any, "everything that was opened";
     SYS_pipe2 Any, "one for each question to a parser";
     SYS_openat Any, "/proc/PID, log folders, positions";
@@ -129,8 +129,8 @@ pub const CALLS: &[Call] = calls! {
     SYS_uname Any, "Hello";
     SYS_sysinfo Any, "memory";
     SYS_getrusage Any, "own cost, for Status";
-    SYS_wait4 Any, "the nursery's end";
-    SYS_waitid Any, "the nursery's end";
+    SYS_wait4 Any, "the parser sandbox's end";
+    SYS_waitid Any, "the parser sandbox's end";
     SYS_pidfd_open Any, "whether a process is still the same";
     SYS_rt_sigaction Any, "signals";
     SYS_rt_sigprocmask Any, "signals";
@@ -147,7 +147,7 @@ pub const CALLS: &[Call] = calls! {
 
 /// Calls that only this architecture has.
 #[cfg(target_arch = "x86_64")]
-pub const CALLS_OF_ARCH: &[Call] = calls! {
+pub const CALLS_OF_ARCH: &[AllowedCall] = calls! {
     SYS_poll Any, "every thread waits in it";
     SYS_epoll_wait Any, "ring buffers";
     SYS_open Any, "older C libraries";
@@ -164,7 +164,7 @@ pub const CALLS_OF_ARCH: &[Call] = calls! {
 #[cfg(not(target_arch = "x86_64"))]
 pub const CALLS_OF_ARCH: &[Call] = &[];
 
-fn rules(call: &Call) -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
+fn rules(call: &AllowedCall) -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
     let one = |arg, op, value| {
         SeccompCondition::new(arg, SeccompCmpArgLen::Dword, op, value).and_then(|c| SeccompRule::new(vec![c]))
     };
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn every_call_stands_on_the_list_once_with_a_reason() {
-        let all: Vec<&Call> = CALLS.iter().chain(CALLS_OF_ARCH).collect();
+        let all: Vec<&AllowedCall> = CALLS.iter().chain(CALLS_OF_ARCH).collect();
         let numbers: BTreeSet<c_long> = all.iter().map(|c| c.number).collect();
         assert_eq!(numbers.len(), all.len());
         assert!(all.iter().all(|c| !c.why.is_empty() && c.name.starts_with("SYS_")));

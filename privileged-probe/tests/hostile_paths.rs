@@ -2,7 +2,7 @@
 
 mod common;
 
-use common::{Desk, Node, Reader, append};
+use common::{FakeGateway, Node, Reader, append};
 use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::unistd::mkfifo;
 use std::fs;
@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const SECRET: &str = "root:secret\n";
 
 /// Whatever happens, the secret never crosses.
-fn nothing_leaks(desk: &Desk) {
-    desk.with(|held| {
+fn nothing_leaks(gateway: &FakeGateway) {
+    gateway.with(|held| {
         for stream in held.streams.values() {
             assert!(!stream.windows(6).any(|w| w == b"secret"), "the secret crossed");
         }
@@ -24,7 +24,7 @@ fn nothing_leaks(desk: &Desk) {
 
 #[test]
 fn whatever_is_no_plain_file_of_its_own_is_refused_by_name() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let secret = node.path("secret");
     append(&secret, SECRET);
     let folder = node.container();
@@ -50,35 +50,35 @@ fn whatever_is_no_plain_file_of_its_own_is_refused_by_name() {
         }
     };
     append(&folder.join("0.log"), "honest\n");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_text(&node.shown("0.log"), "honest\n");
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_text(&node.shown("0.log"), "honest\n");
     for (reason, count) in [("link", 7), ("fifo", 1), ("socket", 1), ("directory", 1), ("hard_link", 1)] {
-        desk.until_refused(reason, count);
+        gateway.until_refused(reason, count);
     }
     if devices > 0 {
-        desk.until_refused("device", devices);
+        gateway.until_refused("device", devices);
     }
     reader.stop();
-    nothing_leaks(&desk);
-    desk.with(|held| assert_eq!(held.opened().count(), 1));
+    nothing_leaks(&gateway);
+    gateway.with(|held| assert_eq!(held.opened().count(), 1));
 }
 
 #[test]
 fn plain_files_are_opened_beneath_the_fixed_folder_of_their_pattern() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.path("secret"), SECRET);
     let plain = node.path("plain");
     symlink(node.path("secret"), plain.join("a.log")).expect("a link");
     mkfifo(&plain.join("b.log"), Mode::S_IRUSR).expect("a fifo");
     fs::create_dir(plain.join("c.log")).expect("a folder");
     append(&plain.join("d.log"), "honest\n");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_text(&plain.join("d.log").display().to_string(), "honest\n");
-    desk.until_refused("link", 1);
-    desk.until_refused("fifo", 1);
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_text(&plain.join("d.log").display().to_string(), "honest\n");
+    gateway.until_refused("link", 1);
+    gateway.until_refused("fifo", 1);
     reader.stop();
-    nothing_leaks(&desk);
-    assert_eq!(desk.refused("directory"), 0, "a folder that fits a pattern means nothing");
+    nothing_leaks(&gateway);
+    assert_eq!(gateway.refused("directory"), 0, "a folder that fits a pattern means nothing");
 }
 
 /// Puts things in the place of a file, as fast as it can, while it is being opened.
@@ -105,7 +105,7 @@ fn a_swap_between_look_and_open_is_met_by_the_second_look() {
     let stop = AtomicBool::new(false);
     let (opened, refused) = std::thread::scope(|scope| {
         let swapper = scope.spawn(|| swap(&path, &node.path("secret"), &stop));
-        let counted = probe::pod_log::race(&node.path("pods"), node.shown("0.log").as_bytes(), 200_000);
+        let counted = probe::pod_log::race_open(&node.path("pods"), node.shown("0.log").as_bytes(), 200_000);
         stop.store(true, Ordering::Relaxed);
         assert!(swapper.join().expect("it swaps") > 100);
         counted
@@ -115,12 +115,12 @@ fn a_swap_between_look_and_open_is_met_by_the_second_look() {
 
 #[test]
 fn a_swapped_folder_leads_nowhere() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let elsewhere = node.path("elsewhere");
     fs::create_dir_all(elsewhere.join("web")).expect("a tree");
     append(&elsewhere.join("web/0.log"), SECRET);
     append(&node.container().join("0.log"), "honest\n");
-    let reader = Reader::start(&desk, &node.options());
+    let reader = Reader::start(&gateway, &node.options());
     let pod = node.path("pods").join(common::POD);
     for _ in 0..300 {
         fs::rename(&pod, node.path("aside")).expect("moved away");
@@ -129,19 +129,19 @@ fn a_swapped_folder_leads_nowhere() {
         fs::rename(node.path("aside"), &pod).expect("moved back");
     }
     append(&node.container().join("0.log"), "still here\n");
-    desk.until("the honest file", |held| held.streams.values().any(|s| s.ends_with(b"still here\n")));
+    gateway.until("the honest file", |held| held.streams.values().any(|s| s.ends_with(b"still here\n")));
     reader.stop();
-    nothing_leaks(&desk);
+    nothing_leaks(&gateway);
 }
 
 #[test]
 fn folders_beyond_the_limit_are_refused_and_counted() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.container().join("0.log"), "honest\n");
     for i in 0..66_000 {
         fs::create_dir(node.path("pods").join(format!("zz-{i}"))).expect("a folder");
     }
-    let reader = Reader::start(&desk, &node.options());
-    desk.until("the refusal", |held| held.status.files_refused.iter().any(|count| count.name == "too_many"));
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until("the refusal", |held| held.status.files_refused.iter().any(|count| count.name == "too_many"));
     reader.stop();
 }

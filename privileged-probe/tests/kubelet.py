@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A kubelet and its runtime, as far as log files go: a state machine with sequence numbers.
 
-    kubelet.py ROOT SECONDS SEED [rotate_bytes]
+    kubelet.py ROOT SECONDS SEED [rotate_bytes [--keep]]
 
 Writes below ROOT the folders and files that a node has below /var/log/pods: records `<time> <stream> <P|F> <content>`, long lines cut
 into pieces of 16 KiB, both outputs interleaved, rotations by rename (sometimes two at once), compression of all but the newest rotated
@@ -25,7 +25,8 @@ import uuid
 PIECE = 16 * 1024
 KEPT = 4
 # A reader that is there has this long before what it did not read is removed.
-READ_WITHIN_S = 6.0
+# With --keep nothing is removed: a reader that is restarted cannot hold files open.
+READ_WITHIN_S = float("inf") if "--keep" in sys.argv else 6.0
 
 
 class Container:

@@ -2,7 +2,7 @@
 //!
 //! Everything that needs user 0 to hand out capabilities prints SKIP without it; nothing here needs BPF or pods.
 
-use ipc::{DURABLE_BYTES, Decoder, Durable, Hello, Index, Message, Status};
+use ipc::{ACK_BYTES, Ack, Decoder, Hello, Message, Status, StreamId};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -33,17 +33,17 @@ fn can_hand_out(name: &str) -> bool {
 }
 
 /// A folder that the probe's user can reach, with the program in it.
-struct Place {
+struct TestDir {
     folder: tempfile::TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
+impl TestDir {
+    fn new() -> TestDir {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o777)).expect("opened");
         // A clone below /root is closed to others, hence the copy.
         std::fs::copy(env!("CARGO_BIN_EXE_probe"), folder.path().join("probe")).expect("copied");
-        Place { folder }
+        TestDir { folder }
     }
 
     fn socket(&self) -> PathBuf {
@@ -94,22 +94,22 @@ struct Running {
 
 impl Running {
     /// The value of a line of `/proc/PID/status`.
-    fn kernel_says(&self, name: &str) -> String {
+    fn proc_status_field(&self, name: &str) -> String {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("alive");
         let line = text.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':')).expect("a line of that name");
         line.trim().to_owned()
     }
 
     fn capabilities(&self, set: &str) -> u64 {
-        u64::from_str_radix(&self.kernel_says(set), 16).expect("a mask")
+        u64::from_str_radix(&self.proc_status_field(set), 16).expect("a mask")
     }
 
     /// Hello and the first Status, as the gateway gets them.
-    fn door(&self) -> (Hello, Status) {
+    fn connect_and_read_hello(&self) -> (Hello, Status) {
         let mut stream = UnixStream::connect(&self.socket).expect("the door listens");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
-        for index in Index::ALL {
-            let record: [u8; DURABLE_BYTES] = Durable::new(index, 0).to_bytes();
+        for index in StreamId::ALL {
+            let record: [u8; ACK_BYTES] = Ack::new(index, 0).to_bytes();
             stream.write_all(&record).expect("written");
         }
         let (mut decoder, mut buffer, mut hello) = (Decoder::new(), vec![0; 65_536], None);
@@ -162,10 +162,10 @@ fn assert_locked_in(probe: &Running, status: &Status) {
     assert_eq!(probe.capabilities("CapPrm"), SYS_PTRACE);
     assert_eq!(probe.capabilities("CapInh"), 0);
     assert_eq!(probe.capabilities("CapAmb"), 0);
-    assert_eq!(probe.kernel_says("NoNewPrivs"), "1");
-    assert_eq!(probe.kernel_says("Seccomp"), "2");
-    assert_eq!(probe.kernel_says("Uid").split_whitespace().collect::<Vec<_>>(), [&USER.to_string()[..]; 4]);
-    assert_eq!(probe.kernel_says("Groups"), "0");
+    assert_eq!(probe.proc_status_field("NoNewPrivs"), "1");
+    assert_eq!(probe.proc_status_field("Seccomp"), "2");
+    assert_eq!(probe.proc_status_field("Uid").split_whitespace().collect::<Vec<_>>(), [&USER.to_string()[..]; 4]);
+    assert_eq!(probe.proc_status_field("Groups"), "0");
     for task in std::fs::read_dir(format!("/proc/{}/task", probe.child.id())).expect("alive").flatten() {
         let text = std::fs::read_to_string(task.path().join("status")).expect("alive");
         assert!(text.contains("Seccomp:\t2"), "every thread is under the filter: {text}");
@@ -199,9 +199,9 @@ fn with_ambient_capabilities_it_keeps_sys_ptrace_only_and_proves_it() {
     if !can_hand_out("with_ambient_capabilities_it_keeps_sys_ptrace_only_and_proves_it") {
         return;
     }
-    let place = Place::new();
+    let place = TestDir::new();
     let probe = place.start(&strs(&as_user(AMBIENT)), &["--peer-uid", "0"]);
-    let (hello, status) = probe.door();
+    let (hello, status) = probe.connect_and_read_hello();
     assert_eq!(hello.version, ipc::VERSION);
     assert_ne!(hello.start, [0; 16]);
     assert_locked_in(&probe, &status);
@@ -216,11 +216,11 @@ fn started_as_user_0_it_becomes_somebody_else_and_empties_the_bounding_set() {
     if !can_hand_out("started_as_user_0_it_becomes_somebody_else_and_empties_the_bounding_set") {
         return;
     }
-    let place = Place::new();
+    let place = TestDir::new();
     // What a container gets; no DAC override, so the folder is open to it.
     let caps = "-all,+bpf,+perfmon,+sys_ptrace,+setuid,+setgid,+setpcap";
     let probe = place.start(&["setpriv", &format!("--bounding-set={caps}"), "--inh-caps=-all"], &["--peer-uid", "0"]);
-    let (_, status) = probe.door();
+    let (_, status) = probe.connect_and_read_hello();
     assert_locked_in(&probe, &status);
     assert_eq!(status.caps.bounding, 0);
     assert_eq!(probe.end().0, Some(0));
@@ -258,7 +258,7 @@ fn user_0_without_a_way_out_is_refused_with_what_to_do() {
     if !can_hand_out("user_0_without_a_way_out_is_refused_with_what_to_do") {
         return;
     }
-    let place = Place::new();
+    let place = TestDir::new();
     let out = Command::new("setpriv")
         .args(["--bounding-set=-all,+bpf,+perfmon,+sys_ptrace", "--inh-caps=-all"])
         .arg(place.probe())
@@ -274,12 +274,12 @@ fn user_0_without_a_way_out_is_refused_with_what_to_do() {
 
 #[test]
 fn without_capabilities_it_serves_the_rest_and_says_what_is_missing() {
-    let place = Place::new();
+    let place = TestDir::new();
     let root = nix::unistd::geteuid().is_root();
     let before = if root { as_user("-all") } else { vec!["env".to_owned()] };
     let own = nix::unistd::geteuid().to_string();
     let probe = place.start(&strs(&before), &["--peer-uid", &own]);
-    let (hello, status) = probe.door();
+    let (hello, status) = probe.connect_and_read_hello();
     let cpu = hello.features.iter().find(|f| f.name == "cpu").expect("named");
     assert!(!cpu.on);
     assert!(cpu.reason.contains("capability BPF") && cpu.reason.contains("AmbientCapabilities"), "{}", cpu.reason);
@@ -291,7 +291,7 @@ fn without_capabilities_it_serves_the_rest_and_says_what_is_missing() {
 
 #[test]
 fn a_second_probe_on_the_same_socket_is_refused_and_the_first_goes_on() {
-    let place = Place::new();
+    let place = TestDir::new();
     let root = nix::unistd::geteuid().is_root();
     let before = if root { as_user("-all") } else { vec!["env".to_owned()] };
     let own = nix::unistd::geteuid().to_string();
@@ -304,7 +304,7 @@ fn a_second_probe_on_the_same_socket_is_refused_and_the_first_goes_on() {
         .output()
         .expect("runs");
     assert_eq!(out.status.code(), Some(69), "{}", String::from_utf8_lossy(&out.stderr));
-    assert_eq!(probe.door().0.version, ipc::VERSION);
+    assert_eq!(probe.connect_and_read_hello().0.version, ipc::VERSION);
 }
 
 fn run(args: &[&str]) -> (Option<i32>, String, String) {

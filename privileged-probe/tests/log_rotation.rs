@@ -5,17 +5,17 @@
 
 mod common;
 
-use common::{Desk, Event, Held, Node, Reader};
-use model::chunk::join::{Joiner, Piece};
+use common::{Event, FakeGateway, Node, Reader};
+use model::chunk::join::{FileChunk, LineAssembler};
 use model::envelope::FileRef;
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 
 /// Starts the writer. None: there is no python3, and that has been said.
-fn writer(node: &Node, seconds: u32, seed: u32) -> Option<Child> {
+fn writer(node: &Node, seconds: u32, seed: u32, flags: &[&str]) -> Option<Child> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet.py");
     let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), "1000000"];
-    match Command::new("python3").arg(script).args(args).stdout(Stdio::piped()).spawn() {
+    match Command::new("python3").arg(script).args(args).args(flags).stdout(Stdio::piped()).spawn() {
         Ok(child) => Some(child),
         Err(e) => {
             println!("skipped: kubelet: python3 does not start ({e}): Debian's python3");
@@ -25,13 +25,13 @@ fn writer(node: &Node, seconds: u32, seed: u32) -> Option<Child> {
 }
 
 /// Lines by writer, each with its number, as the gateway would make them of the chunks.
-fn lines(held: &Held) -> BTreeMap<String, Vec<u64>> {
-    let mut joiner = Joiner::new(1 << 20, 64 << 20);
+fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
+    let mut joiner = LineAssembler::new(1 << 20, 64 << 20);
     let mut out: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let mut paths = BTreeMap::new();
     // What came of each container, for a test that failed.
     let mut story: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (seq, event) in held.events.iter().enumerate() {
+    for (seq, event) in events.iter().enumerate() {
         let (key, offset, raw, end) = match event {
             Event::Opened(opened) => {
                 paths.insert((opened.id, opened.generation), String::from_utf8_lossy(&opened.path).into_owned());
@@ -59,7 +59,7 @@ fn lines(held: &Held) -> BTreeMap<String, Vec<u64>> {
             raw.len(),
             end = file.end
         ));
-        let piece = Piece { seq: seq as u64, received_at: 1, whose: 0, file: &file, enrichment: &[], raw };
+        let piece = FileChunk { seq: seq as u64, received_at: 1, clock_id: 0, file: &file, enrichment: &[], raw };
         let mut walk = joiner.begin(&piece);
         while let Some(line) = joiner.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
@@ -96,16 +96,16 @@ fn check(text: &str, stream: Option<&str>, told: &[String]) -> Option<(String, u
 }
 
 /// Compares with what the writer says it wrote.
-fn prove(node: &Node, desk: &Desk, child: Child, what: &str) {
+fn prove(gateway: &FakeGateway, child: Child, what: &str) {
     let out = child.wait_with_output().expect("the writer ends");
     assert!(out.status.success(), "the writer failed");
     let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("its counts");
     let total: u64 = written.values().sum();
     assert!(total > 500 && written.len() > 8, "the writer had enough to do: {total} lines of {}", written.len());
-    let last = |held: &Held| lines(held);
     let end = std::time::Instant::now() + common::PATIENCE;
     loop {
-        let found = desk.with(last);
+        // Of a copy: joining takes seconds, and the reader needs the lock.
+        let found = lines(&gateway.with(|held| held.events.clone()));
         let count: u64 = written.keys().filter_map(|who| found.get(who)).map(|n| n.len() as u64).sum();
         if count >= total || std::time::Instant::now() > end {
             for (who, count) in &written {
@@ -123,21 +123,19 @@ fn prove(node: &Node, desk: &Desk, child: Child, what: &str) {
             println!("{what}: {total} lines of {} outputs, {torn} cut by their container's end", written.len());
             break;
         }
-        desk.until("more", |_| true);
         // Between two looks at what came; the end is everything having come.
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
-    let _ = node;
 }
 
 #[test]
 fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
-    let (node, desk) = (Node::new(), Desk::new());
-    let Some(child) = writer(&node, 15, 1) else { return };
-    let reader = Reader::start(&desk, &node.options());
-    prove(&node, &desk, child, "undisturbed");
+    let (node, gateway) = (Node::new(), FakeGateway::new());
+    let Some(child) = writer(&node, 15, 1, &[]) else { return };
+    let reader = Reader::start(&gateway, &node.options());
+    prove(&gateway, child, "undisturbed");
     reader.stop();
-    desk.with(|held| {
+    gateway.with(|held| {
         let rotated = held.closed().iter().filter(|(_, reason)| reason == "rotated").count();
         assert!(rotated > 5, "there were rotations: {rotated}");
     });
@@ -145,13 +143,13 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
 
 #[test]
 fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_and_doubles_none() {
-    let (node, mut desk) = (Node::new(), Desk::new());
-    let Some(mut child) = writer(&node, 15, 2) else { return };
+    let (node, mut gateway) = (Node::new(), FakeGateway::new());
+    let Some(mut child) = writer(&node, 15, 2, &["--keep"]) else { return };
     let mut kills = 0;
     while child.try_wait().expect("the writer can be asked").is_none() {
         let positions = node.path("state/positions");
         let before = std::fs::read(&positions).ok();
-        let reader = Reader::start(&desk, &node.options());
+        let reader = Reader::start(&gateway, &node.options());
         // A moment of reading, so that the stop falls anywhere; no result depends on its length.
         std::thread::sleep(std::time::Duration::from_millis(700));
         reader.stop();
@@ -160,12 +158,12 @@ fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_an
             Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("put back"),
             _ => drop(std::fs::remove_file(&positions)),
         }
-        desk = desk.reconnect();
+        gateway = gateway.reconnect();
         kills += 1;
     }
     assert!(kills > 10, "{kills}");
-    let reader = Reader::start(&desk, &node.options());
-    prove(&node, &desk, child, &format!("{kills} kills"));
+    let reader = Reader::start(&gateway, &node.options());
+    prove(&gateway, child, &format!("{kills} kills"));
     reader.stop();
-    desk.with(|held| assert!(held.trimmed > 0, "something was read twice and trimmed"));
+    gateway.with(|held| assert!(held.trimmed > 0, "something was read twice and trimmed"));
 }

@@ -1,6 +1,6 @@
 //! Manual and completions that packages ship for the probe: `pages/`, made from the very definition of its command line.
 //!
-//! They are kept as files so that the privileged program holds no code that writes them. `BULKHEAD_REGENERATE=1` writes them anew.
+//! They are kept as files so that the privileged program holds no code that writes them. `BULKHEAD_REGENERATE=1` writes them again.
 
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;

@@ -78,7 +78,7 @@ pub const RBP_LOST: u8 = 255;
 /// CFA - 8 * `rbp` (0: unchanged).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
-pub struct Row {
+pub struct UnwindRow {
     /// First address the rule is valid for.
     pub pc: u32,
     /// Offset of the canonical frame address.
@@ -89,7 +89,7 @@ pub struct Row {
     pub rbp: u8,
 }
 
-impl Row {
+impl UnwindRow {
     /// Bytes of a row.
     pub const BYTES: usize = 8;
 
@@ -105,7 +105,7 @@ impl Row {
         [a, b, c, d, e, f, self.kind, self.rbp]
     }
 
-    /// The inverse of [`Row::to_bytes`].
+    /// The inverse of [`UnwindRow::to_bytes`].
     pub fn from_bytes(b: [u8; Self::BYTES]) -> Self {
         let [p, q, r, s, t, u, kind, rbp] = b;
         Self { pc: u32::from_ne_bytes([p, q, r, s]), cfa: i16::from_ne_bytes([t, u]), kind, rbp }
@@ -159,7 +159,7 @@ pub const HEADER_BYTES: usize = 64;
 
 /// The head of a sample, as the ring carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct SampleHeader {
     /// Process.
     pub tgid: u32,
     /// Thread.
@@ -188,12 +188,12 @@ fn word<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at.checked_add(N)?)?.try_into().ok()
 }
 
-impl Header {
+impl SampleHeader {
     /// Reads a record of the ring: its head, and its frames as bytes of 8 each.
     ///
     /// Errors: `None` when the record is shorter than its own counts say, or the counts are beyond the limits above.
-    pub fn parse(record: &[u8]) -> Option<(Header, &[u8])> {
-        let header = Header {
+    pub fn parse(record: &[u8]) -> Option<(SampleHeader, &[u8])> {
+        let header = SampleHeader {
             tgid: u32::from_ne_bytes(word(record, 0)?),
             tid: u32::from_ne_bytes(word(record, 4)?),
             space: u64::from_ne_bytes(word(record, 8)?),
@@ -223,7 +223,7 @@ pub enum Counter {
     /// Of those, in the idle task.
     Idle = 1,
     /// Of those, skipped because fewer were asked for.
-    Thinned = 2,
+    Throttled = 2,
     /// Of those, put into the ring.
     Sent = 3,
     /// Of those, refused by a full ring.
@@ -233,7 +233,7 @@ pub enum Counter {
 /// Index of the control cell: 1 keeps every sample, 5 one in five, 0 none.
 pub const CONTROL_KEEP_ONE_OF: u32 = 0;
 
-const _: () = assert!(size_of::<Row>() == Row::BYTES && align_of::<Row>() == 4);
+const _: () = assert!(size_of::<UnwindRow>() == UnwindRow::BYTES && align_of::<UnwindRow>() == 4);
 const _: () = assert!(size_of::<Mapping>() == 32);
 
 #[cfg(test)]
@@ -290,7 +290,7 @@ mod tests {
         for (name, counter) in [
             ("COUNT_RUNS", Counter::Runs),
             ("COUNT_IDLE", Counter::Idle),
-            ("COUNT_THINNED", Counter::Thinned),
+            ("COUNT_THINNED", Counter::Throttled),
             ("COUNT_SENT", Counter::Sent),
             ("COUNT_LOST", Counter::Lost),
         ] {
@@ -304,8 +304,8 @@ mod tests {
 
     #[test]
     fn a_row_survives_its_bytes() {
-        let row = Row { pc: 0xdead_beef, cfa: -3, kind: Kind::Rbp as u8, rbp: 2 };
-        assert_eq!(Row::from_bytes(row.to_bytes()), row);
+        let row = UnwindRow { pc: 0xdead_beef, cfa: -3, kind: Kind::Rbp as u8, rbp: 2 };
+        assert_eq!(UnwindRow::from_bytes(row.to_bytes()), row);
     }
 
     #[test]
@@ -313,13 +313,13 @@ mod tests {
         let mut record = vec![0u8; HEADER_BYTES + 3 * 8];
         record[36] = 1;
         record[38] = 2;
-        let (header, frames) = Header::parse(&record).expect("a whole record");
+        let (header, frames) = SampleHeader::parse(&record).expect("a whole record");
         assert_eq!((header.kernel_frames, header.user_frames, frames.len()), (1, 2, 24));
         for cut in 0..record.len() {
-            assert!(Header::parse(&record[..cut]).is_none(), "{cut} bytes");
+            assert!(SampleHeader::parse(&record[..cut]).is_none(), "{cut} bytes");
         }
         record[37] = 0xff;
-        assert!(Header::parse(&record).is_none(), "more kernel frames than there can be");
+        assert!(SampleHeader::parse(&record).is_none(), "more kernel frames than there can be");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Acknowledged entries leave at the front. A new connection gets the files that are open at the front, then the whole queue.
 //! [`Closed`] has no sequence number: it stays until later bytes are acknowledged, so it may be sent twice and is never lost.
 
-use super::{LOG_BYTES_MAX, Parcel};
+use super::{LOG_BYTES_MAX, OutgoingFrame};
 use ipc::{Closed, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, encode_head};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ enum Entry {
 #[derive(Debug, Default)]
 pub(super) struct LogQueue {
     /// Files open at the tape's beginning, each with the position from which its bytes follow.
-    base: BTreeMap<u32, Opened>,
-    tape: VecDeque<Entry>,
+    open_at_front: BTreeMap<u32, Opened>,
+    entries: VecDeque<Entry>,
     /// What of `base` is still to be told on this connection.
     announce: VecDeque<u32>,
     /// Entries of the tape that were given on this connection.
-    given: usize,
+    sent_count: usize,
     connected: bool,
     /// Entries of the tape that are not bytes.
     events: usize,
@@ -47,12 +47,12 @@ impl LogQueue {
     }
 
     fn event(&mut self, entry: Entry) {
-        self.tape.push_back(entry);
+        self.entries.push_back(entry);
         self.events += 1;
         // Files that come and go without a byte would lengthen the tape for ever.
         while self.events > EVENTS_MAX
-            && !matches!(self.tape.front(), Some(Entry::Bytes { .. }) | None)
-            && (self.given > 0 || !self.connected)
+            && !matches!(self.entries.front(), Some(Entry::Bytes { .. }) | None)
+            && (self.sent_count > 0 || !self.connected)
         {
             self.drop_front();
         }
@@ -68,52 +68,52 @@ impl LogQueue {
         let mut rest = bytes;
         while rest.len() > LOG_BULK_BYTES_MAX {
             let behind = rest.split_off(LOG_BULK_BYTES_MAX);
-            self.piece(file, offset, rest);
+            self.push_chunk(file, offset, rest);
             offset += LOG_BULK_BYTES_MAX as u64;
             rest = behind;
         }
-        self.piece(file, offset, rest);
+        self.push_chunk(file, offset, rest);
     }
 
-    fn piece(&mut self, file: u32, offset: u64, bytes: Vec<u8>) {
+    fn push_chunk(&mut self, file: u32, offset: u64, bytes: Vec<u8>) {
         self.last_seq += 1;
-        self.tape.push_back(Entry::Bytes { seq: self.last_seq, file, offset, bytes: Arc::new(bytes) });
+        self.entries.push_back(Entry::Bytes { seq: self.last_seq, file, offset, bytes: Arc::new(bytes) });
     }
 
     pub(super) fn connected(&mut self) {
         self.connected = true;
-        self.given = 0;
-        self.announce = self.base.keys().copied().collect();
+        self.sent_count = 0;
+        self.announce = self.open_at_front.keys().copied().collect();
     }
 
     pub(super) fn disconnected(&mut self) {
         self.connected = false;
     }
 
-    pub(super) fn next(&mut self) -> Option<Parcel> {
+    pub(super) fn next(&mut self) -> Option<OutgoingFrame> {
         if !self.connected {
             return None;
         }
         while let Some(file) = self.announce.pop_front() {
-            if let Some(opened) = self.base.get(&file)
-                && let Some(parcel) = parcel(0, &Message::Opened(opened.clone()), None)
+            if let Some(opened) = self.open_at_front.get(&file)
+                && let Some(item) = item(0, &Message::Opened(opened.clone()), None)
             {
-                return Some(parcel);
+                return Some(item);
             }
         }
-        while let Some(entry) = self.tape.get(self.given) {
-            self.given += 1;
-            let parcel = match entry {
-                Entry::Opened(o) => parcel(0, &Message::Opened(o.clone()), None),
-                Entry::Closed(c) => parcel(0, &Message::Closed(c.clone()), None),
+        while let Some(entry) = self.entries.get(self.sent_count) {
+            self.sent_count += 1;
+            let item = match entry {
+                Entry::Opened(o) => item(0, &Message::Opened(o.clone()), None),
+                Entry::Closed(c) => item(0, &Message::Closed(c.clone()), None),
                 Entry::Bytes { seq, file, offset, bytes } => {
                     self.sent += bytes.len() as u64;
                     let message = Message::LogBytes(LogBytes { file: *file, offset: *offset });
-                    parcel(*seq, &message, Some(bytes))
+                    item(*seq, &message, Some(bytes))
                 }
             };
-            if parcel.is_some() {
-                return parcel;
+            if item.is_some() {
+                return item;
             }
         }
         None
@@ -121,7 +121,8 @@ impl LogQueue {
 
     /// Winds past everything up to `seq`; whether bytes became durable.
     pub(super) fn durable(&mut self, seq: u64) -> bool {
-        let Some(last) = self.tape.iter().rposition(|e| matches!(e, Entry::Bytes { seq: s, .. } if *s <= seq)) else {
+        let Some(last) = self.entries.iter().rposition(|e| matches!(e, Entry::Bytes { seq: s, .. } if *s <= seq))
+        else {
             return false;
         };
         for _ in 0..=last {
@@ -131,22 +132,22 @@ impl LogQueue {
     }
 
     fn drop_front(&mut self) {
-        self.given = self.given.saturating_sub(1);
-        match self.tape.pop_front() {
+        self.sent_count = self.sent_count.saturating_sub(1);
+        match self.entries.pop_front() {
             None => {}
             Some(Entry::Opened(o)) => {
                 self.events -= 1;
-                self.base.insert(o.file, o);
+                self.open_at_front.insert(o.file, o);
             }
             Some(Entry::Closed(c)) => {
                 self.events -= 1;
-                self.base.remove(&c.file);
+                self.open_at_front.remove(&c.file);
             }
             Some(Entry::Bytes { file, offset, bytes, .. }) => {
                 let end = offset + bytes.len() as u64;
                 self.waiting -= bytes.len();
                 self.safe += bytes.len() as u64;
-                if let Some(o) = self.base.get_mut(&file) {
+                if let Some(o) = self.open_at_front.get_mut(&file) {
                     o.position = end;
                 }
                 match self.durable.iter_mut().rfind(|(f, _)| *f == file) {
@@ -166,11 +167,11 @@ impl LogQueue {
     }
 }
 
-/// `None`: a message above the caps of the door. A path that long cannot be opened in one call, so none comes here.
-fn parcel(seq: u64, message: &Message, bulk: Option<&Arc<Vec<u8>>>) -> Option<Parcel> {
+/// `None`: a message above the caps of the socket. A path that long cannot be opened in one call, so none comes here.
+fn item(seq: u64, message: &Message, bulk: Option<&Arc<Vec<u8>>>) -> Option<OutgoingFrame> {
     let bulk = bulk.cloned().unwrap_or_default();
     match encode_head(seq, message, bulk.len()) {
-        Ok(head) => Some(Parcel { head, bulk, number: message.index().map(|index| (index, seq)) }),
+        Ok(head) => Some(OutgoingFrame { head, bulk, number: message.stream().map(|index| (index, seq)) }),
         Err(e) => {
             tracing::error!("a message for the gateway was left out: {e}; please report this");
             None

@@ -6,7 +6,7 @@
 mod logs;
 mod profiles;
 
-use ipc::{Closed, Count, Index, Opened, Stacks, Status};
+use ipc::{Closed, Count, Opened, Stacks, Status, StreamId};
 use logs::LogQueue;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use profiles::Ring;
@@ -22,16 +22,16 @@ pub const RING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// One frame on its way out.
 #[derive(Clone, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct OutgoingFrame {
     /// Header and control part.
     pub(crate) head: Vec<u8>,
     /// What follows, shared with the bay that keeps it.
     pub(crate) bulk: Arc<Vec<u8>>,
     /// Stream and number, for numbered kinds.
-    pub(crate) number: Option<(Index, u64)>,
+    pub(crate) number: Option<(StreamId, u64)>,
 }
 
-/// Shared by whoever produces (pod logs, profiler) and the door that sends. Cloning shares.
+/// Shared by whoever produces (pod logs, profiler) and the socket that sends. Cloning shares.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     shared: Arc<Shared>,
@@ -41,7 +41,7 @@ pub struct Outbox {
 struct Shared {
     state: Mutex<State>,
     /// Room in the log bay, or the end.
-    room: Condvar,
+    space_available: Condvar,
     /// Readable: something became durable.
     durable: EventFd,
     /// Readable: there is something to send.
@@ -67,7 +67,7 @@ impl Outbox {
         Ok(Outbox {
             shared: Arc::new(Shared {
                 state: Mutex::default(),
-                room: Condvar::new(),
+                space_available: Condvar::new(),
                 durable: event()?,
                 work: event()?,
                 stop: event()?,
@@ -99,7 +99,7 @@ impl Outbox {
     pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
         let mut state = self.lock();
         while !self.stopping() && !state.logs.has_room(bytes.len()) {
-            state = self.shared.room.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.shared.space_available.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         if self.stopping() {
             return false;
@@ -150,7 +150,7 @@ impl Outbox {
         // Under the lock, so that nobody goes to sleep between looking and waiting.
         let state = self.lock();
         self.shared.stopping.store(true, Ordering::Release);
-        self.shared.room.notify_all();
+        self.shared.space_available.notify_all();
         drop(state);
         let _ = self.shared.stop.write(1);
         self.wake();
@@ -176,7 +176,7 @@ impl Outbox {
         let _ = self.shared.work.read();
     }
 
-    /// A client came and said what it holds: from here on [`Outbox::next`] starts anew behind that.
+    /// A client came and said what it holds: from here on [`Outbox::next`] starts again behind that.
     pub(crate) fn connected(&self) {
         let mut state = self.lock();
         state.logs.connected();
@@ -191,21 +191,21 @@ impl Outbox {
     }
 
     /// Everything of `index` up to `seq` is on a disk elsewhere.
-    pub(crate) fn durable(&self, index: Index, seq: u64) {
+    pub(crate) fn durable(&self, index: StreamId, seq: u64) {
         let mut state = self.lock();
         match index {
-            Index::Profiles => state.ring.durable(seq),
-            Index::Logs => {
+            StreamId::Profiles => state.ring.durable(seq),
+            StreamId::Logs => {
                 if state.logs.durable(seq) {
                     let _ = self.shared.durable.write(1);
-                    self.shared.room.notify_all();
+                    self.shared.space_available.notify_all();
                 }
             }
         }
     }
 
     /// The next frame for the current connection; given once per connection.
-    pub(crate) fn next(&self) -> Option<Parcel> {
+    pub(crate) fn next(&self) -> Option<OutgoingFrame> {
         let mut state = self.lock();
         let State { logs, ring, logs_first, .. } = &mut *state;
         *logs_first = !*logs_first;
@@ -216,13 +216,13 @@ impl Outbox {
     pub fn take_stacks(&self) -> Vec<(Stacks, Vec<u8>)> {
         self.connected();
         let mut out = Vec::new();
-        while let Some(parcel) = self.next() {
+        while let Some(item) = self.next() {
             let mut decoder = ipc::Decoder::new();
-            let whole = [&parcel.head[..], &parcel.bulk[..]].concat();
+            let whole = [&item.head[..], &item.bulk[..]].concat();
             if let Ok(Some(frame)) = decoder.feed(&mut &whole[..])
                 && let ipc::Message::Stacks(stacks) = frame.message
             {
-                self.durable(Index::Profiles, frame.seq);
+                self.durable(StreamId::Profiles, frame.seq);
                 out.push((stacks, frame.bulk));
             }
         }

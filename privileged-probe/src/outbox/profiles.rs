@@ -2,8 +2,8 @@
 //!
 //! A table that was sent and then dropped may have reached the gateway, so the count of drops is an upper bound.
 
-use super::{Parcel, RING_BYTES_MAX};
-use ipc::{Index, Message, Stacks, encode_head};
+use super::{OutgoingFrame, RING_BYTES_MAX};
+use ipc::{Message, Stacks, StreamId, encode_head};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -71,14 +71,14 @@ impl Ring {
         self.connected = false;
     }
 
-    pub(super) fn next(&mut self) -> Option<Parcel> {
+    pub(super) fn next(&mut self) -> Option<OutgoingFrame> {
         if !self.connected {
             return None;
         }
         let at = self.entries.partition_point(|e| e.seq <= self.given);
         let e = self.entries.get(at)?;
         self.given = e.seq;
-        Some(Parcel { head: e.head.clone(), bulk: e.bulk.clone(), number: Some((Index::Profiles, e.seq)) })
+        Some(OutgoingFrame { head: e.head.clone(), bulk: e.bulk.clone(), number: Some((StreamId::Profiles, e.seq)) })
     }
 
     pub(super) fn durable(&mut self, seq: u64) {

@@ -25,8 +25,8 @@ fn closed(file: u32, end: u64) -> Closed {
     Closed { file, end, reason: "deleted".into() }
 }
 
-fn frame(parcel: &Parcel) -> Frame {
-    let bytes = [&parcel.head[..], &parcel.bulk[..]].concat();
+fn frame(item: &OutgoingFrame) -> Frame {
+    let bytes = [&item.head[..], &item.bulk[..]].concat();
     let mut rest = &bytes[..];
     Decoder::new().feed(&mut rest).expect("own frames are well formed").expect("and whole")
 }
@@ -71,16 +71,16 @@ fn what_was_not_acknowledged_is_sent_again_behind_the_files_it_belongs_to() {
     assert!(outbox.log_bytes(1, 10, vec![b'b'; 5]));
     outbox.closed(closed(1, 15));
     assert_eq!(drain(&outbox), ["open 1 at 0", "1: 0+10 of 1", "2: 10+5 of 1", "close 1 at 15"]);
-    outbox.durable(Index::Logs, 1);
+    outbox.durable(StreamId::Logs, 1);
     outbox.connected();
     assert_eq!(drain(&outbox), ["open 1 at 10", "2: 10+5 of 1", "close 1 at 15"], "the position follows what is safe");
-    outbox.durable(Index::Logs, 2);
+    outbox.durable(StreamId::Logs, 2);
     outbox.connected();
     assert_eq!(drain(&outbox), ["open 1 at 15", "close 1 at 15"], "an end is kept until bytes behind it are safe");
     outbox.opened(opened(2));
     assert!(outbox.log_bytes(2, 0, vec![b'c']));
     assert_eq!(drain(&outbox), ["open 2 at 0", "3: 0+1 of 2"]);
-    outbox.durable(Index::Logs, 3);
+    outbox.durable(StreamId::Logs, 3);
     outbox.connected();
     assert_eq!(drain(&outbox), ["open 2 at 1"]);
 }
@@ -94,9 +94,9 @@ fn durable_ends_are_given_once_and_announced_by_a_descriptor() {
     outbox.log_bytes(1, 10, vec![0; 10]);
     drain(&outbox);
     assert!(!readable(outbox.durable_fd()));
-    outbox.durable(Index::Logs, 0);
+    outbox.durable(StreamId::Logs, 0);
     assert!(!readable(outbox.durable_fd()), "zero acknowledges nothing");
-    outbox.durable(Index::Logs, 2);
+    outbox.durable(StreamId::Logs, 2);
     assert!(readable(outbox.durable_fd()));
     assert_eq!(outbox.take_durable(), [(1, 20)]);
     assert!(!readable(outbox.durable_fd()));
@@ -122,7 +122,7 @@ fn a_full_log_bay_makes_its_reader_wait_until_a_number_returns() {
     told.send("acknowledging").expect("heard");
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
     assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the byte that waits is not in");
-    outbox.durable(Index::Logs, 1);
+    outbox.durable(StreamId::Logs, 1);
     assert_eq!(heard.recv(), Ok("acknowledging"));
     assert_eq!(heard.recv(), Ok("taken"));
     thread.join().expect("no panic");
@@ -153,7 +153,7 @@ fn a_full_stacks_bay_drops_the_oldest_and_counts_its_samples() {
     outbox.connected();
     let sent = drain(&outbox);
     assert_eq!((sent.len(), sent[0].as_str()), (7, "3: 3 samples"), "numbers are not given twice");
-    outbox.durable(Index::Profiles, 8);
+    outbox.durable(StreamId::Profiles, 8);
     outbox.connected();
     assert_eq!(drain(&outbox), ["9: 9 samples"]);
     outbox.stacks(Stacks { samples: 50, ..Stacks::default() }, vec![0; ipc::STACKS_BULK_BYTES_MAX + 1]);
@@ -183,7 +183,7 @@ fn logs_and_stacks_take_turns() {
         outbox.stacks(Stacks { samples: 1, ..Stacks::default() }, vec![]);
     }
     let kinds: Vec<_> = std::iter::from_fn(|| outbox.next()).filter_map(|p| p.number.map(|n| n.0)).collect();
-    assert_eq!(kinds.iter().filter(|k| **k == Index::Logs).count(), 3);
+    assert_eq!(kinds.iter().filter(|k| **k == StreamId::Logs).count(), 3);
     assert!(kinds.windows(2).all(|w| w[0] != w[1]), "{kinds:?}");
 }
 
@@ -218,8 +218,8 @@ struct Reader {
 }
 
 impl Reader {
-    fn take(&mut self, parcel: &Parcel) {
-        let f = frame(parcel);
+    fn take(&mut self, item: &OutgoingFrame) {
+        let f = frame(item);
         match f.message {
             Message::Opened(o) => {
                 let held = self.held.entry(o.file).or_default().len() as u64;
@@ -274,12 +274,12 @@ proptest! {
                     outbox.closed(closed(file, wrote[&file].len() as u64));
                 }
                 Step::Send { count } => for _ in 0..count {
-                    let Some(parcel) = outbox.next() else { break };
-                    reader.take(&parcel);
+                    let Some(item) = outbox.next() else { break };
+                    reader.take(&item);
                 },
                 Step::Ack { back } => {
                     acked = acked.max(reader.seq.saturating_sub(back));
-                    outbox.durable(Index::Logs, acked);
+                    outbox.durable(StreamId::Logs, acked);
                 }
                 Step::Cut => {
                     reader.open.clear();
@@ -289,10 +289,10 @@ proptest! {
                 _ => {}
             }
         }
-        while let Some(parcel) = outbox.next() {
-            reader.take(&parcel);
+        while let Some(item) = outbox.next() {
+            reader.take(&item);
         }
-        outbox.durable(Index::Logs, reader.seq);
+        outbox.durable(StreamId::Logs, reader.seq);
         for (file, end) in outbox.take_durable() {
             safe.insert(file, end);
         }

@@ -16,7 +16,7 @@ use object::{LittleEndian, Object, ObjectSection, ReadRef};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
-pub use wire::{Answer, Function, Layout, Segment};
+pub use wire::{Function, Layout, ParseReply, Segment};
 
 /// Largest executable that is looked at, bytes. Only the parts needed are read.
 pub const FILE_BYTES_MAX: u64 = 16 << 30;
@@ -33,7 +33,7 @@ pub const NAME_BYTES_MAX: usize = 4096;
 
 /// What is asked about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ParseRequest {
     /// Segments, build id and unwind rows.
     Layout,
     /// The functions around these ELF virtual addresses; sorted, at most [`ADDRESSES_MAX`].
@@ -41,12 +41,12 @@ pub enum Question {
 }
 
 /// Answers from bytes. Whatever they are, this returns or the process ends; it never reads outside them.
-pub fn answer<'d, R: ReadRef<'d>>(data: R, question: &Question) -> Answer {
+pub fn answer<'d, R: ReadRef<'d>>(data: R, question: &ParseRequest) -> ParseReply {
     let got = parse(data).and_then(|elf| match question {
-        Question::Layout => layout(&elf).map(Answer::Layout),
-        Question::Names(addresses) => names::functions(&elf, addresses).map(Answer::Names),
+        ParseRequest::Layout => layout(&elf).map(ParseReply::Layout),
+        ParseRequest::Names(addresses) => names::functions(&elf, addresses).map(ParseReply::Names),
     });
-    got.unwrap_or_else(Answer::Nothing)
+    got.unwrap_or_else(ParseReply::Rejected)
 }
 
 type Elf<'d, R> = ElfFile64<'d, LittleEndian, R>;
@@ -105,24 +105,24 @@ fn eh_frame<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<(&'d [u8], Ba
 
 /// A file read by `pread`, so that the descriptor's own position, which others may share, does not matter.
 #[derive(Debug)]
-pub(crate) struct Pread {
+pub(crate) struct PreadFile {
     file: File,
     at: u64,
     len: u64,
 }
 
-impl Pread {
+impl PreadFile {
     /// Fails on what is no regular file or is too large.
-    pub(crate) fn new(file: File) -> io::Result<Pread> {
+    pub(crate) fn new(file: File) -> io::Result<PreadFile> {
         let meta = file.metadata()?;
         if !meta.is_file() || meta.len() > FILE_BYTES_MAX {
             return Err(io::Error::other("no regular file of a bearable size"));
         }
-        Ok(Pread { file, at: 0, len: meta.len() })
+        Ok(PreadFile { file, at: 0, len: meta.len() })
     }
 }
 
-impl Read for Pread {
+impl Read for PreadFile {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.file.read_at(buf, self.at)?;
         self.at += n as u64;
@@ -130,7 +130,7 @@ impl Read for Pread {
     }
 }
 
-impl Seek for Pread {
+impl Seek for PreadFile {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let at = match to {
             SeekFrom::Start(at) => Some(at),

@@ -18,7 +18,7 @@ const DEMANGLE_DEPTH_MAX: u32 = 96;
 
 /// What is known so far about one address.
 #[derive(Clone, Debug, Default)]
-struct Best {
+struct BestSymbol {
     start: u64,
     end: u64,
     rank: u8,
@@ -38,8 +38,8 @@ pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
             return Err(format!("{name} is larger than {SECTION_BYTES_MAX} bytes"));
         }
     }
-    look(elf.elf_symbol_table(), &wanted, &frames, &mut best);
-    look(elf.elf_dynamic_symbol_table(), &wanted, &frames, &mut best);
+    consider(elf.elf_symbol_table(), &wanted, &frames, &mut best);
+    consider(elf.elf_dynamic_symbol_table(), &wanted, &frames, &mut best);
     let mut out: Vec<Function> = Vec::new();
     let mut bytes = 0;
     for (address, best) in wanted.iter().zip(best) {
@@ -74,11 +74,11 @@ fn around(frames: &[(u64, u64)], address: u64) -> Option<(u64, u64)> {
     frames.get(at).copied().filter(|f| address < f.1)
 }
 
-fn look<'d, R: ReadRef<'d>>(
+fn consider<'d, R: ReadRef<'d>>(
     table: &SymbolTable<'d, object::elf::FileHeader64<LittleEndian>, R>,
     wanted: &[u64],
     frames: &[(u64, u64)],
-    best: &mut [Option<Best>],
+    best: &mut [Option<BestSymbol>],
 ) {
     for symbol in table.iter() {
         let kind = symbol.st_type();
@@ -107,13 +107,13 @@ fn look<'d, R: ReadRef<'d>>(
         }
         for slot in best.iter_mut().skip(first).take(covered) {
             if slot.as_ref().is_none_or(|old| better(start, rank, name, old)) {
-                *slot = Some(Best { start, end, rank, name: name.to_vec() });
+                *slot = Some(BestSymbol { start, end, rank, name: name.to_vec() });
             }
         }
     }
 }
 
-fn better(start: u64, rank: u8, name: &[u8], old: &Best) -> bool {
+fn better(start: u64, rank: u8, name: &[u8], old: &BestSymbol) -> bool {
     let underscores = |n: &[u8]| n.iter().take_while(|c| **c == b'_').count();
     let new_key = (start, rank, std::cmp::Reverse((underscores(name), name.len(), name)));
     let old_key = (old.start, old.rank, std::cmp::Reverse((underscores(&old.name), old.name.len(), &old.name[..])));
@@ -132,7 +132,7 @@ fn demangled(name: &str) -> Option<String> {
     use std::fmt::Write;
     if let Ok(rust) = rustc_demangle::try_demangle(name) {
         // The alternate form leaves the hash out.
-        let mut out = Cut(String::new());
+        let mut out = BoundedString(String::new());
         let _ = write!(out, "{rust:#}");
         return Some(out.0);
     }
@@ -142,7 +142,7 @@ fn demangled(name: &str) -> Option<String> {
     let parse = cpp_demangle::ParseOptions::default().recursion_limit(DEMANGLE_DEPTH_MAX);
     let symbol = cpp_demangle::Symbol::new_with_options(name, &parse).ok()?;
     let show = cpp_demangle::DemangleOptions::new().no_params().no_return_type().recursion_limit(DEMANGLE_DEPTH_MAX);
-    let mut out = Cut(String::new());
+    let mut out = BoundedString(String::new());
     match symbol.structured_demangle(&mut out, &show) {
         Ok(()) => Some(out.0),
         // Cut on purpose, or too deep: the raw name is at least true.
@@ -151,9 +151,9 @@ fn demangled(name: &str) -> Option<String> {
 }
 
 /// Takes text up to [`NAME_BYTES_MAX`] and then refuses: a short mangled name may stand for gigabytes.
-struct Cut(String);
+struct BoundedString(String);
 
-impl std::fmt::Write for Cut {
+impl std::fmt::Write for BoundedString {
     fn write_str(&mut self, s: &str) -> std::fmt::Result {
         let room = NAME_BYTES_MAX - self.0.len().min(NAME_BYTES_MAX);
         self.0.push_str(&s[..s.floor_char_boundary(room)]);
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn the_innermost_then_the_global_then_the_plainer_symbol_wins() {
-        let old = Best { start: 10, end: 30, rank: 2, name: b"__libc_write".to_vec() };
+        let old = BestSymbol { start: 10, end: 30, rank: 2, name: b"__libc_write".to_vec() };
         assert!(better(11, 0, b"x", &old));
         assert!(!better(10, 1, b"write", &old));
         assert!(better(10, 2, b"write", &old));

@@ -6,7 +6,7 @@
 //! "Exception Frames"; psABI x86-64 section 3.7.
 
 use super::ROWS_PER_FILE_MAX;
-use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, Row};
+use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow};
 use gimli::{
     BaseAddresses, CfaRule, CieOrFde, CommonInformationEntry, EhFrame, EhFrameOffset, EndianSlice,
     FrameDescriptionEntry, LittleEndian, RegisterRule, UnwindContext, UnwindSection, UnwindTableRow, X86_64,
@@ -56,11 +56,11 @@ pub(crate) fn functions<'a>(section: &EhFrame<Slice<'a>>, bases: &BaseAddresses)
 /// The rows of a section; `pc` strictly rises.
 ///
 /// `None`: more than [`ROWS_PER_FILE_MAX`] rows. Broken entries are left out: their functions become gaps.
-pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<Row>> {
+pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<UnwindRow>> {
     let section = EhFrame::new(bytes, LittleEndian);
     let functions = functions(&section, bases)?;
     let mut context = UnwindContext::new();
-    let mut out: Vec<Row> = Vec::new();
+    let mut out: Vec<UnwindRow> = Vec::new();
     for (i, fde) in functions.iter().enumerate() {
         let next = functions.get(i + 1).map_or(u64::MAX, |n| n.initial_address());
         let end = (fde.initial_address() + fde.len()).min(next);
@@ -75,13 +75,13 @@ pub(crate) fn rows(bytes: &[u8], bases: &BaseAddresses) -> Option<Vec<Row>> {
     Some(out)
 }
 
-fn gap(pc: u64) -> Row {
+fn gap(pc: u64) -> UnwindRow {
     // Addresses beyond u32 were left out when functions were listed.
-    Row { pc: pc as u32, cfa: 0, kind: Kind::Gap as u8, rbp: 0 }
+    UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Gap as u8, rbp: 0 }
 }
 
 /// Appends a row; one that says the same as the last is left out, one at the same address replaces it.
-fn push(out: &mut Vec<Row>, row: Row) {
+fn push(out: &mut Vec<UnwindRow>, row: UnwindRow) {
     if let Some(last) = out.last()
         && last.pc == row.pc
     {
@@ -100,7 +100,7 @@ fn one_function<'a>(
     bases: &BaseAddresses,
     context: &mut UnwindContext<usize>,
     end: u64,
-    out: &mut Vec<Row>,
+    out: &mut Vec<UnwindRow>,
 ) {
     let begin = fde.initial_address();
     let signal = fde.is_signal_trampoline();
@@ -119,8 +119,13 @@ fn one_function<'a>(
 }
 
 /// One rule as a row.
-pub(crate) fn row<'a>(pc: u64, unwind: &UnwindTableRow<usize>, section: &EhFrame<Slice<'a>>, signal: bool) -> Row {
-    let mut row = Row { pc: pc as u32, cfa: 0, kind: Kind::Unsupported as u8, rbp: 0 };
+pub(crate) fn row<'a>(
+    pc: u64,
+    unwind: &UnwindTableRow<usize>,
+    section: &EhFrame<Slice<'a>>,
+    signal: bool,
+) -> UnwindRow {
+    let mut row = UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Unsupported as u8, rbp: 0 };
     if signal {
         row.kind = Kind::Signal as u8;
         return row;

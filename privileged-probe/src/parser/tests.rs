@@ -1,7 +1,7 @@
 //! Rows against gimli's own answer, names, segments, and files that mean harm.
 
 use super::*;
-use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, Row};
+use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
 use gimli::{CfaRule, EhFrame, EndianSlice, Reader, RegisterRule, UnwindContext, X86_64};
 use std::path::PathBuf;
 
@@ -10,8 +10,8 @@ fn read(path: &str) -> Vec<u8> {
 }
 
 fn layout_of(bytes: &[u8]) -> Layout {
-    match answer(bytes, &Question::Layout) {
-        Answer::Layout(layout) => layout,
+    match answer(bytes, &ParseRequest::Layout) {
+        ParseReply::Layout(layout) => layout,
         other => panic!("no layout: {other:?}"),
     }
 }
@@ -27,7 +27,7 @@ fn skip(name: &str, missing: &str, fix: &str) {
     let _ = writeln!(std::io::stderr(), "SKIP {name}: {missing}: {fix}");
 }
 
-fn rule_at(rows: &[Row], pc: u64) -> Option<Row> {
+fn rule_at(rows: &[UnwindRow], pc: u64) -> Option<UnwindRow> {
     rows.get(rows.partition_point(|r| u64::from(r.pc) <= pc).checked_sub(1)?).copied()
 }
 
@@ -60,7 +60,7 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
 
 /// Says independently of `rows::row` what a row must mean.
 fn same(
-    ours: Row,
+    ours: UnwindRow,
     theirs: &gimli::UnwindTableRow<usize>,
     frames: &EhFrame<EndianSlice<'_, gimli::LittleEndian>>,
     signal: bool,
@@ -179,14 +179,16 @@ fn symbols_give_names_and_stripped_code_gives_function_starts() {
     let exe = read("/proc/self/exe");
     let own = symbols_give_names_and_stripped_code_gives_function_starts as fn() as usize as u64;
     let bias = own_bias();
-    let Answer::Names(found) = answer(&exe[..], &Question::Names(vec![own - bias + 1])) else { panic!("names") };
+    let ParseReply::Names(found) = answer(&exe[..], &ParseRequest::Names(vec![own - bias + 1])) else {
+        panic!("names")
+    };
     assert_eq!(found.len(), 1);
     assert!(found[0].name.ends_with("symbols_give_names_and_stripped_code_gives_function_starts"), "{found:?}");
     assert!(found[0].start <= own - bias && own - bias < found[0].end);
     let libc = read(&libc_path());
     let rows = layout_of(&libc).rows;
     let some: Vec<u64> = rows.iter().step_by(rows.len() / 500).map(|r| u64::from(r.pc)).collect();
-    let Answer::Names(found) = answer(&libc[..], &Question::Names(some)) else { panic!("names") };
+    let ParseReply::Names(found) = answer(&libc[..], &ParseRequest::Names(some)) else { panic!("names") };
     assert!(found.iter().any(|f| f.name.is_empty()), "static functions of a stripped library have no name");
     assert!(found.iter().any(|f| !f.name.is_empty()), "exported ones have");
     assert!(found.iter().all(|f| f.start < f.end));
@@ -201,9 +203,9 @@ fn own_bias() -> u64 {
 }
 
 /// Xorshift: the same mutations in every run.
-struct Chance(u64);
+struct Prng(u64);
 
-impl Chance {
+impl Prng {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -228,7 +230,7 @@ fn ten_thousand_mutations_of_a_system_binary_give_an_answer_or_none_and_never_a_
     // Half of the hits go to headers and unwind section, where they hurt.
     let (at, len) = elf.section_by_name(".eh_frame").and_then(|s| s.file_range()).expect("a range");
     let table = elf.elf_header().e_shoff.get(LittleEndian) as usize;
-    let mut chance = Chance(0x5eed_0000_0001);
+    let mut chance = Prng(0x5eed_0000_0001);
     let mut answered = 0;
     for round in 0..10_000 {
         let mut bytes = original.clone();
@@ -250,14 +252,14 @@ fn ten_thousand_mutations_of_a_system_binary_give_an_answer_or_none_and_never_a_
             bytes.truncate(chance.below(original.len()));
         }
         let question = match round % 2 {
-            0 => Question::Layout,
-            _ => Question::Names((0..64).map(|_| chance.next() % 0x10000).collect()),
+            0 => ParseRequest::Layout,
+            _ => ParseRequest::Names((0..64).map(|_| chance.next() % 0x10000).collect()),
         };
         let answer = answer(&bytes[..], &question);
-        answered += usize::from(!matches!(answer, Answer::Nothing(_)));
+        answered += usize::from(!matches!(answer, ParseReply::Rejected(_)));
         let sent = answer.encode();
         assert!(sent.len() <= wire::ANSWER_BYTES_MAX);
-        assert!(Answer::decode(&sent).is_ok(), "round {round}: an honest answer is refused");
+        assert!(ParseReply::decode(&sent).is_ok(), "round {round}: an honest answer is refused");
     }
     assert!(answered > 2000, "the mutations are so coarse ({answered} answered) that nothing is tested");
 }
@@ -274,14 +276,16 @@ fn sections_of_absurd_size_and_place_are_refused_in_words() {
     for (field, value) in [(32, u64::MAX), (32, 1 << 40), (24, u64::MAX), (24, 1 << 40), (16, u64::MAX)] {
         let mut bytes = original.clone();
         header(&mut bytes, field, value);
-        match answer(&bytes[..], &Question::Layout) {
-            Answer::Nothing(why) => assert!(!why.is_empty()),
-            Answer::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
-            Answer::Names(_) => panic!("a layout was asked for"),
+        match answer(&bytes[..], &ParseRequest::Layout) {
+            ParseReply::Rejected(why) => assert!(!why.is_empty()),
+            ParseReply::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
+            ParseReply::Names(_) => panic!("a layout was asked for"),
         }
     }
     for cut in [0, 1, 4, 63, 64, 100, original.len() / 2] {
-        assert!(!matches!(answer(&original[..cut], &Question::Layout), Answer::Layout(l) if !l.rows.is_empty()));
+        assert!(
+            !matches!(answer(&original[..cut], &ParseRequest::Layout), ParseReply::Layout(l) if !l.rows.is_empty())
+        );
     }
 }
 

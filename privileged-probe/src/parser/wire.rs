@@ -4,7 +4,7 @@
 //! parser can only cause wrong names and stacks for its own file.
 
 use super::{ADDRESSES_MAX, NAME_BYTES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
-use ebpf_abi::Row;
+use ebpf_abi::UnwindRow;
 use thiserror::Error;
 
 const MAGIC: [u8; 4] = *b"BKP1";
@@ -13,7 +13,7 @@ pub(crate) const BUILD_ID_BYTES_MAX: usize = 64;
 /// Longest reason in an answer without content, bytes.
 const REASON_BYTES_MAX: usize = 512;
 /// Largest answer, bytes: a full table of rows, or all names.
-pub const ANSWER_BYTES_MAX: usize = ROWS_PER_FILE_MAX * Row::BYTES + 64 * 1024;
+pub const ANSWER_BYTES_MAX: usize = ROWS_PER_FILE_MAX * UnwindRow::BYTES + 64 * 1024;
 
 /// An executable part of a file, as its program header says. Bytes and addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Layout {
     /// Build id, raw.
     pub build_id: Vec<u8>,
     /// Unwind rows, rising.
-    pub rows: Vec<Row>,
+    pub rows: Vec<UnwindRow>,
     /// There are more than [`ROWS_PER_FILE_MAX`] of them, and `rows` is empty.
     pub too_many_rows: bool,
 }
@@ -52,13 +52,13 @@ pub struct Function {
 
 /// What a parser found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// To [`super::Question::Layout`].
+pub enum ParseReply {
+    /// To [`super::ParseRequest::Layout`].
     Layout(Layout),
-    /// To [`super::Question::Names`].
+    /// To [`super::ParseRequest::Names`].
     Names(Vec<Function>),
     /// The file gives no answer; why.
-    Nothing(String),
+    Rejected(String),
 }
 
 /// Why bytes are no answer.
@@ -72,20 +72,20 @@ pub enum Malformed {
     Rule(&'static str),
 }
 
-impl Answer {
+impl ParseReply {
     /// The bytes that go over the pipe.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&MAGIC);
         let count = |out: &mut Vec<u8>, n: usize| out.extend_from_slice(&(n as u32).to_le_bytes());
         match self {
-            Answer::Nothing(why) => {
+            ParseReply::Rejected(why) => {
                 out.push(0);
                 let why = &why[..why.floor_char_boundary(REASON_BYTES_MAX)];
                 count(&mut out, why.len());
                 out.extend_from_slice(why.as_bytes());
             }
-            Answer::Layout(layout) => {
+            ParseReply::Layout(layout) => {
                 out.push(1);
                 count(&mut out, layout.segments.len());
                 for s in &layout.segments {
@@ -101,7 +101,7 @@ impl Answer {
                     out.extend_from_slice(&row.to_bytes());
                 }
             }
-            Answer::Names(functions) => {
+            ParseReply::Names(functions) => {
                 out.push(2);
                 count(&mut out, functions.len());
                 for f in functions {
@@ -116,16 +116,16 @@ impl Answer {
     }
 
     /// Reads and checks an answer.
-    pub fn decode(bytes: &[u8]) -> Result<Answer, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<ParseReply, Malformed> {
         let mut r = Reader { rest: bytes };
         if r.take::<4>("magic")? != MAGIC {
             return Err(Malformed::Rule("it does not begin with BKP1"));
         }
         let [kind] = r.take::<1>("kind")?;
         let answer = match kind {
-            0 => Answer::Nothing(r.text("reason", REASON_BYTES_MAX)?),
-            1 => Answer::Layout(layout(&mut r)?),
-            2 => Answer::Names(functions(&mut r)?),
+            0 => ParseReply::Rejected(r.text("reason", REASON_BYTES_MAX)?),
+            1 => ParseReply::Layout(layout(&mut r)?),
+            2 => ParseReply::Names(functions(&mut r)?),
             _ => return Err(Malformed::Rule("unknown kind")),
         };
         if !r.rest.is_empty() {
@@ -145,8 +145,9 @@ fn layout(r: &mut Reader<'_>) -> Result<Layout, Malformed> {
     let build_id = r.bytes("build id", count)?.to_vec();
     let [too_many] = r.take::<1>("rows")?;
     let count = r.count("rows", ROWS_PER_FILE_MAX)?;
-    let raw = r.bytes("rows", count * Row::BYTES)?;
-    let rows: Vec<Row> = raw.as_chunks::<{ Row::BYTES }>().0.iter().map(|b| Row::from_bytes(*b)).collect();
+    let raw = r.bytes("rows", count * UnwindRow::BYTES)?;
+    let rows: Vec<UnwindRow> =
+        raw.as_chunks::<{ UnwindRow::BYTES }>().0.iter().map(|b| UnwindRow::from_bytes(*b)).collect();
     if rows.iter().any(|row| !row.kind_is_known()) {
         return Err(Malformed::Rule("a row of unknown kind"));
     }
@@ -209,8 +210,8 @@ mod tests {
     use ebpf_abi::Kind;
     use proptest::prelude::*;
 
-    fn sample() -> Vec<Answer> {
-        let row = |pc| Row { pc, cfa: 1, kind: Kind::Rsp as u8, rbp: 0 };
+    fn sample() -> Vec<ParseReply> {
+        let row = |pc| UnwindRow { pc, cfa: 1, kind: Kind::Rsp as u8, rbp: 0 };
         let layout = Layout {
             segments: vec![Segment { offset: 0x1000, size: 5, address: 0x2000 }],
             build_id: vec![1; 20],
@@ -219,9 +220,9 @@ mod tests {
         };
         let f = |start, name: &str| Function { start, end: start + 1, name: name.into() };
         vec![
-            Answer::Nothing("no ELF".into()),
-            Answer::Layout(layout),
-            Answer::Names(vec![f(1, "a"), f(1, ""), f(9, "ü")]),
+            ParseReply::Rejected("no ELF".into()),
+            ParseReply::Layout(layout),
+            ParseReply::Names(vec![f(1, "a"), f(1, ""), f(9, "ü")]),
         ]
     }
 
@@ -229,17 +230,17 @@ mod tests {
     fn answers_survive_the_pipe_and_cut_ones_are_refused() {
         for answer in sample() {
             let bytes = answer.encode();
-            assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&answer));
+            assert_eq!(ParseReply::decode(&bytes).as_ref(), Ok(&answer));
             for cut in 0..bytes.len() {
-                assert!(Answer::decode(&bytes[..cut]).is_err(), "{cut} of {} bytes", bytes.len());
+                assert!(ParseReply::decode(&bytes[..cut]).is_err(), "{cut} of {} bytes", bytes.len());
             }
-            assert!(Answer::decode(&[&bytes[..], &[0]].concat()).is_err());
+            assert!(ParseReply::decode(&[&bytes[..], &[0]].concat()).is_err());
         }
     }
 
     #[test]
     fn rows_out_of_order_and_of_unknown_kind_are_refused() {
-        let row = |pc, kind| Row { pc, cfa: 0, kind, rbp: 0 };
+        let row = |pc, kind| UnwindRow { pc, cfa: 0, kind, rbp: 0 };
         for rows in [
             vec![row(2, 1), row(1, 1)],
             vec![row(2, 1), row(2, 1)],
@@ -247,23 +248,23 @@ mod tests {
             vec![row(1, 15)],
             vec![row(1, 32)],
         ] {
-            let answer = Answer::Layout(Layout { rows, ..Layout::default() });
-            assert!(matches!(Answer::decode(&answer.encode()), Err(Malformed::Rule(_))));
+            let answer = ParseReply::Layout(Layout { rows, ..Layout::default() });
+            assert!(matches!(ParseReply::decode(&answer.encode()), Err(Malformed::Rule(_))));
         }
         let f = |start, end| Function { start, end, name: String::new() };
         for functions in [vec![f(5, 6), f(4, 9)], vec![f(5, 5)]] {
-            assert!(Answer::decode(&Answer::Names(functions).encode()).is_err());
+            assert!(ParseReply::decode(&ParseReply::Names(functions).encode()).is_err());
         }
     }
 
     proptest! {
         #[test]
         fn no_bytes_make_the_reader_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..400), kind in 0u8..4) {
-            let _ = Answer::decode(&bytes);
+            let _ = ParseReply::decode(&bytes);
             let mut framed = b"BKP1".to_vec();
             framed.push(kind);
             framed.append(&mut bytes);
-            let _ = Answer::decode(&framed);
+            let _ = ParseReply::decode(&framed);
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{GUNZIP, PARSER_SECONDS, filter, sys};
 use crate::gzip;
-use crate::parser::{self, ADDRESSES_MAX, Answer, Pread, Question};
+use crate::parser::{self, ADDRESSES_MAX, ParseReply, ParseRequest, PreadFile};
 use caps::CapSet;
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, setrlimit};
@@ -25,13 +25,13 @@ const PARSER_MEMORY_BYTES: u64 = 512 << 20;
 const PARSER_CPU_SECONDS: u64 = 2;
 /// The same for decompressing a log file. It has no limit by the clock: it waits for as long as the gateway does.
 const GUNZIP_CPU_SECONDS: u64 = 300;
-/// Files other than standard error and the control socket that the nursery holds.
+/// Files other than standard error and the control socket that the sandbox holds.
 const STDERR: RawFd = 2;
 
-/// The nursery's life. Ends with the probe.
-pub(super) fn live(control: OwnedFd, parent: Pid) -> ! {
-    if let Err(e) = give_up_everything(&control, parent) {
-        let _ = writeln!(std::io::stderr(), "nursery: {e}; no parser is started");
+/// The sandbox's life. Ends with the probe.
+pub(super) fn run(control: OwnedFd, parent: Pid) -> ! {
+    if let Err(e) = drop_privileges(&control, parent) {
+        let _ = writeln!(std::io::stderr(), "parser sandbox: {e}; no parser is started");
         exit(1);
     }
     let mut alive = 0usize;
@@ -62,22 +62,22 @@ pub(super) fn live(control: OwnedFd, parent: Pid) -> ! {
 }
 
 enum Task {
-    Parse(Question),
+    Parse(ParseRequest),
     Gunzip(gzip::Request),
 }
 
 fn task(bytes: &[u8]) -> Option<Task> {
     match bytes.split_first()? {
-        (0, []) => Some(Task::Parse(Question::Layout)),
-        (1, rest) => {
-            Some(Task::Parse(Question::Names(rest.as_chunks::<8>().0.iter().map(|a| u64::from_le_bytes(*a)).collect())))
-        }
+        (0, []) => Some(Task::Parse(ParseRequest::Layout)),
+        (1, rest) => Some(Task::Parse(ParseRequest::Names(
+            rest.as_chunks::<8>().0.iter().map(|a| u64::from_le_bytes(*a)).collect(),
+        ))),
         (&GUNZIP, rest) => gzip::Request::decode(rest).map(Task::Gunzip),
         _ => None,
     }
 }
 
-fn give_up_everything(control: &OwnedFd, parent: Pid) -> Result<(), String> {
+fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     fn step<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> String {
         move |e| format!("{what}: {e}")
     }
@@ -87,7 +87,7 @@ fn give_up_everything(control: &OwnedFd, parent: Pid) -> Result<(), String> {
         return Err("the probe is gone already".into());
     }
     let _ = prctl::set_name(c"nursery");
-    // A Ctrl-C goes to the whole group; the nursery ends when the probe does, not before.
+    // A Ctrl-C goes to the whole group; the sandbox ends when the probe does, not before.
     let mut ignored = SigSet::empty();
     [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().for_each(|s| ignored.add(s));
     ignored.thread_block().map_err(step("leaving signals to the probe"))?;
@@ -98,7 +98,7 @@ fn give_up_everything(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     prctl::set_dumpable(false).map_err(step("closing the process to debuggers"))?;
     close_all_but(control.as_raw_fd()).map_err(step("closing what was inherited"))?;
     setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(step("limiting core files"))?;
-    filter::lock_nursery().map_err(step("locking in"))
+    filter::lock_sandbox().map_err(step("locking in"))
 }
 
 fn close_all_but(keep: RawFd) -> std::io::Result<()> {
@@ -129,16 +129,16 @@ fn gunzip(file: &File, mut pipe: File, request: &gzip::Request) -> ! {
     exit(i32::from(gzip::serve(file, request, &mut pipe).is_err()))
 }
 
-fn parse(file: File, mut pipe: File, question: &Question) -> ! {
+fn parse(file: File, mut pipe: File, question: &ParseRequest) -> ! {
     // The alarm's default action ends the process, also in the middle of a read.
     nix::unistd::alarm::set(PARSER_SECONDS);
     confine(PARSER_CPU_SECONDS);
-    let answer = match Pread::new(file) {
+    let answer = match PreadFile::new(file) {
         Ok(file) => {
             let cache = ReadCache::new(file);
             parser::answer(&cache, question)
         }
-        Err(e) => Answer::Nothing(e.to_string()),
+        Err(e) => ParseReply::Rejected(e.to_string()),
     };
     let done = pipe.write_all(&answer.encode());
     exit(i32::from(done.is_err()))

@@ -31,8 +31,8 @@ const PARSER: &[(libc::c_long, &str)] = &[
     (libc::SYS_exit_group, "the end"),
 ];
 
-/// What the nursery may call besides, and why.
-const NURSERY: &[(libc::c_long, &str)] = &[
+/// What the sandbox may call besides, and why.
+const SANDBOX: &[(libc::c_long, &str)] = &[
     (libc::SYS_recvmsg, "questions"),
     (libc::SYS_clone, "a parser"),
     (libc::SYS_wait4, "parsers that ended"),
@@ -41,7 +41,7 @@ const NURSERY: &[(libc::c_long, &str)] = &[
     (libc::SYS_gettid, "a process that has just started"),
     (libc::SYS_getpid, "a process that has just started"),
     (libc::SYS_getppid, "whether the probe is there"),
-    (libc::SYS_prctl, "a parser's name and its end with the nursery"),
+    (libc::SYS_prctl, "a parser's name and its end with the parser sandbox"),
     (libc::SYS_prlimit64, "a parser's limits"),
     (libc::SYS_setrlimit, "a parser's limits"),
     (libc::SYS_setitimer, "a parser's alarm"),
@@ -73,9 +73,9 @@ fn program(
     SeccompFilter::new(rules, otherwise, SeccompAction::Allow, arch)?.try_into()
 }
 
-/// The nursery's filter: a call that is not on the list fails.
-pub(super) fn lock_nursery() -> Result<(), String> {
-    let filter = program(&[PARSER, NURSERY], SeccompAction::Errno(libc::EPERM as u32)).map_err(|e| e.to_string())?;
+/// The sandbox's filter: a call that is not on the list fails.
+pub(super) fn lock_sandbox() -> Result<(), String> {
+    let filter = program(&[PARSER, SANDBOX], SeccompAction::Errno(libc::EPERM as u32)).map_err(|e| e.to_string())?;
     seccompiler::apply_filter(&filter).map_err(|e| e.to_string())
 }
 

@@ -9,8 +9,8 @@ pub(crate) mod filter;
 pub(crate) mod sys;
 
 use crate::gzip;
-use crate::parser::wire::{ANSWER_BYTES_MAX, Answer};
-use crate::parser::{ADDRESSES_MAX, Question};
+use crate::parser::wire::{ANSWER_BYTES_MAX, ParseReply};
+use crate::parser::{ADDRESSES_MAX, ParseRequest};
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType, sendmsg, socketpair};
@@ -38,64 +38,64 @@ const GUNZIP: u8 = 2;
 
 /// Why there is no answer.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum Loss {
+pub enum ParseFailure {
     /// The parser said so: not an ELF file, too large, ...
     #[error("{0}")]
-    Nothing(String),
+    Rejected(String),
     /// The parser died, was ended for time or memory, or wrote what is no answer.
     #[error("its parser died or was ended")]
-    Died,
-    /// The nursery is gone.
-    #[error("the nursery is gone")]
-    Gone,
+    ParserDied,
+    /// The sandbox is gone.
+    #[error("the parser sandbox is gone")]
+    SandboxGone,
 }
 
 /// The probe's side.
 #[derive(Debug)]
-pub struct Nursery {
+pub struct ParserSandbox {
     control: OwnedFd,
     run: AtomicU64,
     failed: AtomicU64,
     killed: AtomicU64,
 }
 
-impl Nursery {
-    /// Forks the nursery. Call from the first thread, before there is another, and before anything is open that it need not see.
+impl ParserSandbox {
+    /// Forks the sandbox. Call from the first thread, before there is another, and before anything is open that it need not see.
     ///
     /// Errors: the kernel's, when it gives no socket or no process.
-    pub fn start() -> io::Result<Nursery> {
+    pub fn start() -> io::Result<ParserSandbox> {
         let flags = SockFlag::SOCK_CLOEXEC;
         let (control, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
         let parent = nix::unistd::getpid();
         if sys::fork()?.is_none() {
             drop(control);
-            child::live(theirs, parent);
+            child::run(theirs, parent);
         }
-        Ok(Nursery { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) })
+        Ok(ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) })
     }
 
-    /// A nursery that is gone already, for tests that ask nothing.
+    /// A sandbox that is gone already, for tests that ask nothing.
     #[cfg(test)]
-    pub(crate) fn gone() -> Nursery {
+    pub(crate) fn disconnected() -> ParserSandbox {
         let (control, _) =
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC).expect("sockets");
-        Nursery { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) }
+        ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) }
     }
 
-    /// Hung up (`POLLHUP`) once the nursery is gone; nothing ever comes out of it.
-    pub fn gone_fd(&self) -> BorrowedFd<'_> {
+    /// Hung up (`POLLHUP`) once the sandbox is gone; nothing ever comes out of it.
+    pub fn exit_fd(&self) -> BorrowedFd<'_> {
         self.control.as_fd()
     }
 
-    /// Whether the nursery is there.
+    /// Whether the sandbox is there.
     pub fn alive(&self) -> bool {
         let mut fds = [PollFd::new(self.control.as_fd(), PollFlags::empty())];
         !matches!(poll(&mut fds, PollTimeout::ZERO), Ok(1..))
     }
 
     /// The counters, for Status.
-    pub fn counts(&self) -> ipc::Nursery {
-        ipc::Nursery {
+    pub fn counts(&self) -> ipc::ParserSandboxStatus {
+        ipc::ParserSandboxStatus {
             alive: self.alive(),
             parsers_run: self.run.load(Ordering::Relaxed),
             failed: self.failed.load(Ordering::Relaxed),
@@ -104,18 +104,19 @@ impl Nursery {
     }
 
     /// Asks about several files, a few at a time; answers in the order of the questions.
-    pub fn ask(&self, jobs: &[(&File, Question)]) -> Vec<Result<Answer, Loss>> {
-        let mut out: Vec<Result<Answer, Loss>> = jobs.iter().map(|_| Err(Loss::Died)).collect();
+    pub fn ask(&self, jobs: &[(&File, ParseRequest)]) -> Vec<Result<ParseReply, ParseFailure>> {
+        let mut out: Vec<Result<ParseReply, ParseFailure>> =
+            jobs.iter().map(|_| Err(ParseFailure::ParserDied)).collect();
         let mut waiting: VecDeque<usize> = (0..jobs.len()).collect();
-        let mut desk = Desk::default();
-        while !waiting.is_empty() || desk.under_way() > 0 {
-            while desk.under_way() < AT_ONCE
+        let mut context = ParserRequests::default();
+        while !waiting.is_empty() || context.in_flight() > 0 {
+            while context.in_flight() < AT_ONCE
                 && let Some(job) = waiting.pop_front()
                 && let Some((file, question)) = jobs.get(job)
             {
-                desk.ask(self, job, file, question);
+                context.ask(self, job, file, question);
             }
-            for (job, done) in desk.wait(self, ANSWER_WITHIN) {
+            for (job, done) in context.wait(self, ANSWER_WITHIN) {
                 if let Some(slot) = out.get_mut(job) {
                     *slot = done;
                 }
@@ -124,11 +125,13 @@ impl Nursery {
         out
     }
 
-    fn count(&self, done: &Result<Answer, Loss>) {
+    fn count(&self, done: &Result<ParseReply, ParseFailure>) {
         match done {
             Ok(_) => {}
-            Err(Loss::Nothing(_)) => _ = self.failed.fetch_add(1, Ordering::Relaxed),
-            Err(Loss::Died | Loss::Gone) => _ = self.killed.fetch_add(1, Ordering::Relaxed),
+            Err(ParseFailure::Rejected(_)) => _ = self.failed.fetch_add(1, Ordering::Relaxed),
+            Err(ParseFailure::ParserDied | ParseFailure::SandboxGone) => {
+                _ = self.killed.fetch_add(1, Ordering::Relaxed)
+            }
         }
     }
 
@@ -143,7 +146,7 @@ impl Nursery {
     }
 }
 
-impl gzip::Sandbox for Nursery {
+impl gzip::Sandbox for ParserSandbox {
     fn gunzip(&self, file: &File, request: &gzip::Request) -> io::Result<File> {
         let pipe = self.send(file, &[&[GUNZIP], &request.encode()[..]].concat())?;
         // Room for a whole chunk saves wake-ups; the default size works too.
@@ -153,10 +156,10 @@ impl gzip::Sandbox for Nursery {
 }
 
 /// A question as bytes: kind, then addresses.
-fn request(question: &Question) -> Vec<u8> {
+fn request(question: &ParseRequest) -> Vec<u8> {
     match question {
-        Question::Layout => vec![0],
-        Question::Names(addresses) => {
+        ParseRequest::Layout => vec![0],
+        ParseRequest::Names(addresses) => {
             let mut out = vec![1];
             addresses.iter().take(ADDRESSES_MAX).for_each(|a| out.extend_from_slice(&a.to_le_bytes()));
             out
@@ -166,40 +169,40 @@ fn request(question: &Question) -> Vec<u8> {
 
 /// Questions under way, each with a name of the asker's choice. Answers come in any order.
 #[derive(Debug)]
-pub struct Desk<T> {
+pub struct ParserRequests<T> {
     running: Vec<(T, Running)>,
     /// Never went out.
     lost: Vec<T>,
 }
 
-impl<T> Default for Desk<T> {
-    fn default() -> Desk<T> {
-        Desk { running: Vec::new(), lost: Vec::new() }
+impl<T> Default for ParserRequests<T> {
+    fn default() -> ParserRequests<T> {
+        ParserRequests { running: Vec::new(), lost: Vec::new() }
     }
 }
 
-impl<T> Desk<T> {
+impl<T> ParserRequests<T> {
     /// Questions without an answer yet.
-    pub fn under_way(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         self.running.len() + self.lost.len()
     }
 
     /// Whether another question may go out.
     pub fn has_room(&self) -> bool {
-        self.under_way() < AT_ONCE
+        self.in_flight() < AT_ONCE
     }
 
     /// Sends a question.
-    pub fn ask(&mut self, nursery: &Nursery, name: T, file: &File, question: &Question) {
-        nursery.run.fetch_add(1, Ordering::Relaxed);
-        match nursery.send(file, &request(question)) {
+    pub fn ask(&mut self, sandbox: &ParserSandbox, name: T, file: &File, question: &ParseRequest) {
+        sandbox.run.fetch_add(1, Ordering::Relaxed);
+        match sandbox.send(file, &request(question)) {
             Ok(pipe) => self.running.push((name, Running { pipe, bytes: Vec::new(), begun: Instant::now() })),
             Err(_) => self.lost.push(name),
         }
     }
 
     /// Answers that are there; waits for one, at most this long.
-    pub fn wait(&mut self, nursery: &Nursery, at_most: Duration) -> Vec<(T, Result<Answer, Loss>)> {
+    pub fn wait(&mut self, sandbox: &ParserSandbox, at_most: Duration) -> Vec<(T, Result<ParseReply, ParseFailure>)> {
         if self.lost.is_empty() && !self.running.is_empty() {
             let left = self.running.iter().map(|(_, r)| ANSWER_WITHIN.saturating_sub(r.begun.elapsed())).min();
             let left = left.unwrap_or_default().min(at_most);
@@ -208,15 +211,15 @@ impl<T> Desk<T> {
             // Whatever poll says, everybody is looked at again.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
         }
-        let mut done: Vec<(T, Result<Answer, Loss>)> =
-            self.lost.drain(..).map(|name| (name, Err(Loss::Gone))).collect();
+        let mut done: Vec<(T, Result<ParseReply, ParseFailure>)> =
+            self.lost.drain(..).map(|name| (name, Err(ParseFailure::SandboxGone))).collect();
         for (name, mut running) in std::mem::take(&mut self.running) {
             match running.advance() {
                 Some(answer) => done.push((name, answer)),
                 None => self.running.push((name, running)),
             }
         }
-        done.iter().for_each(|(_, answer)| nursery.count(answer));
+        done.iter().for_each(|(_, answer)| sandbox.count(answer));
         done
     }
 }
@@ -230,26 +233,26 @@ struct Running {
 
 impl Running {
     /// Reads what there is; `Some` when this question is done with.
-    fn advance(&mut self) -> Option<Result<Answer, Loss>> {
+    fn advance(&mut self) -> Option<Result<ParseReply, ParseFailure>> {
         let mut chunk = [0; CHUNK_BYTES];
         loop {
             match self.pipe.read(&mut chunk) {
                 Ok(0) => return Some(decode(&self.bytes)),
-                Ok(n) if self.bytes.len() + n > ANSWER_BYTES_MAX => return Some(Err(Loss::Died)),
+                Ok(n) if self.bytes.len() + n > ANSWER_BYTES_MAX => return Some(Err(ParseFailure::ParserDied)),
                 Ok(n) => self.bytes.extend_from_slice(chunk.get(..n).unwrap_or_default()),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Some(Err(Loss::Died)),
+                Err(_) => return Some(Err(ParseFailure::ParserDied)),
             }
         }
-        (self.begun.elapsed() >= ANSWER_WITHIN).then_some(Err(Loss::Died))
+        (self.begun.elapsed() >= ANSWER_WITHIN).then_some(Err(ParseFailure::ParserDied))
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<Answer, Loss> {
-    match Answer::decode(bytes) {
-        Ok(Answer::Nothing(why)) => Err(Loss::Nothing(why)),
+fn decode(bytes: &[u8]) -> Result<ParseReply, ParseFailure> {
+    match ParseReply::decode(bytes) {
+        Ok(ParseReply::Rejected(why)) => Err(ParseFailure::Rejected(why)),
         Ok(answer) => Ok(answer),
-        Err(_) => Err(Loss::Died),
+        Err(_) => Err(ParseFailure::ParserDied),
     }
 }

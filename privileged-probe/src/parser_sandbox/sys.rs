@@ -1,7 +1,7 @@
 //! Two calls that a type cannot vouch for: a fork, and descriptors that arrive as numbers.
 //!
-//! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the nursery is started first thing
-//! in `main`, and the nursery itself never has a second thread. Descriptors in a control message are plain numbers until
+//! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the sandbox is started first thing
+//! in `main`, and the sandbox itself never has a second thread. Descriptors in a control message are plain numbers until
 //! somebody owns them; the kernel made them for this process with this message.
 
 #![allow(unsafe_code)]

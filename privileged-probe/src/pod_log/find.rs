@@ -5,7 +5,7 @@
 use super::glob::{Glob, fits};
 use super::names::{file_name, has_other_compression};
 use super::open_files::Name;
-use super::safe_open::{Entry, Refusal, Root, unfit};
+use super::safe_open::{Entry, Refusal, Root, reject_reason};
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -18,7 +18,7 @@ const LINKS_MAX: usize = 4;
 
 /// One `--log-root` or one `--files`.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct LogRoot {
     /// The NAME of plain files; none: pods.
     pub(super) name: Option<String>,
     path: PathBuf,
@@ -29,7 +29,7 @@ pub(super) struct Place {
 
 /// A file that was seen.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct FoundFile {
     pub(super) place: usize,
     /// Beneath the root.
     pub(super) path: Vec<u8>,
@@ -44,22 +44,22 @@ pub(super) struct Found {
 
 /// What a walk gave.
 #[derive(Debug, Default)]
-pub(super) struct Census {
-    pub(super) files: Vec<Found>,
+pub(super) struct ScanResult {
+    pub(super) files: Vec<FoundFile>,
     /// Directories whose changes matter, beneath which root.
     pub(super) dirs: Vec<Name>,
     /// Paths that are not read, and why.
     pub(super) refused: Vec<(Name, Refusal)>,
 }
 
-impl Place {
-    pub(super) fn pods(path: &Path) -> Place {
+impl LogRoot {
+    pub(super) fn pods(path: &Path) -> LogRoot {
         let levels = vec![b"*".to_vec(), b"*".to_vec(), b"*".to_vec()];
-        Place { name: None, path: path.to_owned(), levels, root: None }
+        LogRoot { name: None, path: path.to_owned(), levels, root: None }
     }
 
-    pub(super) fn files(name: &str, glob: Glob) -> Place {
-        Place { name: Some(name.to_owned()), path: glob.root, levels: glob.levels, root: None }
+    pub(super) fn files(name: &str, glob: Glob) -> LogRoot {
+        LogRoot { name: Some(name.to_owned()), path: glob.root, levels: glob.levels, root: None }
     }
 
     pub(super) fn is_pods(&self) -> bool {
@@ -98,13 +98,13 @@ impl Place {
     }
 
     /// The file at a path. `index`: of this place. None: there is none.
-    pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<Found>, Refusal> {
+    pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<FoundFile>, Refusal> {
         let Some(root) = &self.root else { return Ok(None) };
         let mut target: Option<Vec<u8>> = None;
         for _ in 0..=LINKS_MAX {
             let at = target.as_deref().unwrap_or(path);
-            let Some(stat) = root.look(at)? else { return Ok(None) };
-            match unfit(&stat, self.is_pods()) {
+            let Some(stat) = root.stat_beneath(at)? else { return Ok(None) };
+            match reject_reason(&stat, self.is_pods()) {
                 Some(Refusal::Link) if !self.is_pods() => target = Some(self.follow(at).ok_or(Refusal::Link)?),
                 // A folder where a file could be is common and means nothing.
                 Some(Refusal::Directory) if !self.is_pods() => return Ok(None),
@@ -113,7 +113,15 @@ impl Place {
                 None => {
                     let changed = i128::from(stat.st_mtime) * 1_000_000_000 + i128::from(stat.st_mtime_nsec);
                     let (device, inode, size) = (stat.st_dev, stat.st_ino, u64::try_from(stat.st_size).unwrap_or(0));
-                    return Ok(Some(Found { place: index, path: path.to_vec(), target, device, inode, size, changed }));
+                    return Ok(Some(FoundFile {
+                        place: index,
+                        path: path.to_vec(),
+                        target,
+                        device,
+                        inode,
+                        size,
+                        changed,
+                    }));
                 }
             }
         }
@@ -178,8 +186,8 @@ pub(super) fn log_base(name: &[u8]) -> Option<&[u8]> {
 }
 
 /// Walks all places whose roots are open.
-pub(super) fn census(places: &[Place]) -> Census {
-    let mut census = Census::default();
+pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
+    let mut census = ScanResult::default();
     for (i, place) in places.iter().enumerate() {
         if place.root.is_some() {
             walk(&mut census, i, place);
@@ -188,7 +196,7 @@ pub(super) fn census(places: &[Place]) -> Census {
     census
 }
 
-fn walk(census: &mut Census, index: usize, place: &Place) {
+fn walk(census: &mut ScanResult, index: usize, place: &LogRoot) {
     let Some(root) = &place.root else { return };
     let mut dirs: Vec<(Vec<u8>, usize)> = vec![(Vec::new(), 0)];
     while let Some((dir, level)) = dirs.pop() {

@@ -20,7 +20,7 @@ mod watch;
 use crate::gzip::Sandbox;
 use crate::outbox::Outbox;
 use compressed::Decompressor;
-use find::Place;
+use find::LogRoot;
 use glob::Glob;
 use ipc::{Closed, Count, Opened, Status};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -78,7 +78,7 @@ pub enum LogsError {
 }
 
 /// What this module needs of whoever carries things away; [`Outbox`] is it.
-pub trait Door {
+pub trait LogSink {
     /// A file is known; its bytes follow.
     fn opened(&self, opened: Opened);
     /// No more of it.
@@ -97,7 +97,7 @@ pub trait Door {
     fn status(&self, change: &mut dyn FnMut(&mut Status));
 }
 
-impl Door for Outbox {
+impl LogSink for Outbox {
     fn opened(&self, opened: Opened) {
         Outbox::opened(self, opened);
     }
@@ -145,25 +145,25 @@ impl Now {
 }
 
 /// The log files of this machine.
-pub struct Logs {
+pub struct LogTailer {
     files: OpenFiles,
     watch: Watch,
     started: Instant,
 }
 
-impl Logs {
+impl LogTailer {
     /// Opens roots and positions; to be called while the rights to do so are held. A root that is not there is waited for.
-    pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<Logs, LogsError> {
-        let mut places: Vec<Place> = options.roots.iter().map(|root| Place::pods(root)).collect();
+    pub fn open(options: &Options, sandbox: Arc<dyn Sandbox>) -> Result<LogTailer, LogsError> {
+        let mut places: Vec<LogRoot> = options.roots.iter().map(|root| LogRoot::pods(root)).collect();
         if places.is_empty() && std::path::Path::new(PODS_ROOT).is_dir() {
-            places.push(Place::pods(PODS_ROOT.as_ref()));
+            places.push(LogRoot::pods(PODS_ROOT.as_ref()));
         }
         for (name, pattern) in &options.files {
             let bad = |why: String| LogsError::Files { name: name.clone(), why };
             if name.is_empty() || name == "pods" || name.len() > NAME_BYTES_MAX {
                 return Err(bad(format!("a name has 1 to {NAME_BYTES_MAX} characters and is not \"pods\"")));
             }
-            places.push(Place::files(name, Glob::parse(pattern).map_err(bad)?));
+            places.push(LogRoot::files(name, Glob::parse(pattern).map_err(bad)?));
         }
         if places.is_empty() {
             return Err(LogsError::Nothing);
@@ -178,46 +178,46 @@ impl Logs {
             tracing::warn!("{told}");
         }
         let files = OpenFiles::new(places, positions, Decompressor::new(sandbox), files_max());
-        Ok(Logs { files, watch: Watch::new(), started: Instant::now() })
+        Ok(LogTailer { files, watch: Watch::new(), started: Instant::now() })
     }
 
-    /// Reads until the door says stop. Whatever was not made safe is read again by the next start.
-    pub fn run(mut self, door: &impl Door) {
-        let mut pace = Pace::default();
+    /// Reads until the sink says stop. Whatever was not made safe is read again by the next start.
+    pub fn run(mut self, sink: &impl LogSink) {
+        let mut pace = Timers::default();
         let mut changes = Changes::default();
-        while !door.stopping() {
+        while !sink.stopping() {
             self.watch.read(&self.files.places, &mut changes);
-            let busy = self.round(door, &mut changes, &mut pace);
-            self.wait(door, &changes, busy);
+            let busy = self.round(sink, &mut changes, &mut pace);
+            self.wait(sink, &changes, busy);
         }
-        self.files.apply_acks(door);
+        self.files.apply_acks(sink);
         if let Err(e) = self.files.positions.save() {
             tracing::error!(error = %e, "positions cannot be written; the last second is read again by the next start");
         }
     }
 
     /// One round. True: there is more to do at once.
-    fn round(&mut self, door: &impl Door, changes: &mut Changes, pace: &mut Pace) -> bool {
+    fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, pace: &mut Timers) -> bool {
         let now = self.now();
-        self.files.apply_acks(door);
+        self.files.apply_acks(sink);
         if pace.look.due(now, LOOK_EVERY_MS) {
             pace.look.done(now);
             changes.has_names |= self.open_roots();
-            self.files.poll_all(door, now);
-            self.status(door);
+            self.files.poll_all(sink, now);
+            self.status(sink);
         }
         if pace.walk.due(now, if changes.has_names { WALK_PACE_MS } else { WALK_EVERY_MS }) {
             self.open_roots();
-            let mut census = find::census(&self.files.places);
+            let mut census = find::scan(&self.files.places);
             changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut census.dirs));
-            self.files.apply_scan(census, door, now);
+            self.files.apply_scan(census, sink, now);
             pace.walk.took(now, self.now());
         }
         if !changes.written.is_empty() && pace.written.due(now, LOOK_PACE_MS) {
             pace.written.done(now);
-            changes.written.drain().for_each(|name| self.files.written(&name, door, now));
+            changes.written.drain().for_each(|name| self.files.written(&name, sink, now));
         }
-        let busy = self.files.advance(door, now);
+        let busy = self.files.advance(sink, now);
         changes.has_names |= self.files.wants_scan();
         if self.files.positions.is_dirty() && pace.save.due(now, SAVE_EVERY_MS) {
             let begun = self.now();
@@ -234,12 +234,12 @@ impl Logs {
         self.files.places.iter_mut().fold(false, |changed, place| changed | place.open().unwrap_or(false))
     }
 
-    fn status(&self, door: &impl Door) {
+    fn status(&self, sink: &impl LogSink) {
         let counts = |counts: &Counts| -> Vec<Count> {
             counts.iter().map(|(name, value)| Count { name: (*name).to_owned(), value: *value }).collect()
         };
         let (files, refused) = (&self.files, self.watch.refused);
-        door.status(&mut |status| {
+        sink.status(&mut |status| {
             status.log.read = files.read_bytes;
             status.log.files_open = files.len() as u64;
             status.log.files_known = files.positions.len() as u64;
@@ -254,10 +254,10 @@ impl Logs {
     }
 
     /// Sleeps until something is heard, became safe, or is due.
-    fn wait(&self, door: &impl Door, changes: &Changes, busy: bool) {
-        let mut fds = vec![PollFd::new(door.stop_fd(), PollFlags::POLLIN)];
+    fn wait(&self, sink: &impl LogSink, changes: &Changes, busy: bool) {
+        let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
         if self.files.has_unacked() {
-            fds.push(PollFd::new(door.durable_fd(), PollFlags::POLLIN));
+            fds.push(PollFd::new(sink.durable_fd(), PollFlags::POLLIN));
         }
         fds.extend(self.files.pipes().map(|pipe| PollFd::new(pipe, PollFlags::POLLIN)));
         let pending = changes.has_names || !changes.written.is_empty();
@@ -286,22 +286,22 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// When things were last done.
 #[derive(Default)]
-struct Pace {
-    walk: Last,
-    look: Last,
-    save: Last,
-    written: Last,
+struct Timers {
+    walk: LastRun,
+    look: LastRun,
+    save: LastRun,
+    written: LastRun,
 }
 
 /// Monotonic milliseconds.
 #[derive(Default)]
-struct Last {
+struct LastRun {
     at: u64,
     /// The least time until the next run.
     rest: u64,
 }
 
-impl Last {
+impl LastRun {
     fn due(&self, now: Now, every: u64) -> bool {
         now.mono.saturating_sub(self.at) >= every.max(self.rest)
     }
@@ -337,21 +337,21 @@ fn files_max() -> usize {
 /// For tests of races: opens one path beneath a root `times` times as the reader does; how often a file was opened, and how
 /// often it was refused. Panics if what was opened is not the honest one.
 #[doc(hidden)]
-pub fn race(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
+pub fn race_open(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
     let Ok(root) = safe_open::Root::open(root) else { return (0, 0) };
     let (mut opened, mut refused) = (0, 0);
     for i in 0..times {
         // Half of them without the first look: what was swapped in after it.
-        let attempt = if i % 2 == 0 { root.open_file(path, true) } else { root.open_unseen(path, true) };
+        let attempt = if i % 2 == 0 { root.open_file(path, true) } else { root.open_checked(path, true) };
         match attempt {
-            safe_open::Attempt::Open(file, _) => {
+            safe_open::OpenResult::Open(file, _) => {
                 let mut text = String::new();
                 let read = std::io::Read::read_to_string(&mut &file, &mut text);
                 assert!(read.is_ok() && (text.is_empty() || text == "honest\n"), "{text:?}");
                 opened += 1;
             }
-            safe_open::Attempt::Refused(_) => refused += 1,
-            safe_open::Attempt::Gone => {}
+            safe_open::OpenResult::Refused(_) => refused += 1,
+            safe_open::OpenResult::Gone => {}
         }
     }
     (opened, refused)

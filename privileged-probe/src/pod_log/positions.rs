@@ -35,7 +35,7 @@ const NAME: &str = "positions";
 
 /// What is remembered of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct FilePosition {
     /// The stream that its bytes belong to at the gateway. A copy goes on with that of its original.
     pub(super) id: Id,
     pub(super) generation: u32,
@@ -44,9 +44,9 @@ pub(super) struct Position {
     /// Everything below is safe.
     pub(super) end: u64,
     /// Everything below has been handed over by this start; at least `end`.
-    pub(super) given: u64,
+    pub(super) sent_end: u64,
     /// The most that any start has handed over: a file that is shorter was shortened.
-    pub(super) high: u64,
+    pub(super) highest_read: u64,
     /// It was read to its end and will not grow.
     pub(super) ended: bool,
     /// Unix seconds.
@@ -63,11 +63,12 @@ pub(super) struct Position {
     pub(super) is_flushed: bool,
 }
 
-impl Position {
+impl FilePosition {
     /// Whether a file with the same first line has the content that was read.
     pub(super) fn fits(&self, survey: &Survey) -> bool {
-        let has_tail = survey.tails.get(&self.high).is_some_and(|found| self.tail.is_none_or(|tail| tail == *found));
-        has_tail && (!self.is_copy || survey.size == self.high)
+        let has_tail =
+            survey.tails.get(&self.highest_read).is_some_and(|found| self.tail.is_none_or(|tail| tail == *found));
+        has_tail && (!self.is_copy || survey.size == self.highest_read)
     }
 
     pub(super) fn was_truncated_within(&self, seconds: u64, now: u64) -> bool {
@@ -98,8 +99,8 @@ struct Bytes(Vec<u8>);
 #[derive(Debug)]
 pub(super) struct Positions {
     folder: PathBuf,
-    entries: HashMap<Id, Position>,
-    /// Keys by [`Position::content`], oldest first.
+    entries: HashMap<Id, FilePosition>,
+    /// Keys by [`FilePosition::content`], oldest first.
     by_content: HashMap<Id, Vec<Id>>,
     /// When a release that read no `.gz` files saved the positions last. Unix seconds.
     gzip_since: i64,
@@ -134,13 +135,13 @@ impl Positions {
         for (key, generation, end, high, ended, seen, Bytes(path)) in stored.entries {
             let (id, last, content, tail, truncated, is_copy, is_flushed) = contents.next().unwrap_or_default();
             let (id, last_generation, given) = (id.unwrap_or(key), last.max(generation), end);
-            let position = Position {
+            let position = FilePosition {
                 id,
                 generation,
                 last_generation,
                 end,
-                given,
-                high,
+                sent_end: given,
+                highest_read: high,
                 ended,
                 seen,
                 path,
@@ -158,13 +159,13 @@ impl Positions {
         (positions, None)
     }
 
-    pub(super) fn get(&self, key: &Id) -> Option<&Position> {
+    pub(super) fn get(&self, key: &Id) -> Option<&FilePosition> {
         self.entries.get(key)
     }
 
     /// The position under a key, unless it was taken.
-    pub(super) fn current(&self, key: &Id) -> Option<&Position> {
-        self.get(key).filter(|position| position.high != VOID)
+    pub(super) fn current(&self, key: &Id) -> Option<&FilePosition> {
+        self.get(key).filter(|position| position.highest_read != VOID)
     }
 
     /// The lowest generation that was never used under a key.
@@ -173,7 +174,7 @@ impl Positions {
     }
 
     /// Newest first.
-    pub(super) fn with_content(&self, content: &Id) -> impl Iterator<Item = (Id, &Position)> {
+    pub(super) fn with_content(&self, content: &Id) -> impl Iterator<Item = (Id, &FilePosition)> {
         self.by_content.get(content).into_iter().flatten().rev().filter_map(|key| Some((*key, self.current(key)?)))
     }
 
@@ -187,13 +188,13 @@ impl Positions {
 
     /// Whether the content of a `.gz` file was the business of a release that kept nothing to recognise it by.
     pub(super) fn predates_gzip(&self, path: &[u8], modified_ns: i128) -> bool {
-        let was_read = |p: &Position| p.content.is_none() && p.ended && path.strip_suffix(b".gz") == Some(&p.path);
+        let was_read = |p: &FilePosition| p.content.is_none() && p.ended && path.strip_suffix(b".gz") == Some(&p.path);
         let is_older = modified_ns / 1_000_000_000 <= self.gzip_since.into();
         self.gzip_since > 0 && (is_older || self.entries.values().any(was_read))
     }
 
     /// Keeps a position under a key; the oldest are forgotten if there are too many.
-    pub(super) fn put(&mut self, key: Id, mut position: Position) {
+    pub(super) fn put(&mut self, key: Id, mut position: FilePosition) {
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
             self.forget_oldest();
         }
@@ -212,16 +213,16 @@ impl Positions {
     }
 
     /// Takes the position from under a key. Its generations stay used.
-    pub(super) fn take(&mut self, key: &Id) -> Option<Position> {
+    pub(super) fn take(&mut self, key: &Id) -> Option<FilePosition> {
         let position = self.current(key)?.clone();
         let (generation, seen) = (position.last_generation, position.seen);
-        self.put(*key, Position { id: *key, generation, seen, high: VOID, ..Position::default() });
+        self.put(*key, FilePosition { id: *key, generation, seen, highest_read: VOID, ..FilePosition::default() });
         Some(position)
     }
 
     /// Changes a position, except for its `content`; nothing happens if there is none.
-    pub(super) fn change(&mut self, key: &Id, change: impl FnOnce(&mut Position)) {
-        if let Some(position) = self.entries.get_mut(key).filter(|position| position.high != VOID) {
+    pub(super) fn change(&mut self, key: &Id, change: impl FnOnce(&mut FilePosition)) {
+        if let Some(position) = self.entries.get_mut(key).filter(|position| position.highest_read != VOID) {
             change(position);
             self.dirty = true;
         }
@@ -257,7 +258,7 @@ impl Positions {
         let rows = self.entries.iter().map(|(key, p)| {
             let id = (p.id != *key).then_some(p.id);
             let content = (id, p.last_generation, p.content, p.tail, p.truncated, p.is_copy, p.is_flushed);
-            ((*key, p.generation, p.end, p.high, p.ended, p.seen, Bytes(p.path.clone())), content)
+            ((*key, p.generation, p.end, p.highest_read, p.ended, p.seen, Bytes(p.path.clone())), content)
         });
         let (entries, contents) = rows.unzip();
         let stored = Stored { version: VERSION, entries, contents, gzip_since: Some(self.gzip_since) };
@@ -294,8 +295,8 @@ fn read(path: &Path) -> io::Result<Stored> {
 mod tests {
     use super::*;
 
-    fn position(end: u64, seen: u64) -> Position {
-        Position {
+    fn position(end: u64, seen: u64) -> FilePosition {
+        FilePosition {
             id: [9; 16],
             generation: 2,
             last_generation: 2,
@@ -305,8 +306,8 @@ mod tests {
             is_copy: true,
             is_flushed: false,
             end,
-            given: end,
-            high: end + 1,
+            sent_end: end,
+            highest_read: end + 1,
             ended: end > 5,
             seen,
             path: b"a/\xff\n0.log".to_vec(),
@@ -364,7 +365,7 @@ mod tests {
         let (mut positions, _) = Positions::load(folder.path(), 0);
         positions.put([1; 16], position(1, 0));
         assert!(positions.take(&[1; 16]).is_some() && positions.current(&[1; 16]).is_none());
-        positions.put([1; 16], Position::default());
+        positions.put([1; 16], FilePosition::default());
         assert_eq!(positions.next_generation(&[1; 16]), 3);
     }
 
@@ -383,7 +384,7 @@ mod tests {
         for _ in ["as written", "saved again"] {
             let (mut positions, _) = Positions::load(folder.path(), 0);
             let position = positions.current(&[1; 16]).expect("it is there");
-            assert_eq!((position.id, position.generation, position.given), ([1; 16], 2, 7));
+            assert_eq!((position.id, position.generation, position.sent_end), ([1; 16], 2, 7));
             assert!(position.fits(&Survey { size: 9, is_damaged: false, tails: [(9, 0)].into() }));
             assert!(positions.predates_gzip(b"old.gz", 0) && positions.predates_gzip(b"0.log.1.gz", i128::MAX));
             assert!(!positions.predates_gzip(b"0.log.2.gz", i128::MAX));

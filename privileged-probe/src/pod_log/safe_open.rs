@@ -57,7 +57,7 @@ impl Refusal {
 
 /// What an attempt to open gave.
 #[derive(Debug)]
-pub(super) enum Attempt {
+pub(super) enum OpenResult {
     Open(File, FileStat),
     Refused(Refusal),
     /// It is not there any more; nothing to count.
@@ -120,7 +120,7 @@ impl Root {
     }
 
     /// What is at a path, without opening it. `None`: nothing.
-    pub(super) fn look(&self, path: &[u8]) -> Result<Option<FileStat>, Refusal> {
+    pub(super) fn stat_beneath(&self, path: &[u8]) -> Result<Option<FileStat>, Refusal> {
         match self.resolve(path, OFlag::O_PATH | OFlag::O_NOFOLLOW) {
             Ok(fd) => fstat(&fd).map(Some).map_err(refusal),
             Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
@@ -129,35 +129,35 @@ impl Root {
     }
 
     /// Opens a regular file beneath the root for reading; never waits, never follows.
-    pub(super) fn open_file(&self, path: &[u8], lone: bool) -> Attempt {
-        match self.look(path) {
+    pub(super) fn open_file(&self, path: &[u8], lone: bool) -> OpenResult {
+        match self.stat_beneath(path) {
             Ok(Some(stat)) => {
-                if let Some(refusal) = unfit(&stat, lone) {
-                    return Attempt::Refused(refusal);
+                if let Some(refusal) = reject_reason(&stat, lone) {
+                    return OpenResult::Refused(refusal);
                 }
             }
-            Ok(None) => return Attempt::Gone,
-            Err(refusal) => return Attempt::Refused(refusal),
+            Ok(None) => return OpenResult::Gone,
+            Err(refusal) => return OpenResult::Refused(refusal),
         }
-        self.open_unseen(path, lone)
+        self.open_checked(path, lone)
     }
 
     /// The second half of [`Root::open_file`]: whatever was put there after the look is met here.
-    pub(super) fn open_unseen(&self, path: &[u8], lone: bool) -> Attempt {
+    pub(super) fn open_checked(&self, path: &[u8], lone: bool) -> OpenResult {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
         let fd = match self.resolve(path, flags) {
             Ok(fd) => fd,
-            Err(Errno::ENOENT | Errno::ENOTDIR) => return Attempt::Gone,
+            Err(Errno::ENOENT | Errno::ENOTDIR) => return OpenResult::Gone,
             // A socket cannot be opened, nor a device without a driver.
-            Err(Errno::ENXIO | Errno::ENODEV) => return Attempt::Refused(Refusal::Device),
-            Err(e) => return Attempt::Refused(refusal(e)),
+            Err(Errno::ENXIO | Errno::ENODEV) => return OpenResult::Refused(Refusal::Device),
+            Err(e) => return OpenResult::Refused(refusal(e)),
         };
         match fstat(&fd) {
-            Ok(stat) => match unfit(&stat, lone) {
-                None => Attempt::Open(File::from(fd), stat),
-                Some(refusal) => Attempt::Refused(refusal),
+            Ok(stat) => match reject_reason(&stat, lone) {
+                None => OpenResult::Open(File::from(fd), stat),
+                Some(refusal) => OpenResult::Refused(refusal),
             },
-            Err(e) => Attempt::Refused(refusal(e)),
+            Err(e) => OpenResult::Refused(refusal(e)),
         }
     }
 }
@@ -183,7 +183,7 @@ fn refusal(e: Errno) -> Refusal {
 }
 
 /// Why what is there is not read; none: it is.
-pub(super) fn unfit(stat: &FileStat, lone: bool) -> Option<Refusal> {
+pub(super) fn reject_reason(stat: &FileStat, lone: bool) -> Option<Refusal> {
     let kind = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits());
     match kind {
         SFlag::S_IFREG if lone && stat.st_nlink > 1 => Some(Refusal::HardLink),

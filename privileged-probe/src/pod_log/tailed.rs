@@ -196,7 +196,7 @@ impl TailedFile {
         Ok(pread(&self.file, self.start, line.len())? != *line || self.tail_at(stream.at)? != stream.tail)
     }
 
-    /// Ends its stream; its content is identified anew.
+    /// Ends its stream; its content is identified again.
     pub(super) fn take_stream(&mut self) -> Option<Stream> {
         (self.start, self.is_in_line, self.new_since) = (0, false, None);
         self.compressed.iter_mut().for_each(Compressed::reset);

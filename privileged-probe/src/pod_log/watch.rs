@@ -3,7 +3,7 @@
 //! inotify only makes reading prompt: whatever it reports is also found by the periodic scan and poll. A lost event, a refused watch or an
 //! overflow of the queue costs seconds, never a line.
 
-use super::find::Place;
+use super::find::LogRoot;
 use super::open_files::Name;
 use nix::errno::Errno;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
@@ -45,7 +45,7 @@ impl Watch {
     }
 
     /// Watches exactly the folders that have these names now. True: one is new, and may have changed since it was scanned.
-    pub(super) fn set(&mut self, places: &[Place], names: Vec<Name>) -> bool {
+    pub(super) fn set(&mut self, places: &[LogRoot], names: Vec<Name>) -> bool {
         let Some(inotify) = &self.inotify else { return false };
         let flags = AddWatchFlags::IN_CREATE
             | AddWatchFlags::IN_MOVE
@@ -72,7 +72,7 @@ impl Watch {
     }
 
     /// Adds the queued events that concern log files to `changes`.
-    pub(super) fn read(&self, places: &[Place], changes: &mut Changes) {
+    pub(super) fn read(&self, places: &[LogRoot], changes: &mut Changes) {
         let Some(inotify) = &self.inotify else { return };
         for InotifyEvent { wd, mask, name, .. } in (0..READS_MAX).map_while(|_| inotify.read_events().ok()).flatten() {
             let Some(name) = name else {

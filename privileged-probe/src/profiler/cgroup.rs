@@ -12,7 +12,7 @@ const UID_CHARS: usize = 36;
 
 /// Where a process lives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Home {
+pub(super) struct ContainerRef {
     /// 64 hexadecimal digits, or empty.
     pub(super) container: String,
     /// With dashes, or empty.
@@ -22,21 +22,21 @@ pub(super) struct Home {
 }
 
 /// Reads the file's text: the first line that names a container, else the version 2 line.
-pub(super) fn home(text: &str) -> Home {
+pub(super) fn parse_cgroup(text: &str) -> ContainerRef {
     let paths: Vec<&str> = text.lines().filter_map(|l| l.splitn(3, ':').nth(2)).collect();
-    paths.iter().find_map(|p| contained(p)).unwrap_or_else(|| Home {
+    paths.iter().find_map(|p| contained(p)).unwrap_or_else(|| ContainerRef {
         path: text.lines().find_map(|l| l.strip_prefix("0::")).or(paths.first().copied()).unwrap_or("").to_owned(),
-        ..Home::default()
+        ..ContainerRef::default()
     })
 }
 
-fn contained(path: &str) -> Option<Home> {
+fn contained(path: &str) -> Option<ContainerRef> {
     let elements: Vec<&str> = path.split('/').filter(|e| !e.is_empty() && *e != "..").collect();
     let at = elements.iter().rposition(|e| container(e).is_some())?;
     let id = elements.get(at).and_then(|e| container(e))?;
     let before = elements.get(..at).unwrap_or_default();
     let uid = before.iter().rev().find_map(|e| pod_uid(e)).unwrap_or_default();
-    Some(Home { container: id.to_owned(), pod_uid: uid, path: path.to_owned() })
+    Some(ContainerRef { container: id.to_owned(), pod_uid: uid, path: path.to_owned() })
 }
 
 /// `cri-containerd-ID.scope`, `crio-ID`, `docker-ID.scope`, `ID`; a conmon is the monitor beside the container.
@@ -107,10 +107,10 @@ mod tests {
             (format!("/user.slice/{}", &ID[1..]), "", ""),
         ];
         for (path, container, uid) in rows {
-            let got = home(&format!("0::{path}\n"));
+            let got = parse_cgroup(&format!("0::{path}\n"));
             assert_eq!((got.container.as_str(), got.pod_uid.as_str()), (container, uid), "{path}");
             assert_eq!(got.path, path);
-            let v1 = home(&format!("12:pids:/\n11:cpu,cpuacct:{path}\n1:name=systemd:/\n"));
+            let v1 = parse_cgroup(&format!("12:pids:/\n11:cpu,cpuacct:{path}\n1:name=systemd:/\n"));
             assert_eq!(v1.container, container, "v1 {path}");
         }
     }
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn odd_text_is_no_container() {
         for text in ["", "\n", "0::", "x", "0:", "::::", "0::/pod/pod/pod"] {
-            assert_eq!(home(text).container, "", "{text:?}");
+            assert_eq!(parse_cgroup(text).container, "", "{text:?}");
         }
     }
 }

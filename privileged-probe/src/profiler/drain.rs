@@ -3,11 +3,11 @@
 //! It adds samples to the window and requests scans of unknown processes. It does no other work: building tables here lost one sample
 //! in eight.
 
-use super::shared::{Shared, Wish};
+use super::shared::{ScanRequest, Shared};
 use crate::outbox::Outbox;
 use aya::maps::{MapData, RingBuf};
-use ebpf_abi::Header;
-use ipc::stacks::End;
+use ebpf_abi::SampleHeader;
+use ipc::stacks::UnwindEnd;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::sync::atomic::Ordering;
 
@@ -28,14 +28,14 @@ pub(super) fn run(mut ring: RingBuf<MapData>, shared: &Shared, outbox: &Outbox) 
 fn empty(ring: &mut RingBuf<MapData>, shared: &Shared) {
     let mut window = shared.window();
     while let Some(record) = ring.next() {
-        let Some((header, frames)) = Header::parse(&record) else {
+        let Some((header, frames)) = SampleHeader::parse(&record) else {
             shared.malformed.fetch_add(1, Ordering::Relaxed);
             continue;
         };
         window.add(&header, frames);
         shared.count_end(header.end);
-        if header.end == End::NoTable as u16 || header.end == End::NoMapping as u16 {
-            shared.wish(header.tgid, Wish { space: header.space, cgroup: header.cgroup });
+        if header.end == UnwindEnd::NoTable as u16 || header.end == UnwindEnd::NoMapping as u16 {
+            shared.request_scan(header.tgid, ScanRequest { space: header.space, cgroup: header.cgroup });
         }
     }
 }

@@ -15,7 +15,7 @@ const FUNCTIONS_MAX: usize = 32_768;
 
 /// What is known about names.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(super) struct FunctionNames {
     /// Start to end and name, ELF virtual addresses.
     functions: BTreeMap<u64, (u64, Arc<str>)>,
     /// Its parser died: it is not asked again.
@@ -24,7 +24,7 @@ pub(super) struct Names {
 
 /// One executable or library.
 #[derive(Debug)]
-pub(super) struct Card {
+pub(super) struct Executable {
     /// Which file.
     pub(super) key: Key,
     /// Path as the first process saw it.
@@ -35,7 +35,7 @@ pub(super) struct Card {
     pub(super) segments: Vec<Segment>,
     /// Rows in the table.
     pub(super) rows: Range,
-    names: Mutex<Names>,
+    names: Mutex<FunctionNames>,
     file: Mutex<Option<Arc<File>>>,
 }
 
@@ -43,7 +43,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Card {
+impl Executable {
     pub(super) fn new(
         key: Key,
         path: String,
@@ -51,8 +51,8 @@ impl Card {
         segments: Vec<Segment>,
         rows: Range,
         file: File,
-    ) -> Card {
-        Card {
+    ) -> Executable {
+        Executable {
             key,
             path,
             build_id: build_id.iter().map(|b| format!("{b:02x}")).collect(),
@@ -113,12 +113,12 @@ impl Card {
     }
 
     /// Its parser died over this file.
-    pub(super) fn give_up(&self) {
+    pub(super) fn disable_names(&self) {
         lock(&self.names).given_up = true;
     }
 
     /// Remembers an answer; a function without a name is called after its file and start.
-    pub(super) fn learn(&self, functions: Vec<Function>) {
+    pub(super) fn add_functions(&self, functions: Vec<Function>) {
         let mut names = lock(&self.names);
         if names.functions.len() + functions.len() > FUNCTIONS_MAX {
             names.functions.clear();
@@ -137,9 +137,9 @@ impl Card {
 mod tests {
     use super::*;
 
-    fn card(segments: Vec<Segment>) -> Card {
+    fn card(segments: Vec<Segment>) -> Executable {
         let file = File::open("/dev/null").expect("null");
-        Card::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, (0, 0), file)
+        Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, (0, 0), file)
     }
 
     #[test]
@@ -155,7 +155,7 @@ mod tests {
     fn a_function_without_a_name_is_called_after_its_file_and_start() {
         let card = card(vec![]);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
-        card.learn(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);
+        card.add_functions(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);
         let name = |a| card.function(a).map(|(_, n)| n.to_string());
         assert_eq!(name(0x1f).as_deref(), Some("ten"));
         assert_eq!(name(0x13).as_deref(), Some("cold"));

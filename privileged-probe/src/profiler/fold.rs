@@ -3,12 +3,12 @@
 //! Addresses without a name are resolved first, one request a file, for at most [`NAMING_AT_MOST`]. Stacks are written leaf first,
 //! kernel before user frames; a truncated one gets a root with the reason. A table that outgrows a frame is split.
 
-use super::files::Card;
+use super::files::Executable;
 use super::shared::{Program, Shared};
-use super::window::{Raw, Seen, Who, Window};
-use crate::parser::{ADDRESSES_MAX, Answer, Question};
-use crate::parser_sandbox::{Loss, Nursery};
-use ipc::stacks::{End, Kind, Location, Mapping, Stack, Strings, Table};
+use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
+use crate::parser::{ADDRESSES_MAX, ParseReply, ParseRequest};
+use crate::parser_sandbox::{ParseFailure, ParserSandbox};
+use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::{Process, Stacks};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -21,12 +21,12 @@ const NAMING_AT_MOST: Duration = Duration::from_secs(8);
 const FILES_AT_ONCE: usize = 16;
 /// Stacks in one table; Pyroscope takes 16,000 samples a profile.
 const STACKS_MAX: usize = 16_000;
-/// Bytes of one table, a little below what the door carries.
+/// Bytes of one table, a little below what the socket carries.
 const TABLE_BYTES_MAX: usize = ipc::STACKS_BULK_BYTES_MAX - (512 << 10);
 
 /// When a window was open, in unix nanoseconds, and at what rate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
+pub(super) struct WindowTimes {
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
     pub(super) hz: u32,
@@ -35,18 +35,18 @@ pub(super) struct Span {
 /// Name of a kernel address, if the kernel side has made it.
 pub(super) type KernelName<'a> = dyn FnMut(u64) -> Option<Arc<str>> + 'a;
 
-/// Tables of a window, ready for the door.
+/// Tables of a window, ready for the socket.
 pub(super) fn fold(
     window: &Window,
-    span: Span,
+    span: WindowTimes,
     shared: &Shared,
-    nursery: &Nursery,
+    sandbox: &ParserSandbox,
     kernel: &mut KernelName<'_>,
 ) -> Vec<(Stacks, Vec<u8>)> {
-    let raws: Vec<Raw> = window.stacks().collect();
-    let programs: HashMap<Who, Arc<Program>> =
+    let raws: Vec<RawStack> = window.stacks().collect();
+    let programs: HashMap<ProcessKey, Arc<Program>> =
         window.seen.keys().filter_map(|who| Some((*who, shared.program(*who)?))).collect();
-    learn_names(&raws, &programs, nursery);
+    resolve_names(&raws, &programs, sandbox);
     let mut groups: BTreeMap<(String, String), Builder> = BTreeMap::new();
     let mut done = Vec::new();
     for raw in &raws {
@@ -78,16 +78,16 @@ pub(super) fn fold(
 }
 
 /// An address as it is looked up: for callers the call, which lies before the return address.
-fn place(at: usize, address: u64) -> u64 {
+fn lookup_address(at: usize, address: u64) -> u64 {
     if at == 0 { address } else { address.wrapping_sub(1) }
 }
 
-fn learn_names(raws: &[Raw], programs: &HashMap<Who, Arc<Program>>, nursery: &Nursery) {
-    let mut wanted: BTreeMap<super::open::Key, (Arc<Card>, BTreeSet<u64>)> = BTreeMap::new();
+fn resolve_names(raws: &[RawStack], programs: &HashMap<ProcessKey, Arc<Program>>, sandbox: &ParserSandbox) {
+    let mut wanted: BTreeMap<super::open::Key, (Arc<Executable>, BTreeSet<u64>)> = BTreeMap::new();
     for raw in raws {
         let Some(program) = programs.get(&raw.who) else { continue };
         for (at, address) in raw.user.iter().enumerate() {
-            let address = place(at, *address);
+            let address = lookup_address(at, *address);
             let Some((card, bias)) = program.part(address).and_then(|(_, p)| p.code.as_ref()) else { continue };
             let address = address.wrapping_sub(*bias);
             if card.function(address).is_none() && card.may_be_asked() {
@@ -98,9 +98,9 @@ fn learn_names(raws: &[Raw], programs: &HashMap<Who, Arc<Program>>, nursery: &Nu
             }
         }
     }
-    let jobs: Vec<(Arc<Card>, Arc<File>, Question)> = wanted
+    let jobs: Vec<(Arc<Executable>, Arc<File>, ParseRequest)> = wanted
         .into_values()
-        .filter_map(|(card, a)| card.file().map(|f| (card, f, Question::Names(a.into_iter().collect()))))
+        .filter_map(|(card, a)| card.file().map(|f| (card, f, ParseRequest::Names(a.into_iter().collect()))))
         .collect();
     let begun = Instant::now();
     for some in jobs.chunks(FILES_AT_ONCE) {
@@ -108,12 +108,12 @@ fn learn_names(raws: &[Raw], programs: &HashMap<Who, Arc<Program>>, nursery: &Nu
             tracing::warn!("naming functions takes too long; the rest of this window keeps addresses");
             return;
         }
-        let questions: Vec<(&File, Question)> = some.iter().map(|(_, f, q)| (&**f, q.clone())).collect();
-        for ((card, _, _), answer) in some.iter().zip(nursery.ask(&questions)) {
+        let questions: Vec<(&File, ParseRequest)> = some.iter().map(|(_, f, q)| (&**f, q.clone())).collect();
+        for ((card, _, _), answer) in some.iter().zip(sandbox.ask(&questions)) {
             match answer {
-                Ok(Answer::Names(functions)) => card.learn(functions),
-                Err(Loss::Gone) => return,
-                Ok(_) | Err(Loss::Died | Loss::Nothing(_)) => card.give_up(),
+                Ok(ParseReply::Names(functions)) => card.add_functions(functions),
+                Err(ParseFailure::SandboxGone) => return,
+                Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => card.disable_names(),
             }
         }
     }
@@ -122,10 +122,10 @@ fn learn_names(raws: &[Raw], programs: &HashMap<Who, Arc<Program>>, nursery: &Nu
 /// One table in the making.
 struct Builder {
     stacks: Stacks,
-    strings: Strings,
+    strings: StringTable,
     table: Table,
     processes: HashMap<u32, u32>,
-    mappings: HashMap<(Who, usize), u32>,
+    mappings: HashMap<(ProcessKey, usize), u32>,
     locations: HashMap<Location, u32>,
     bytes: usize,
 }
@@ -134,7 +134,7 @@ impl Builder {
     fn new(stacks: Stacks) -> Self {
         Builder {
             stacks,
-            strings: Strings::default(),
+            strings: StringTable::default(),
             table: Table::default(),
             processes: HashMap::new(),
             mappings: HashMap::new(),
@@ -147,7 +147,7 @@ impl Builder {
         self.table.stacks.len() >= STACKS_MAX || self.bytes >= TABLE_BYTES_MAX
     }
 
-    fn add(&mut self, raw: &Raw, seen: &Seen, program: Option<&Program>, kernel: &mut KernelName<'_>) {
+    fn add(&mut self, raw: &RawStack, seen: &ProcessInfo, program: Option<&Program>, kernel: &mut KernelName<'_>) {
         let process = self.process(raw.who.0, &seen.comm);
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
         for address in &raw.kernel {
@@ -157,10 +157,10 @@ impl Builder {
             locations.push(self.location(location));
         }
         for (at, address) in raw.user.iter().enumerate() {
-            let location = self.user(raw.who, place(at, *address), program);
+            let location = self.user(raw.who, lookup_address(at, *address), program);
             locations.push(self.location(location));
         }
-        if !matches!(raw.end, End::Complete | End::KernelOnly) {
+        if !matches!(raw.end, UnwindEnd::Complete | UnwindEnd::KernelOnly) {
             let location = self.named(0, 0, &format!("[truncated: {}]", raw.end.name()), Kind::Truncated);
             locations.push(self.location(location));
         }
@@ -177,7 +177,7 @@ impl Builder {
         })
     }
 
-    fn user(&mut self, who: Who, address: u64, program: Option<&Program>) -> Location {
+    fn user(&mut self, who: ProcessKey, address: u64, program: Option<&Program>) -> Location {
         let Some((number, part)) = program.and_then(|p| p.part(address)) else {
             return self.named(address, 0, "[unknown]", Kind::User);
         };
@@ -246,18 +246,18 @@ impl Builder {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cgroup::Home;
-    use super::super::shared::Part;
+    use super::super::cgroup::ContainerRef;
+    use super::super::shared::MappedRange;
     use super::*;
     use crate::parser::Function;
-    use ebpf_abi::Header;
+    use ebpf_abi::SampleHeader;
 
-    const SPAN: Span = Span { from_ns: 1, to_ns: 2, hz: 97 };
+    const SPAN: WindowTimes = WindowTimes { from_ns: 1, to_ns: 2, hz: 97 };
 
-    fn header(tgid: u32, kernel: u16, user: u16, end: End) -> Header {
+    fn header(tgid: u32, kernel: u16, user: u16, end: UnwindEnd) -> SampleHeader {
         let mut comm = [0; 16];
         comm[..4].copy_from_slice(b"work");
-        Header {
+        SampleHeader {
             tgid,
             tid: tgid,
             space: 9,
@@ -272,29 +272,29 @@ mod tests {
         }
     }
 
-    fn add(window: &mut Window, header: &Header, frames: &[u64]) {
+    fn add(window: &mut Window, header: &SampleHeader, frames: &[u64]) {
         let bytes: Vec<u8> = frames.iter().flat_map(|f| f.to_ne_bytes()).collect();
         window.add(header, &bytes);
     }
 
     fn program(container: &str) -> Arc<Program> {
         let file = File::open("/dev/null").expect("null");
-        let card = Card::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], (0, 0), file);
+        let card = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], (0, 0), file);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
-        card.learn(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
-        card.give_up();
-        let part = |start, end, path: &str, code| Part { start, end, offset: 0, path: path.into(), code };
+        card.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
+        card.disable_names();
+        let part = |start, end, path: &str, code| MappedRange { start, end, offset: 0, path: path.into(), code };
         let parts = vec![
             part(0x1000, 0x2000, "/bin/work", Some((Arc::new(card), 0x1000))),
             part(0x5000, 0x6000, "", None),
             part(0x7000, 0x8000, "/lib/gone.so", None),
         ];
-        Arc::new(Program { parts, home: Home { container: container.into(), ..Home::default() } })
+        Arc::new(Program { parts, home: ContainerRef { container: container.into(), ..ContainerRef::default() } })
     }
 
     fn run(window: &Window, shared: &Shared) -> Vec<(Stacks, Table)> {
         let mut kernel = |a: u64| (a == 0xf00).then(|| "sys_thing".into());
-        fold(window, SPAN, shared, &Nursery::gone(), &mut kernel)
+        fold(window, SPAN, shared, &ParserSandbox::disconnected(), &mut kernel)
             .into_iter()
             .map(|(s, bulk)| (s, Table::decode(&bulk).expect("our own table")))
             .collect()
@@ -311,7 +311,7 @@ mod tests {
         shared.put_program((5, 9), 77, program(""));
         let mut window = Window::default();
         // 0x1200 as a return address belongs to the call before it.
-        add(&mut window, &header(5, 2, 5, End::Gap), &[0xf00, 0xf01, 0x1150, 0x1200, 0x1201, 0x5001, 0x7011]);
+        add(&mut window, &header(5, 2, 5, UnwindEnd::Gap), &[0xf00, 0xf01, 0x1150, 0x1200, 0x1201, 0x5001, 0x7011]);
         let got = run(&window, &shared);
         assert_eq!(got.len(), 1);
         let (stacks, table) = &got[0];
@@ -331,8 +331,8 @@ mod tests {
     fn complete_stacks_and_kernel_threads_have_no_such_root() {
         let shared = Shared::default();
         let mut window = Window::default();
-        add(&mut window, &header(5, 0, 1, End::Complete), &[1]);
-        add(&mut window, &header(6, 1, 0, End::KernelOnly), &[0xf00]);
+        add(&mut window, &header(5, 0, 1, UnwindEnd::Complete), &[1]);
+        add(&mut window, &header(6, 1, 0, UnwindEnd::KernelOnly), &[0xf00]);
         for (_, table) in run(&window, &shared) {
             assert!(table.locations.iter().all(|l| l.kind != Kind::Truncated));
         }
@@ -347,10 +347,10 @@ mod tests {
         shared.put_program((3, 9), 78, program(""));
         let mut window = Window::default();
         for tgid in [1, 2, 3] {
-            add(&mut window, &header(tgid, 0, 1, End::Complete), &[0x1150]);
+            add(&mut window, &header(tgid, 0, 1, UnwindEnd::Complete), &[0x1150]);
         }
         // Gone before it could be looked at: its control group says where it lived.
-        let mut gone = header(4, 0, 1, End::NoTable);
+        let mut gone = header(4, 0, 1, UnwindEnd::NoTable);
         gone.cgroup = 78;
         add(&mut window, &gone, &[0x1150]);
         let mut got = run(&window, &shared);
@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(got.len(), 2);
         assert_eq!((got[0].0.samples, got[0].0.processes.len(), got[0].0.container.as_str()), (2, 2, ""));
         assert_eq!((got[1].0.samples, got[1].0.container.as_str()), (2, id.as_str()));
-        assert!(got.iter().all(|(s, t)| t.names_processes_below(s.processes.len())));
+        assert!(got.iter().all(|(s, t)| t.process_indexes_valid(s.processes.len())));
     }
 
     #[test]
@@ -367,9 +367,9 @@ mod tests {
         let mut window = Window::default();
         for i in 0..40_000u64 {
             let frames: Vec<u64> = (0..40).map(|n| (i << 20) | (n << 8)).collect();
-            add(&mut window, &header(5, 0, 40, End::NoMapping), &frames);
+            add(&mut window, &header(5, 0, 40, UnwindEnd::NoMapping), &frames);
         }
-        let got = fold(&window, SPAN, &shared, &Nursery::gone(), &mut |_| None);
+        let got = fold(&window, SPAN, &shared, &ParserSandbox::disconnected(), &mut |_| None);
         assert!(got.len() > 1);
         assert!(got.iter().all(|(_, bulk)| bulk.len() <= ipc::STACKS_BULK_BYTES_MAX));
         assert_eq!(got.iter().map(|(s, _)| s.samples).sum::<u64>() + window.dropped, 40_000);

@@ -3,8 +3,8 @@
 //! The kernel and `--no-tables` decide which of three programs is used. A failure is logged with its fix, and the probe continues
 //! without profiles. Limitation: limits of locked memory on kernels before 5.11 are not raised.
 
-use super::Off;
-use super::rows::Table;
+use super::Unavailable;
+use super::rows::RowTable;
 use super::scan::Processes;
 use aya::maps::{Array, HashMap as BpfHash, Map, MapData, PerCpuArray, RingBuf};
 use aya::programs::perf_event::{PerfEvent, PerfEventConfig, PerfEventScope, SamplePolicy, SoftwareEvent};
@@ -37,12 +37,12 @@ pub(super) struct Loaded {
     pub(super) control: Array<MapData, u64>,
     pub(super) kernel_names: BpfHash<MapData, u64, [u8; KERNEL_NAME_BYTES]>,
     pub(super) processes: Processes,
-    pub(super) table: Table,
+    pub(super) table: RowTable,
     pub(super) cpus: Vec<u32>,
 }
 
-fn off(reason: impl Into<String>, fix: impl Into<String>) -> Off {
-    Off { feature: "cpu", reason: reason.into(), fix: fix.into() }
+fn off(reason: impl Into<String>, fix: impl Into<String>) -> Unavailable {
+    Unavailable { feature: "cpu", reason: reason.into(), fix: fix.into() }
 }
 
 /// Major and minor of the running kernel.
@@ -53,7 +53,7 @@ pub(super) fn kernel() -> Option<(u32, u32)> {
 }
 
 /// Creates maps, loads the program and attaches it to every online CPU.
-pub(super) fn load(hz: u32, tables: bool, kernel: (u32, u32)) -> Result<Loaded, Off> {
+pub(super) fn load(hz: u32, tables: bool, kernel: (u32, u32)) -> Result<Loaded, Unavailable> {
     if !cfg!(target_arch = "x86_64") {
         return Err(off("stacks are walked on x86-64 only", "run the probe on an x86-64 machine"));
     }
@@ -84,30 +84,31 @@ pub(super) fn load(hz: u32, tables: bool, kernel: (u32, u32)) -> Result<Loaded, 
         .load(OBJECT)
         .map_err(|e| refused("creating BPF maps", &e, "CAP_BPF"))?;
     attach(&mut ebpf, program, hz, &cpus)?;
-    let ring = RingBuf::try_from(take(&mut ebpf, "samples")?).map_err(|e| odd("samples", &e))?;
-    let Map::Array(rows) = take(&mut ebpf, "rows")? else { return Err(odd("rows", &"not an array")) };
+    let ring = RingBuf::try_from(take(&mut ebpf, "samples")?).map_err(|e| unexpected_map("samples", &e))?;
+    let Map::Array(rows) = take(&mut ebpf, "rows")? else { return Err(unexpected_map("rows", &"not an array")) };
     Ok(Loaded {
         program,
         ring,
-        counters: PerCpuArray::try_from(take(&mut ebpf, "counters")?).map_err(|e| odd("counters", &e))?,
+        counters: PerCpuArray::try_from(take(&mut ebpf, "counters")?).map_err(|e| unexpected_map("counters", &e))?,
         control: control(take(&mut ebpf, "control")?)?,
-        kernel_names: BpfHash::try_from(take(&mut ebpf, "kernel_names")?).map_err(|e| odd("kernel_names", &e))?,
-        processes: BpfHash::try_from(take(&mut ebpf, "processes")?).map_err(|e| odd("processes", &e))?,
-        table: Table::map(rows.fd(), ROWS_MAX).map_err(|e| odd("rows", &e))?,
+        kernel_names: BpfHash::try_from(take(&mut ebpf, "kernel_names")?)
+            .map_err(|e| unexpected_map("kernel_names", &e))?,
+        processes: BpfHash::try_from(take(&mut ebpf, "processes")?).map_err(|e| unexpected_map("processes", &e))?,
+        table: RowTable::map(rows.fd(), ROWS_MAX).map_err(|e| unexpected_map("rows", &e))?,
         ebpf,
         cpus,
     })
 }
 
-fn control(map: Map) -> Result<Array<MapData, u64>, Off> {
-    let mut control = Array::try_from(map).map_err(|e| odd("control", &e))?;
-    control.set(ebpf_abi::CONTROL_KEEP_ONE_OF, 1u64, 0).map_err(|e| odd("control", &e))?;
+fn control(map: Map) -> Result<Array<MapData, u64>, Unavailable> {
+    let mut control = Array::try_from(map).map_err(|e| unexpected_map("control", &e))?;
+    control.set(ebpf_abi::CONTROL_KEEP_ONE_OF, 1u64, 0).map_err(|e| unexpected_map("control", &e))?;
     Ok(control)
 }
 
-fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<(), Off> {
-    let program = ebpf.program_mut(name).ok_or_else(|| odd(name, &"not in the object"))?;
-    let program: &mut PerfEvent = program.try_into().map_err(|e| odd(name, &e))?;
+fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<(), Unavailable> {
+    let program = ebpf.program_mut(name).ok_or_else(|| unexpected_map(name, &"not in the object"))?;
+    let program: &mut PerfEvent = program.try_into().map_err(|e| unexpected_map(name, &e))?;
     program.load().map_err(|e| refused("loading the BPF program", &e, "CAP_BPF and CAP_PERFMON"))?;
     for &cpu in cpus {
         let clock = PerfEventConfig::Software(SoftwareEvent::CpuClock);
@@ -119,11 +120,11 @@ fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<
     Ok(())
 }
 
-fn take(ebpf: &mut Ebpf, name: &'static str) -> Result<Map, Off> {
-    ebpf.take_map(name).ok_or_else(|| odd(name, &"not in the object"))
+fn take(ebpf: &mut Ebpf, name: &'static str) -> Result<Map, Unavailable> {
+    ebpf.take_map(name).ok_or_else(|| unexpected_map(name, &"not in the object"))
 }
 
-fn odd(what: &str, e: &dyn std::fmt::Display) -> Off {
+fn unexpected_map(what: &str, e: &dyn std::fmt::Display) -> Unavailable {
     off(format!("{what}: {e}"), "please report this: the probe's BPF object does not fit the probe")
 }
 
@@ -139,7 +140,7 @@ fn errno(error: &(dyn std::error::Error + 'static)) -> Option<Errno> {
     None
 }
 
-fn refused(what: &str, e: &(dyn std::error::Error + 'static), capabilities: &str) -> Off {
+fn refused(what: &str, e: &(dyn std::error::Error + 'static), capabilities: &str) -> Unavailable {
     match errno(e) {
         Some(Errno::EPERM | Errno::EACCES) => {
             off(format!("{what} was refused"), format!("start the probe with {capabilities} (see `probe doctor`)"))
@@ -151,7 +152,7 @@ fn refused(what: &str, e: &(dyn std::error::Error + 'static), capabilities: &str
     }
 }
 
-fn no_clock(cpu: u32, hz: u32, e: &(dyn std::error::Error + 'static)) -> Off {
+fn no_clock(cpu: u32, hz: u32, e: &(dyn std::error::Error + 'static)) -> Unavailable {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
     let paranoid: i32 = read("perf_event_paranoid").trim().parse().unwrap_or(0);
     match errno(e) {

@@ -1,7 +1,7 @@
 //! CPU profiles of every process: sampled in the kernel, unwound by table, folded by window.
 //!
 //! `ebpf/programs/cpu.bpf.c` samples each CPU at 97 Hz. Three threads share the rest ([`shared`]): [`drain`] empties the ring, [`scan`]
-//! finds out what sampled processes execute and fills the row table, [`Clerk`] closes a window each 15 s, names what is in it
+//! finds out what sampled processes execute and fills the row table, [`WindowExporter`] closes a window each 15 s, names what is in it
 //! ([`fold`]) and hands it to the outbox. When the outbox fills, one sample in five is kept, then none, and that is counted. After the
 //! drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else. Limitation: no
 //! interpreted or JIT frames, x86-64 only.
@@ -20,7 +20,7 @@ mod vdso;
 mod window;
 
 use crate::outbox::Outbox;
-use crate::parser_sandbox::Nursery;
+use crate::parser_sandbox::ParserSandbox;
 use crate::process_status::unix_ns;
 use aya::Ebpf;
 use aya::maps::{Array, HashMap as BpfHash, MapData, PerCpuArray};
@@ -49,24 +49,24 @@ pub const SYSCALLS: &[(&str, &str)] = &[
     ("close", "all of these"),
     ("fcntl", "descriptors kept longer; pipes that do not block"),
     ("pipe2", "one for each question to a parser"),
-    ("sendmsg", "a question and a read-only descriptor to the nursery"),
+    ("sendmsg", "a question and a read-only descriptor to the parser sandbox"),
     ("bpf", "elements of maps: look up, update, delete; object info"),
     ("mmap", "memory"),
     ("clock_gettime", "time"),
 ];
 
-/// How often the clerk looks up.
+/// How often the window's thread wakes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Most kernel names kept here.
 const KERNEL_NAMES_MAX: usize = 65_536;
 /// Open files the probe asks for; half of what it gets is for executables.
 const OPEN_FILES_WANTED: u64 = 8192;
-/// From this fill of the outbox on, one sample in [`THIN`] is kept.
+/// From this fill of the outbox on, one sample in [`REDUCED_RATE_DIVISOR`] is kept.
 const FILL_THIN: f64 = 0.5;
 /// From this fill on, none is.
 const FILL_STOP: f64 = 0.9;
 /// 97 becomes 19.
-const THIN: u64 = 5;
+const REDUCED_RATE_DIVISOR: u64 = 5;
 
 /// What to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub struct Options {
 /// Something cannot be done here: what, why, and what would help.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{reason}: {fix}")]
-pub struct Off {
+pub struct Unavailable {
     /// Name of the feature, as in Hello.
     pub feature: &'static str,
     /// What happened.
@@ -98,13 +98,13 @@ pub type Job = (&'static str, Box<dyn FnOnce(&Outbox) + Send>);
 pub struct Profiler {
     loaded: load::Loaded,
     options: Options,
-    nursery: Arc<Nursery>,
+    sandbox: Arc<ParserSandbox>,
     features: Vec<Feature>,
 }
 
 impl Profiler {
     /// Loads and attaches. Wants CAP_BPF and CAP_PERFMON; afterwards neither.
-    pub fn load(options: &Options, nursery: Arc<Nursery>) -> Result<Profiler, Off> {
+    pub fn load(options: &Options, sandbox: Arc<ParserSandbox>) -> Result<Profiler, Unavailable> {
         let kernel = load::kernel().unwrap_or((0, 0));
         let loaded = load::load(options.hz, options.tables, kernel)?;
         let old = kernel < load::KERNEL_TABLES;
@@ -117,7 +117,7 @@ impl Profiler {
         let names = if old { needs } else { String::new() };
         let feature = |name: &str, reason: String| Feature { name: name.into(), on: reason.is_empty(), reason };
         let features = vec![feature("cpu", String::new()), feature("tables", tables), feature("kernel_names", names)];
-        Ok(Profiler { loaded, options: *options, nursery, features })
+        Ok(Profiler { loaded, options: *options, sandbox, features })
     }
 
     /// What works, for Hello.
@@ -127,13 +127,13 @@ impl Profiler {
 
     /// The work, one thread each. Start all of them after the drop and before the filter.
     pub fn jobs(self) -> Vec<Job> {
-        let Profiler { loaded, options, nursery, features } = self;
+        let Profiler { loaded, options, sandbox, features } = self;
         let shared = Arc::new(Shared::default());
         let tables = features.iter().any(|f| f.name == "tables" && f.on);
         let load::Loaded { ebpf, program, ring, counters, control, kernel_names, processes, table, cpus } = loaded;
         let open_max = open_files() / 2;
-        let scan = scan::Scan::new(processes, table, tables, shared.clone(), nursery.clone(), open_max);
-        let clerk = Clerk {
+        let scan = scan::ProcessScanner::new(processes, table, tables, shared.clone(), sandbox.clone(), open_max);
+        let window_closer = WindowExporter {
             ebpf,
             program,
             counters,
@@ -142,7 +142,7 @@ impl Profiler {
             names: HashMap::new(),
             cpus,
             options,
-            nursery,
+            sandbox,
             keep_one_of: 1,
             window_full: 0,
             shared: shared.clone(),
@@ -150,7 +150,7 @@ impl Profiler {
         vec![
             ("drain", Box::new(move |outbox| drain::run(ring, &shared, outbox))),
             ("scan", Box::new(move |outbox| scan.run(outbox))),
-            ("fold", Box::new(move |outbox| clerk.run(outbox))),
+            ("fold", Box::new(move |outbox| window_closer.run(outbox))),
         ]
     }
 }
@@ -164,7 +164,7 @@ fn open_files() -> usize {
 }
 
 /// The thread that closes windows and keeps the numbers.
-struct Clerk {
+struct WindowExporter {
     /// Holds the clocks.
     ebpf: Ebpf,
     program: &'static str,
@@ -174,13 +174,13 @@ struct Clerk {
     names: HashMap<u64, Option<Arc<str>>>,
     cpus: Vec<u32>,
     options: Options,
-    nursery: Arc<Nursery>,
+    sandbox: Arc<ParserSandbox>,
     keep_one_of: u64,
     window_full: u64,
     shared: Arc<Shared>,
 }
 
-impl Clerk {
+impl WindowExporter {
     fn run(mut self, outbox: &Outbox) {
         let mut begun = (Instant::now(), unix_ns());
         loop {
@@ -189,7 +189,7 @@ impl Clerk {
             // Stopped, interrupted or time: all are looked at.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
             if outbox.stopping() {
-                // The last window goes to the outbox too: the door may still be writing.
+                // The last window goes to the outbox too: the socket may still be writing.
                 self.close(begun, outbox);
                 return;
             }
@@ -197,7 +197,7 @@ impl Clerk {
                 let now = (Instant::now(), unix_ns());
                 self.close(begun, outbox);
                 begun = now;
-                self.thin(outbox.stacks_fill());
+                self.adjust_rate(outbox.stacks_fill());
             }
             self.status(outbox);
         }
@@ -206,13 +206,13 @@ impl Clerk {
     fn close(&mut self, begun: (Instant, u64), outbox: &Outbox) {
         let window = std::mem::take(&mut *self.shared.window());
         self.window_full += window.dropped;
-        let span = fold::Span { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz() };
+        let span = fold::WindowTimes { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz() };
         let (map, names) = (&self.kernel_names, &mut self.names);
         if names.len() > KERNEL_NAMES_MAX {
             names.clear();
         }
         let mut kernel = |address| names.entry(address).or_insert_with(|| kernel_name(map, address)).clone();
-        for (stacks, bulk) in fold::fold(&window, span, &self.shared, &self.nursery, &mut kernel) {
+        for (stacks, bulk) in fold::fold(&window, span, &self.shared, &self.sandbox, &mut kernel) {
             outbox.stacks(stacks, bulk);
         }
         self.shared.forget(begun.0);
@@ -227,7 +227,7 @@ impl Clerk {
     }
 
     /// Takes fewer samples while nobody fetches them.
-    fn thin(&mut self, fill: f64) {
+    fn adjust_rate(&mut self, fill: f64) {
         let wanted = keep_one_of(fill);
         if wanted != self.keep_one_of && self.control.set(CONTROL_KEEP_ONE_OF, wanted, 0).is_ok() {
             self.keep_one_of = wanted;
@@ -246,20 +246,20 @@ impl Clerk {
         let lost = vec![
             count("ring_full", total(Counter::Lost)),
             count("window_full", self.window_full),
-            count("thinned", total(Counter::Thinned)),
+            count("thinned", total(Counter::Throttled)),
             count("malformed", self.shared.malformed.load(Ordering::Relaxed)),
         ];
         let ends = self.shared.ends().map(|(end, n)| count(end.name(), n)).collect();
         let cpus =
             self.cpus.iter().filter_map(|&cpu| Some(CpuCount { cpu, samples: *runs.get(cpu as usize)? })).collect();
-        let nursery = self.nursery.counts();
+        let sandbox = self.sandbox.counts();
         let bpf_ns = self.bpf_ns();
         let refused: Vec<(String, u64)> = {
             let refused = self.shared.refused.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             refused.iter().map(|(reason, n)| (format!("executable_{reason}"), *n)).collect()
         };
         outbox.status(|s| {
-            (s.hz_now, s.cpus, s.lost, s.ends, s.nursery, s.bpf_ns) = (self.hz(), cpus, lost, ends, nursery, bpf_ns);
+            (s.hz_now, s.cpus, s.lost, s.ends, s.sandbox, s.bpf_ns) = (self.hz(), cpus, lost, ends, sandbox, bpf_ns);
             (s.rows_used, s.rows_max) = (self.shared.rows_used.load(Ordering::Relaxed), u64::from(ROWS_MAX));
             s.processes = self.shared.running();
             for (name, value) in refused {
@@ -282,7 +282,7 @@ impl Clerk {
 fn keep_one_of(fill: f64) -> u64 {
     match fill {
         f if f >= FILL_STOP => 0,
-        f if f >= FILL_THIN => THIN,
+        f if f >= FILL_THIN => REDUCED_RATE_DIVISOR,
         _ => 1,
     }
 }

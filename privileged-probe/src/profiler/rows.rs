@@ -8,7 +8,7 @@
 
 #![allow(unsafe_code)]
 
-use ebpf_abi::Row;
+use ebpf_abi::UnwindRow;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 use std::collections::BTreeMap;
 use std::ffi::c_void;
@@ -22,34 +22,34 @@ pub(super) type Range = (u32, u32);
 
 /// The mapped table.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct RowTable {
     memory: NonNull<c_void>,
     rows: u32,
-    free: Free,
+    free: FreeList,
 }
 
 // SAFETY: the mapping belongs to this value alone, is valid in every thread, and is written through `&mut self` only.
-unsafe impl Send for Table {}
+unsafe impl Send for RowTable {}
 
-impl Table {
+impl RowTable {
     /// Maps a BPF array of `rows` rows.
-    pub(super) fn map(map: impl AsFd, rows: u32) -> io::Result<Table> {
-        let bytes = NonZeroUsize::new(rows as usize * Row::BYTES).ok_or(io::ErrorKind::InvalidInput)?;
+    pub(super) fn map(map: impl AsFd, rows: u32) -> io::Result<RowTable> {
+        let bytes = NonZeroUsize::new(rows as usize * UnwindRow::BYTES).ok_or(io::ErrorKind::InvalidInput)?;
         // SAFETY: a new shared mapping at an address of the kernel's choice touches no memory of ours.
         let memory =
             unsafe { mmap(None, bytes, ProtFlags::PROT_READ | ProtFlags::PROT_WRITE, MapFlags::MAP_SHARED, map, 0) }?;
-        Ok(Table { memory, rows, free: Free::new(rows) })
+        Ok(RowTable { memory, rows, free: FreeList::new(rows) })
     }
 
     /// Places for `rows`, filled; `None` when there is no hole of that size.
-    pub(super) fn fill(&mut self, rows: &[Row]) -> Option<Range> {
+    pub(super) fn fill(&mut self, rows: &[UnwindRow]) -> Option<Range> {
         let count = u32::try_from(rows.len()).ok()?;
         let first = self.free.take(count)?;
         assert!(
             u64::from(first) + u64::from(count) <= u64::from(self.rows),
             "the free list gave rows that do not exist"
         );
-        let to = self.memory.cast::<Row>();
+        let to = self.memory.cast::<UnwindRow>();
         // SAFETY: `first + count` rows lie within the mapping (asserted), `Row` is eight plain bytes aligned to four, and the
         // mapping cannot overlap a slice of ours. The kernel may read these rows only once a process entry points at them.
         unsafe { to.add(first as usize).copy_from_nonoverlapping(NonNull::from(rows).cast(), rows.len()) };
@@ -67,20 +67,20 @@ impl Table {
     }
 }
 
-impl Drop for Table {
+impl Drop for RowTable {
     fn drop(&mut self) {
         // SAFETY: mapped by `map` with this length, and nobody holds a pointer into it.
-        let _ = unsafe { munmap(self.memory, self.rows as usize * Row::BYTES) };
+        let _ = unsafe { munmap(self.memory, self.rows as usize * UnwindRow::BYTES) };
     }
 }
 
 /// Free places: first row to number of rows; neighbours are always joined.
 #[derive(Debug)]
-struct Free(BTreeMap<u32, u32>);
+struct FreeList(BTreeMap<u32, u32>);
 
-impl Free {
-    fn new(rows: u32) -> Free {
-        Free(BTreeMap::from([(0, rows)]))
+impl FreeList {
+    fn new(rows: u32) -> FreeList {
+        FreeList(BTreeMap::from([(0, rows)]))
     }
 
     fn take(&mut self, count: u32) -> Option<u32> {
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_file_that_leaves_makes_room_for_a_larger_one_beside_it() {
-        let mut free = Free::new(10);
+        let mut free = FreeList::new(10);
         assert_eq!(free.take(4), Some(0));
         assert_eq!(free.take(4), Some(4));
         assert_eq!(free.take(4), None);
@@ -137,7 +137,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_row_is_given_twice_and_none_is_lost(steps in proptest::collection::vec((any::<bool>(), 1u32..40), 1..200)) {
-            let mut free = Free::new(200);
+            let mut free = FreeList::new(200);
             let mut held: Vec<Range> = Vec::new();
             for (take, n) in steps {
                 if take {

@@ -3,17 +3,17 @@
 //! It has the files parsed and publishes the mappings to the BPF program. The pause between scans of an unchanged process doubles from
 //! 100 ms to 10 s; ended processes are removed every 5 s. Limitation: the first samples of a process precede its table.
 
-use super::cgroup::{self, Home};
-use super::files::Card;
+use super::cgroup::{self, ContainerRef};
+use super::files::Executable;
 use super::maps::{self, Mapped};
 use super::open::{Key, Opener};
-use super::rows::Table;
-use super::shared::{Part, Program, Shared, Wish};
+use super::rows::RowTable;
+use super::shared::{MappedRange, Program, ScanRequest, Shared};
 use super::vdso;
-use super::window::Who;
+use super::window::ProcessKey;
 use crate::outbox::Outbox;
-use crate::parser::{Answer, Layout, Question};
-use crate::parser_sandbox::{Desk, Loss, Nursery};
+use crate::parser::{Layout, ParseReply, ParseRequest};
+use crate::parser_sandbox::{ParseFailure, ParserRequests, ParserSandbox};
 use aya::maps::{HashMap as BpfHash, MapData};
 use ebpf_abi::{MAPPINGS_MAX, Mapping, PROCESS_BYTES, process_bytes};
 use std::collections::HashMap;
@@ -30,9 +30,9 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How often those who left are struck off.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// How long the thread sleeps without a wish.
+/// How long the thread sleeps without a request.
 const SLEEP: Duration = Duration::from_millis(500);
-/// How long answers are waited for, between two looks at the wish list.
+/// How long answers are waited for, between two looks at the request list.
 const ANSWER_LOOK: Duration = Duration::from_millis(20);
 /// Most files known at one time.
 const CARDS_MAX: usize = 4096;
@@ -40,92 +40,105 @@ const CARDS_MAX: usize = 4096;
 /// The process map, as bytes.
 pub(super) type Processes = BpfHash<MapData, u32, [u8; PROCESS_BYTES]>;
 
-struct Live {
-    who: Who,
+struct KnownProcess {
+    who: ProcessKey,
     next: Instant,
     pause: Duration,
 }
 
 /// A process that waits until its files are known.
-struct Pending {
-    who: Who,
+struct PendingProcess {
+    who: ProcessKey,
     cgroup: u64,
-    home: Home,
+    home: ContainerRef,
     files: Vec<(Mapped, Option<Key>)>,
 }
 
 /// A file nobody has asked about before.
-struct Unknown {
+struct UnparsedFile {
     file: File,
     /// As its first process sees it.
     path: String,
     asked: bool,
 }
 
-struct Shelf {
-    card: Arc<Card>,
+struct CachedExecutable {
+    card: Arc<Executable>,
     used: Instant,
 }
 
 /// Everything the thread owns.
-pub(super) struct Scan {
+pub(super) struct ProcessScanner {
     pub(super) processes: Processes,
-    pub(super) table: Table,
+    pub(super) table: RowTable,
     pub(super) tables: bool,
     pub(super) shared: Arc<Shared>,
-    pub(super) nursery: Arc<Nursery>,
+    pub(super) sandbox: Arc<ParserSandbox>,
     pub(super) files_open_max: usize,
-    live: HashMap<u32, Live>,
-    cards: HashMap<Key, Shelf>,
-    pending: Vec<Pending>,
+    live: HashMap<u32, KnownProcess>,
+    cards: HashMap<Key, CachedExecutable>,
+    pending: Vec<PendingProcess>,
     /// Files that wait for a parser.
-    unknown: HashMap<Key, Unknown>,
-    desk: Desk<Key>,
+    unknown: HashMap<Key, UnparsedFile>,
+    context: ParserRequests<Key>,
     vdso: Option<File>,
 }
 
-impl Scan {
+impl ProcessScanner {
     pub(super) fn new(
         processes: Processes,
-        table: Table,
+        table: RowTable,
         tables: bool,
         shared: Arc<Shared>,
-        nursery: Arc<Nursery>,
+        sandbox: Arc<ParserSandbox>,
         files_open_max: usize,
-    ) -> Scan {
+    ) -> ProcessScanner {
         let vdso = vdso::copy().inspect_err(|e| tracing::warn!("the vdso has no unwind rows: {e}")).ok();
         let (live, cards) = (HashMap::new(), HashMap::new());
         let (pending, unknown) = (Vec::new(), HashMap::new());
-        let desk = Desk::default();
-        Scan { processes, table, tables, shared, nursery, files_open_max, live, cards, pending, unknown, desk, vdso }
+        let context = ParserRequests::default();
+        ProcessScanner {
+            processes,
+            table,
+            tables,
+            shared,
+            sandbox,
+            files_open_max,
+            live,
+            cards,
+            pending,
+            unknown,
+            context,
+            vdso,
+        }
     }
 
     /// Runs until the outbox stops.
     pub(super) fn run(mut self, outbox: &Outbox) {
         let mut swept = Instant::now();
         while !outbox.stopping() {
-            let patience = if self.desk.under_way() == 0 { SLEEP } else { Duration::ZERO };
-            for (tgid, wish) in self.shared.clone().take_wishes(patience) {
-                self.note(tgid, wish);
+            let patience = if self.context.in_flight() == 0 { SLEEP } else { Duration::ZERO };
+            for (tgid, request) in self.shared.clone().take_requests(patience) {
+                self.handle_request(tgid, request);
             }
             self.ask_some();
             self.take_answers();
             self.finish_ready();
             if swept.elapsed() >= SWEEP_EVERY {
-                self.sweep();
+                self.remove_exited();
                 swept = Instant::now();
             }
             self.shared.rows_used.store(u64::from(self.table.used()), Ordering::Relaxed);
         }
     }
 
-    /// Takes up a wish, unless the same program was looked at a moment ago.
-    fn note(&mut self, tgid: u32, wish: Wish) {
-        let (who, now) = ((tgid, wish.space), Instant::now());
+    /// Takes up a request, unless the same program was looked at a moment ago.
+    fn handle_request(&mut self, tgid: u32, request: ScanRequest) {
+        let (who, now) = ((tgid, request.space), Instant::now());
         let mut pause = PAUSE_FIRST;
         if let Some(live) = self.live.get(&tgid) {
             if live.who != who {
-                self.shared.program_gone(live.who);
+                self.shared.mark_exited(live.who);
             } else if now < live.next {
                 return;
             } else {
@@ -133,44 +146,45 @@ impl Scan {
             }
         }
         self.pending.retain(|p| p.who.0 != tgid);
-        self.live.insert(tgid, Live { who, next: now + pause, pause });
-        if let Err(reason) = self.look(who, wish.cgroup) {
+        self.live.insert(tgid, KnownProcess { who, next: now + pause, pause });
+        if let Err(reason) = self.look(who, request.cgroup) {
             self.shared.refuse(reason);
         }
     }
 
     /// Reads where the process has code and opens its files.
-    fn look(&mut self, who: Who, cgroup: u64) -> Result<(), &'static str> {
+    fn look(&mut self, who: ProcessKey, cgroup: u64) -> Result<(), &'static str> {
         let proc = PathBuf::from(format!("/proc/{}", who.0));
         let file = File::open(proc.join("maps")).map_err(|_| "no_maps")?;
         let mapped = maps::executable(BufReader::new(file)).map_err(|_| "no_maps")?;
         let home = home(&proc);
         let keys = self.keys_of(&proc, &mapped);
-        self.pending.push(Pending { who, cgroup, home, files: mapped.into_iter().zip(keys).collect() });
+        self.pending.push(PendingProcess { who, cgroup, home, files: mapped.into_iter().zip(keys).collect() });
         Ok(())
     }
 
     /// Processes all of whose files are known get their tables.
     fn finish_ready(&mut self) {
         let unknown = &self.unknown;
-        let ready = |p: &mut Pending| !p.files.iter().any(|(_, key)| key.is_some_and(|k| unknown.contains_key(&k)));
-        let done: Vec<Pending> = self.pending.extract_if(.., ready).collect();
+        let ready =
+            |p: &mut PendingProcess| !p.files.iter().any(|(_, key)| key.is_some_and(|k| unknown.contains_key(&k)));
+        let done: Vec<PendingProcess> = self.pending.extract_if(.., ready).collect();
         for pending in done {
             self.finish(pending);
         }
     }
 
-    fn finish(&mut self, pending: Pending) {
+    fn finish(&mut self, pending: PendingProcess) {
         let who = pending.who;
         self.note_news(&pending);
-        let parts: Vec<Part> = pending
+        let parts: Vec<MappedRange> = pending
             .files
             .into_iter()
             .map(|(m, key)| {
                 let card = key.and_then(|k| self.cards.get(&k)).map(|s| s.card.clone());
                 let code = card.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
                 let path = String::from_utf8_lossy(&m.path).into_owned();
-                Part { start: m.start, end: m.end, offset: m.offset, path, code }
+                MappedRange { start: m.start, end: m.end, offset: m.offset, path, code }
             })
             .collect();
         if self.tables {
@@ -183,7 +197,7 @@ impl Scan {
     }
 
     /// Who maps more code (a just-in-time compiler that warms up) is looked at again soon.
-    fn note_news(&mut self, pending: &Pending) {
+    fn note_news(&mut self, pending: &PendingProcess) {
         let Some(before) = self.shared.program(pending.who) else { return };
         let then = before.parts.iter().map(|p| (p.start, p.end));
         if !then.eq(pending.files.iter().map(|(m, _)| (m.start, m.end)))
@@ -194,8 +208,8 @@ impl Scan {
     }
 
     /// What the kernel's walker is told; files before memory without a file when there is not room for all.
-    fn mappings(&self, parts: &[Part]) -> Vec<Mapping> {
-        let mut chosen: Vec<&Part> = parts.iter().collect();
+    fn mappings(&self, parts: &[MappedRange]) -> Vec<Mapping> {
+        let mut chosen: Vec<&MappedRange> = parts.iter().collect();
         if chosen.len() > MAPPINGS_MAX {
             self.shared.refuse("too_many_mappings");
             chosen.sort_by_key(|p| p.code.is_none());
@@ -234,13 +248,13 @@ impl Scan {
 
     fn known(&mut self, key: Key, file: File, path: &[u8]) -> Key {
         match self.cards.get_mut(&key) {
-            Some(shelf) => {
-                shelf.used = Instant::now();
-                shelf.card.reopen(file);
+            Some(cache) => {
+                cache.used = Instant::now();
+                cache.card.reopen(file);
             }
             None => {
                 let path = String::from_utf8_lossy(path).into_owned();
-                self.unknown.entry(key).or_insert(Unknown { file, path, asked: false });
+                self.unknown.entry(key).or_insert(UnparsedFile { file, path, asked: false });
             }
         }
         key
@@ -248,27 +262,29 @@ impl Scan {
 
     /// Asks about a few files, the smallest first: nobody waits for a compiler's 200 MiB because it came earlier.
     fn ask_some(&mut self) {
-        while self.desk.has_room() {
+        while self.context.has_room() {
             let idle = self.unknown.iter().filter(|(_, u)| !u.asked);
             let Some(key) = idle.map(|(key, _)| *key).min_by_key(Key::size) else { return };
             if let Some(unknown) = self.unknown.get_mut(&key) {
                 unknown.asked = true;
-                self.desk.ask(&self.nursery, key, &unknown.file, &Question::Layout);
+                self.context.ask(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
             }
         }
     }
 
     fn take_answers(&mut self) {
-        for (key, answer) in self.desk.wait(&self.nursery, ANSWER_LOOK) {
-            let Some(Unknown { file, path, .. }) = self.unknown.remove(&key) else { continue };
+        for (key, answer) in self.context.wait(&self.sandbox, ANSWER_LOOK) {
+            let Some(UnparsedFile { file, path, .. }) = self.unknown.remove(&key) else { continue };
             let layout = match answer {
-                Ok(Answer::Layout(layout)) => layout,
-                Ok(_) | Err(Loss::Died) => self.without(&path, "parser_died", "its parser died or was ended"),
-                Err(Loss::Nothing(why)) => self.without(&path, "not_understood", &why),
+                Ok(ParseReply::Layout(layout)) => layout,
+                Ok(_) | Err(ParseFailure::ParserDied) => {
+                    self.without(&path, "parser_died", "its parser died or was ended")
+                }
+                Err(ParseFailure::Rejected(why)) => self.without(&path, "not_understood", &why),
                 // The probe is about to end.
-                Err(Loss::Gone) => continue,
+                Err(ParseFailure::SandboxGone) => continue,
             };
-            self.shelve(key, file, path, layout);
+            self.cache_executable(key, file, path, layout);
         }
     }
 
@@ -278,7 +294,7 @@ impl Scan {
         Layout::default()
     }
 
-    fn shelve(&mut self, key: Key, file: File, path: String, layout: Layout) {
+    fn cache_executable(&mut self, key: Key, file: File, path: String, layout: Layout) {
         if layout.too_many_rows {
             tracing::warn!(file = path, "more unwind rows than one file may have: stacks in it follow frame pointers");
             self.shared.refuse("too_many_rows");
@@ -289,9 +305,9 @@ impl Scan {
         };
         let open = self.cards.values().filter(|s| s.card.file().is_some()).count();
         let known = !layout.segments.is_empty();
-        let card = Card::new(key, path, &layout.build_id, layout.segments, rows, file);
+        let card = Executable::new(key, path, &layout.build_id, layout.segments, rows, file);
         if !known {
-            card.give_up();
+            card.disable_names();
             card.close();
         } else if open >= self.files_open_max {
             self.shared.refuse("too_many_files_open");
@@ -300,10 +316,10 @@ impl Scan {
         if self.cards.len() >= CARDS_MAX {
             self.evict_one();
         }
-        self.cards.insert(key, Shelf { card: Arc::new(card), used: Instant::now() });
+        self.cards.insert(key, CachedExecutable { card: Arc::new(card), used: Instant::now() });
     }
 
-    fn fill(&mut self, rows: &[ebpf_abi::Row]) -> super::rows::Range {
+    fn fill(&mut self, rows: &[ebpf_abi::UnwindRow]) -> super::rows::Range {
         loop {
             if let Some(range) = self.table.fill(rows) {
                 return range;
@@ -320,32 +336,32 @@ impl Scan {
     fn evict_one(&mut self) -> bool {
         let unused = self.cards.iter().filter(|(_, s)| Arc::strong_count(&s.card) == 1);
         let Some(key) = unused.min_by_key(|(_, s)| s.used).map(|(k, _)| *k) else { return false };
-        if let Some(shelf) = self.cards.remove(&key) {
-            self.table.release(shelf.card.rows);
+        if let Some(cache) = self.cards.remove(&key) {
+            self.table.release(cache.card.rows);
         }
         true
     }
 
     /// Strikes off processes that ended, and closes files that nobody runs any more.
-    fn sweep(&mut self) {
+    fn remove_exited(&mut self) {
         let (shared, processes) = (&self.shared, &mut self.processes);
         self.live.retain(|tgid, live| {
             let lives = std::fs::symlink_metadata(format!("/proc/{tgid}")).is_ok();
             if !lives {
                 // Not there when its program was never put in.
                 let _ = processes.remove(tgid);
-                shared.program_gone(live.who);
+                shared.mark_exited(live.who);
             }
             lives
         });
-        for shelf in self.cards.values().filter(|s| Arc::strong_count(&s.card) == 1) {
-            shelf.card.close();
+        for cache in self.cards.values().filter(|s| Arc::strong_count(&s.card) == 1) {
+            cache.card.close();
         }
     }
 }
 
-fn home(proc: &Path) -> Home {
+fn home(proc: &Path) -> ContainerRef {
     let mut text = String::new();
     let read = File::open(proc.join("cgroup")).and_then(|f| f.take(cgroup::TEXT_BYTES_MAX).read_to_string(&mut text));
-    read.map(|_| cgroup::home(&text)).unwrap_or_default()
+    read.map(|_| cgroup::parse_cgroup(&text)).unwrap_or_default()
 }

@@ -2,10 +2,10 @@
 //!
 //! Each part has its own lock, held for a copy at most. A request that finds the queue full is dropped; the next sample repeats it.
 
-use super::cgroup::Home;
-use super::files::Card;
-use super::window::{Who, Window};
-use ipc::stacks::End;
+use super::cgroup::ContainerRef;
+use super::files::Executable;
+use super::window::{ProcessKey, Window};
+use ipc::stacks::UnwindEnd;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -18,28 +18,28 @@ const HOMES_MAX: usize = 8192;
 
 /// One executable mapping of a program.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
+pub(super) struct MappedRange {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) offset: u64,
     /// Path as the process sees it; empty for memory without a file.
     pub(super) path: String,
     /// The file and the bias of its addresses here, where both are known.
-    pub(super) code: Option<(Arc<Card>, u64)>,
+    pub(super) code: Option<(Arc<Executable>, u64)>,
 }
 
 /// A process as long as it runs one program.
 #[derive(Clone, Debug)]
 pub(super) struct Program {
     /// Its executable mappings, sorted.
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<MappedRange>,
     /// Container and pod.
-    pub(super) home: Home,
+    pub(super) home: ContainerRef,
 }
 
 impl Program {
     /// The mapping around a run-time address and its number.
-    pub(super) fn part(&self, address: u64) -> Option<(usize, &Part)> {
+    pub(super) fn part(&self, address: u64) -> Option<(usize, &MappedRange)> {
         let at = self.parts.partition_point(|p| p.end <= address);
         self.parts.get(at).filter(|p| p.start <= address).map(|p| (at, p))
     }
@@ -47,14 +47,14 @@ impl Program {
 
 /// Somebody was sampled whose mappings are not known, or no longer right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wish {
+pub(super) struct ScanRequest {
     pub(super) space: u64,
-    /// Inode of the control group, as a key for [`Shared::homes`].
+    /// Inode of the control group, as a key for [`Shared::containers`].
     pub(super) cgroup: u64,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ProgramEntry {
     program: Arc<Program>,
     gone: Option<Instant>,
 }
@@ -63,12 +63,12 @@ struct Kept {
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     window: Mutex<Window>,
-    wishes: Mutex<HashMap<u32, Wish>>,
-    wished: Condvar,
-    programs: Mutex<HashMap<Who, Kept>>,
-    homes: Mutex<HashMap<u64, Home>>,
+    wishes: Mutex<HashMap<u32, ScanRequest>>,
+    request_added: Condvar,
+    programs: Mutex<HashMap<ProcessKey, ProgramEntry>>,
+    containers: Mutex<HashMap<u64, ContainerRef>>,
     /// Stacks by end reason, since the start.
-    ends: [AtomicU64; End::ALL.len()],
+    ends: [AtomicU64; UnwindEnd::ALL.len()],
     /// Records of the ring that could not be read; a bug of ours.
     pub(super) malformed: AtomicU64,
     /// Rows in use.
@@ -93,54 +93,56 @@ impl Shared {
     }
 
     /// Reason and number, reasons never seen included.
-    pub(super) fn ends(&self) -> impl Iterator<Item = (End, u64)> + '_ {
-        End::ALL.iter().zip(&self.ends).map(|(end, cell)| (*end, cell.load(Ordering::Relaxed)))
+    pub(super) fn ends(&self) -> impl Iterator<Item = (UnwindEnd, u64)> + '_ {
+        UnwindEnd::ALL.iter().zip(&self.ends).map(|(end, cell)| (*end, cell.load(Ordering::Relaxed)))
     }
 
     pub(super) fn refuse(&self, reason: &'static str) {
         *lock(&self.refused).entry(reason).or_default() += 1;
     }
 
-    pub(super) fn wish(&self, tgid: u32, wish: Wish) {
+    pub(super) fn request_scan(&self, tgid: u32, request: ScanRequest) {
         let mut wishes = lock(&self.wishes);
         if wishes.len() < WISHES_MAX || wishes.contains_key(&tgid) {
-            wishes.insert(tgid, wish);
-            self.wished.notify_one();
+            wishes.insert(tgid, request);
+            self.request_added.notify_one();
         }
     }
 
     /// All wishes; waits for one, at most this long.
-    pub(super) fn take_wishes(&self, at_most: Duration) -> HashMap<u32, Wish> {
+    pub(super) fn take_requests(&self, at_most: Duration) -> HashMap<u32, ScanRequest> {
         let wishes = lock(&self.wishes);
-        let (mut wishes, _) =
-            self.wished.wait_timeout_while(wishes, at_most, |w| w.is_empty()).unwrap_or_else(PoisonError::into_inner);
+        let (mut wishes, _) = self
+            .request_added
+            .wait_timeout_while(wishes, at_most, |w| w.is_empty())
+            .unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut wishes)
     }
 
-    pub(super) fn put_program(&self, who: Who, cgroup: u64, program: Arc<Program>) {
-        let mut homes = lock(&self.homes);
+    pub(super) fn put_program(&self, who: ProcessKey, cgroup: u64, program: Arc<Program>) {
+        let mut homes = lock(&self.containers);
         if homes.len() >= HOMES_MAX {
             homes.clear();
         }
         homes.insert(cgroup, program.home.clone());
         drop(homes);
-        lock(&self.programs).insert(who, Kept { program, gone: None });
+        lock(&self.programs).insert(who, ProgramEntry { program, gone: None });
     }
 
     /// The process ended or runs another program; its mappings are kept until its last window was folded.
-    pub(super) fn program_gone(&self, who: Who) {
+    pub(super) fn mark_exited(&self, who: ProcessKey) {
         if let Some(kept) = lock(&self.programs).get_mut(&who) {
             kept.gone.get_or_insert_with(Instant::now);
         }
     }
 
-    pub(super) fn program(&self, who: Who) -> Option<Arc<Program>> {
+    pub(super) fn program(&self, who: ProcessKey) -> Option<Arc<Program>> {
         lock(&self.programs).get(&who).map(|k| k.program.clone())
     }
 
     /// Where processes of this control group live, for one that was gone before it could be looked at.
-    pub(super) fn home(&self, cgroup: u64) -> Option<Home> {
-        lock(&self.homes).get(&cgroup).cloned()
+    pub(super) fn home(&self, cgroup: u64) -> Option<ContainerRef> {
+        lock(&self.containers).get(&cgroup).cloned()
     }
 
     /// Forgets programs that were gone before `then`.

@@ -35,7 +35,7 @@ pub(super) fn copy() -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use crate::parser::{Answer, Question, answer};
+    use crate::parser::{ParseReply, ParseRequest, answer};
 
     #[test]
     fn the_vdso_is_an_elf_file_with_rows() {
@@ -43,7 +43,7 @@ mod tests {
         let mut file = super::copy().expect("a vdso");
         std::io::Seek::rewind(&mut file).expect("rewound");
         std::io::Read::read_to_end(&mut file, &mut bytes).expect("read");
-        let Answer::Layout(layout) = answer(&bytes[..], &Question::Layout) else { panic!("no layout") };
+        let ParseReply::Layout(layout) = answer(&bytes[..], &ParseRequest::Layout) else { panic!("no layout") };
         assert!(!layout.rows.is_empty());
         assert_eq!(layout.segments.len(), 1);
     }

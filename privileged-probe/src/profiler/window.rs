@@ -2,8 +2,8 @@
 //!
 //! The window is bounded; once it is full, stacks never seen before in this window are only counted ([`Window::dropped`]).
 
-use ebpf_abi::{HEADER_BYTES, Header};
-use ipc::stacks::End;
+use ebpf_abi::{HEADER_BYTES, SampleHeader};
+use ipc::stacks::UnwindEnd;
 use std::collections::HashMap;
 
 /// Most different stacks in one window.
@@ -14,11 +14,11 @@ const BYTES_MAX: usize = 16 << 20;
 const PROCESSES_MAX: usize = 16_384;
 
 /// Which program: process id and address space.
-pub(super) type Who = (u32, u64);
+pub(super) type ProcessKey = (u32, u64);
 
 /// What the samples themselves said about a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ProcessInfo {
     /// Process name.
     pub(super) comm: String,
     /// Inode of its control group.
@@ -27,11 +27,11 @@ pub(super) struct Seen {
 
 /// One stack as it came.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Raw {
+pub(super) struct RawStack {
     /// Whose.
-    pub(super) who: Who,
+    pub(super) who: ProcessKey,
     /// Why the walk ended.
-    pub(super) end: End,
+    pub(super) end: UnwindEnd,
     /// Kernel frames, leaf first.
     pub(super) kernel: Vec<u64>,
     /// User frames, leaf first.
@@ -47,7 +47,7 @@ pub(super) struct Window {
     stacks: HashMap<Box<[u8]>, u32>,
     bytes: usize,
     /// Programs seen.
-    pub(super) seen: HashMap<Who, Seen>,
+    pub(super) seen: HashMap<ProcessKey, ProcessInfo>,
     /// Samples that found no place.
     pub(super) dropped: u64,
     /// Samples in.
@@ -59,8 +59,8 @@ pub(super) struct Window {
 const KEY_HEAD: usize = 16;
 
 impl Window {
-    /// Counts one sample. `frames` as [`Header::parse`] gave them.
-    pub(super) fn add(&mut self, header: &Header, frames: &[u8]) {
+    /// Counts one sample. `frames` as [`SampleHeader::parse`] gave them.
+    pub(super) fn add(&mut self, header: &SampleHeader, frames: &[u8]) {
         debug_assert_eq!(HEADER_BYTES % 8, 0);
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
@@ -81,7 +81,7 @@ impl Window {
         self.scratch = key;
     }
 
-    fn see(&mut self, header: &Header) -> bool {
+    fn see(&mut self, header: &SampleHeader) -> bool {
         let who = (header.tgid, header.space);
         if self.seen.contains_key(&who) {
             return true;
@@ -91,33 +91,33 @@ impl Window {
         }
         let end = header.comm.iter().position(|b| *b == 0).unwrap_or(header.comm.len());
         let comm = String::from_utf8_lossy(header.comm.get(..end).unwrap_or_default()).into_owned();
-        self.seen.insert(who, Seen { comm, cgroup: header.cgroup });
+        self.seen.insert(who, ProcessInfo { comm, cgroup: header.cgroup });
         true
     }
 
     /// The lines of the sheet.
-    pub(super) fn stacks(&self) -> impl Iterator<Item = Raw> + '_ {
+    pub(super) fn stacks(&self) -> impl Iterator<Item = RawStack> + '_ {
         self.stacks.iter().filter_map(|(key, count)| raw(key, *count))
     }
 }
 
-fn raw(key: &[u8], count: u32) -> Option<Raw> {
+fn raw(key: &[u8], count: u32) -> Option<RawStack> {
     let (head, frames) = key.split_at_checked(KEY_HEAD)?;
     let number = |at: usize| Some(u16::from_ne_bytes(head.get(at..at + 2)?.try_into().ok()?));
     let tgid = u32::from_ne_bytes(head.get(..4)?.try_into().ok()?);
     let space = u64::from_ne_bytes(head.get(4..12)?.try_into().ok()?);
-    let end = End::from_number(u8::try_from(number(12)?).ok()?)?;
+    let end = UnwindEnd::from_number(u8::try_from(number(12)?).ok()?)?;
     let words: Vec<u64> = frames.as_chunks::<8>().0.iter().map(|w| u64::from_ne_bytes(*w)).collect();
     let (kernel, user) = words.split_at_checked(usize::from(number(14)?))?;
-    Some(Raw { who: (tgid, space), end, kernel: kernel.to_vec(), user: user.to_vec(), count })
+    Some(RawStack { who: (tgid, space), end, kernel: kernel.to_vec(), user: user.to_vec(), count })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn header(tgid: u32, kernel: u16, user: u16) -> Header {
-        Header {
+    fn header(tgid: u32, kernel: u16, user: u16) -> SampleHeader {
+        SampleHeader {
             tgid,
             tid: tgid,
             space: 5,
@@ -126,7 +126,7 @@ mod tests {
             cpu: 0,
             kernel_frames: kernel,
             user_frames: user,
-            end: End::Gap as u16,
+            end: UnwindEnd::Gap as u16,
             gaps: 0,
             comm: *b"name\0rubbish....",
         }
@@ -143,12 +143,12 @@ mod tests {
         window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]));
         window.add(&header(1, 2, 1), &bytes(&[9, 8, 7]));
         window.add(&header(2, 1, 2), &bytes(&[9, 8, 7]));
-        let mut got: Vec<Raw> = window.stacks().collect();
+        let mut got: Vec<RawStack> = window.stacks().collect();
         got.sort_by_key(|r| (r.who, r.kernel.len()));
         assert_eq!(got.len(), 3);
-        let first = Raw { who: (1, 5), end: End::Gap, kernel: vec![9], user: vec![8, 7], count: 2 };
+        let first = RawStack { who: (1, 5), end: UnwindEnd::Gap, kernel: vec![9], user: vec![8, 7], count: 2 };
         assert_eq!(got[0], first);
-        assert_eq!(window.seen[&(1, 5)], Seen { comm: "name".into(), cgroup: 6 });
+        assert_eq!(window.seen[&(1, 5)], ProcessInfo { comm: "name".into(), cgroup: 6 });
         assert_eq!((window.samples, window.dropped), (4, 0));
     }
 

@@ -1,12 +1,12 @@
-//! One connection of the probe socket: the handshake, then frames out and acknowledgements in ([`Judge`]).
+//! One connection of the probe socket: the handshake, then frames out and acknowledgements in ([`AckValidator`]).
 //!
 //! The socket never blocks; a frame that is not taken within its deadline ends the connection, so a client that stalls costs one frame
 //! of memory beyond the outbox.
 
 use super::reconnect_delay::Limits;
 use super::{ready, status, wait};
-use crate::outbox::{Outbox, Parcel};
-use ipc::{DURABLE_BYTES, Durable, Hello, Judge, Message, encode_head};
+use crate::outbox::{Outbox, OutgoingFrame};
+use ipc::{ACK_BYTES, Ack, AckValidator, Hello, Message, encode_head};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::socket::{MsgFlags, recvmsg, send};
@@ -21,11 +21,11 @@ const RECORDS_AT_ONCE: usize = 64;
 
 /// How a connection ended.
 #[derive(Debug)]
-pub(super) enum Ended {
+pub(super) enum Disconnect {
     /// The client broke a rule.
-    Bad(String),
+    ProtocolError(String),
     /// The client went, having kept the rules.
-    Gone(String),
+    Closed(String),
     /// We stop.
     Stopping,
 }
@@ -33,10 +33,10 @@ pub(super) enum Ended {
 pub(super) struct Client<'a> {
     stream: UnixStream,
     outbox: &'a Outbox,
-    judge: &'a mut Judge,
+    judge: &'a mut AckValidator,
     limits: Limits,
     /// Being written, how much of it is, and since when.
-    out: Option<(Parcel, usize, Instant)>,
+    out: Option<(OutgoingFrame, usize, Instant)>,
     /// The beginning of a record whose rest has not come.
     partial: Vec<u8>,
     greeted: Instant,
@@ -49,12 +49,12 @@ impl<'a> Client<'a> {
     pub(super) fn new(
         stream: UnixStream,
         outbox: &'a Outbox,
-        judge: &'a mut Judge,
+        judge: &'a mut AckValidator,
         limits: Limits,
     ) -> std::io::Result<Client<'a>> {
         stream.set_nonblocking(true)?;
         let now = Instant::now();
-        let partial = Vec::with_capacity(DURABLE_BYTES);
+        let partial = Vec::with_capacity(ACK_BYTES);
         Ok(Client {
             stream,
             outbox,
@@ -68,21 +68,21 @@ impl<'a> Client<'a> {
         })
     }
 
-    pub(super) fn serve(&mut self, hello: &Hello) -> Ended {
+    pub(super) fn serve(&mut self, hello: &Hello) -> Disconnect {
         self.put(Message::Hello(hello.clone()));
         let mut open = false;
         loop {
             if self.outbox.stopping() {
-                return Ended::Stopping;
+                return Disconnect::Stopping;
             }
-            if !open && self.judge.ready() {
+            if !open && self.judge.is_synchronised() {
                 open = true;
                 self.outbox.connected();
             }
             let now = Instant::now();
             let wait_for = match self.due(open, now) {
                 Ok(wait_for) => wait_for,
-                Err(why) => return Ended::Bad(why),
+                Err(why) => return Disconnect::ProtocolError(why),
             };
             if self.out.is_none() && open {
                 self.refill(now);
@@ -121,21 +121,21 @@ impl<'a> Client<'a> {
             self.put(Message::Status(Box::new(status(self.outbox))));
         } else {
             self.outbox.idle();
-            self.out = self.outbox.next().map(|parcel| (parcel, 0, now));
+            self.out = self.outbox.next().map(|item| (item, 0, now));
         }
     }
 
     fn put(&mut self, message: Message) {
         match encode_head(0, &message, 0) {
             Ok(head) => {
-                self.out = Some((Parcel { head, bulk: Arc::default(), number: None }, 0, Instant::now()));
+                self.out = Some((OutgoingFrame { head, bulk: Arc::default(), number: None }, 0, Instant::now()));
             }
             Err(e) => tracing::error!("a message for the gateway was left out: {e}; please report this"),
         }
     }
 
     /// One turn of the loop: wait, take what came, write what fits.
-    fn step(&mut self, wait_for: Duration) -> Result<(), Ended> {
+    fn step(&mut self, wait_for: Duration) -> Result<(), Disconnect> {
         let flags = if self.out.is_some() { PollFlags::POLLIN | PollFlags::POLLOUT } else { PollFlags::POLLIN };
         let work = if self.out.is_some() { PollFlags::empty() } else { PollFlags::POLLIN };
         let mut fds = [
@@ -143,7 +143,7 @@ impl<'a> Client<'a> {
             PollFd::new(self.outbox.stop_fd(), PollFlags::POLLIN),
             PollFd::new(self.outbox.work_fd(), work),
         ];
-        wait(&mut fds, wait_for).map_err(|e| Ended::Bad(format!("waiting failed: {e}")))?;
+        wait(&mut fds, wait_for).map_err(|e| Disconnect::ProtocolError(format!("waiting failed: {e}")))?;
         if !ready(&fds[0]) {
             return Ok(());
         }
@@ -151,13 +151,17 @@ impl<'a> Client<'a> {
         self.write()
     }
 
-    fn gone(&self, why: String) -> Ended {
+    fn gone(&self, why: String) -> Disconnect {
         // Coming and going without a word is what a scanner does.
-        if self.judge.ready() { Ended::Gone(why) } else { Ended::Bad(format!("{why} before it said what it holds")) }
+        if self.judge.is_synchronised() {
+            Disconnect::Closed(why)
+        } else {
+            Disconnect::ProtocolError(format!("{why} before it said what it holds"))
+        }
     }
 
-    fn receive(&mut self) -> Result<(), Ended> {
-        let mut buffer = [0u8; DURABLE_BYTES * RECORDS_AT_ONCE];
+    fn receive(&mut self) -> Result<(), Disconnect> {
+        let mut buffer = [0u8; ACK_BYTES * RECORDS_AT_ONCE];
         let mut parts = [IoSliceMut::new(&mut buffer)];
         // No room for ancillary data: descriptors that a client attaches are closed by the kernel and show as MSG_CTRUNC.
         let got = match recvmsg::<()>(self.stream.as_raw_fd(), &mut parts, None, MsgFlags::MSG_DONTWAIT) {
@@ -166,41 +170,48 @@ impl<'a> Client<'a> {
             Err(e) => return Err(self.gone(e.to_string())),
         };
         match got {
-            (_, true) => Err(Ended::Bad("it attached something to its bytes; only numbers go this way".into())),
+            (_, true) => {
+                Err(Disconnect::ProtocolError("it attached something to its bytes; only numbers go this way".into()))
+            }
             (0, _) => Err(self.gone("it closed the connection".into())),
             (n, _) => self.records(&buffer[..n]),
         }
     }
 
-    fn records(&mut self, mut bytes: &[u8]) -> Result<(), Ended> {
+    fn records(&mut self, mut bytes: &[u8]) -> Result<(), Disconnect> {
         while !bytes.is_empty() {
-            let (now, later) = bytes.split_at(bytes.len().min(DURABLE_BYTES - self.partial.len()));
+            let (now, later) = bytes.split_at(bytes.len().min(ACK_BYTES - self.partial.len()));
             self.partial.extend_from_slice(now);
             bytes = later;
-            let Ok(record) = <[u8; DURABLE_BYTES]>::try_from(self.partial.as_slice()) else { return Ok(()) };
+            let Ok(record) = <[u8; ACK_BYTES]>::try_from(self.partial.as_slice()) else { return Ok(()) };
             self.partial.clear();
             if self.second.0.elapsed() >= Duration::from_secs(1) {
                 self.second = (Instant::now(), 0);
             }
             self.second.1 += 1;
             if self.second.1 > self.limits.records_per_second {
-                return Err(Ended::Bad(format!("more than {} numbers in a second", self.limits.records_per_second)));
+                return Err(Disconnect::ProtocolError(format!(
+                    "more than {} numbers in a second",
+                    self.limits.records_per_second
+                )));
             }
-            let (index, seq) =
-                self.judge.judge(Durable::from_bytes(record)).map_err(|lie| Ended::Bad(lie.to_string()))?;
+            let (index, seq) = self
+                .judge
+                .validate(Ack::from_bytes(record))
+                .map_err(|lie| Disconnect::ProtocolError(lie.to_string()))?;
             self.outbox.durable(index, seq);
         }
         Ok(())
     }
 
-    fn write(&mut self) -> Result<(), Ended> {
-        while let Some((parcel, done, _)) = &mut self.out {
-            let rest = match parcel.head.get(*done..) {
+    fn write(&mut self) -> Result<(), Disconnect> {
+        while let Some((item, done, _)) = &mut self.out {
+            let rest = match item.head.get(*done..) {
                 Some(head) if !head.is_empty() => head,
-                _ => &parcel.bulk[*done - parcel.head.len()..],
+                _ => &item.bulk[*done - item.head.len()..],
             };
             if rest.is_empty() {
-                if let Some((index, seq)) = parcel.number {
+                if let Some((index, seq)) = item.number {
                     self.judge.sent(index, seq);
                 }
                 self.out = None;

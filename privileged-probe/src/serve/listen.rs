@@ -4,7 +4,7 @@
 //! user may connect and the peer check decides.
 
 use crate::sys;
-use ipc::peer::Rule;
+use ipc::peer::PeerPolicy;
 use nix::unistd::{Gid, chown};
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -15,7 +15,7 @@ use thiserror::Error;
 
 /// The listening socket and what to remove at the end.
 #[derive(Debug)]
-pub struct Door {
+pub struct ListeningSocket {
     /// The socket.
     pub listener: UnixListener,
     /// Its path, when it was made here.
@@ -43,9 +43,9 @@ pub enum ListenError {
     },
 }
 
-impl Door {
+impl ListeningSocket {
     /// systemd's socket if there is one, else a new one at `path`.
-    pub fn open(path: &Path, rule: &Rule) -> Result<Door, ListenError> {
+    pub fn open(path: &Path, rule: &PeerPolicy) -> Result<ListeningSocket, ListenError> {
         if let Some(fd) = sys::inherited_socket() {
             let listener = UnixListener::from(fd);
             // Anything but a Unix socket fails here, in a sentence, and not at the first client.
@@ -54,23 +54,23 @@ impl Door {
                 what: "the socket that systemd passed is no Unix socket",
                 why,
             })?;
-            return Ok(Door { listener, made: None });
+            return Ok(ListeningSocket { listener, made: None });
         }
         let io = |what| move |why| ListenError::Io { path: path.to_owned(), what, why };
         if let Some(folder) = path.parent().filter(|f| !f.as_os_str().is_empty() && !f.exists()) {
             DirBuilder::new().recursive(true).mode(0o755).create(folder).map_err(io("making its folder"))?;
         }
-        clear(path)?;
+        remove_stale_socket(path)?;
         let listener = UnixListener::bind(path).map_err(io("binding"))?;
         let shared = rule.group.is_some_and(|g| chown(path, None, Some(Gid::from_raw(g))).is_ok());
         let mode = if shared && rule.uid.is_none() { 0o660 } else { 0o666 };
         fs::set_permissions(path, Permissions::from_mode(mode)).map_err(io("setting its mode"))?;
-        Ok(Door { listener, made: Some(path.to_owned()) })
+        Ok(ListeningSocket { listener, made: Some(path.to_owned()) })
     }
 }
 
 /// Removes the socket of a dead process.
-fn clear(path: &Path) -> Result<(), ListenError> {
+fn remove_stale_socket(path: &Path) -> Result<(), ListenError> {
     let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
     if !found.file_type().is_socket() {
         return Err(ListenError::Foreign(path.to_owned()));

@@ -7,28 +7,28 @@ mod client;
 mod listen;
 mod reconnect_delay;
 
-pub use listen::{Door, ListenError};
+pub use listen::{ListenError, ListeningSocket};
 pub use reconnect_delay::Limits;
 
 use crate::outbox::Outbox;
 use crate::process_status;
-use client::{Client, Ended};
-use ipc::peer::{Peer, Rule};
-use ipc::{Hello, Judge};
+use client::{Client, Disconnect};
+use ipc::peer::{Peer, PeerPolicy};
+use ipc::{AckValidator, Hello};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use reconnect_delay::Pace;
+use reconnect_delay::ReconnectDelay;
 use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
 /// Everything the counter needs.
 #[derive(Debug)]
-pub struct Serve {
+pub struct SocketServer {
     /// The listening socket.
     pub listener: UnixListener,
     /// Who may come in.
-    pub rule: Rule,
+    pub rule: PeerPolicy,
     /// What each client is told first.
     pub hello: Hello,
     /// Times and sizes.
@@ -53,12 +53,12 @@ fn ready(fd: &PollFd<'_>) -> bool {
     fd.any().unwrap_or(true)
 }
 
-impl Serve {
+impl SocketServer {
     /// Serves one client after another until the outbox stops. An error of the listening socket itself ends it.
     pub fn run(self, outbox: &Outbox) -> std::io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let began = Instant::now();
-        let (mut judge, mut pace) = (Judge::default(), Pace::new(self.limits));
+        let (mut judge, mut pace) = (AckValidator::default(), ReconnectDelay::new(self.limits));
         loop {
             let pause = pace.pause(began.elapsed());
             let listen = if pause.is_zero() { PollFlags::POLLIN } else { PollFlags::empty() };
@@ -83,30 +83,30 @@ impl Serve {
                 // Out of descriptors or memory: the listener is whole, the moment is not.
                 Err(e) => {
                     tracing::warn!("cannot take a connection: {e}");
-                    pace.ended(&Ended::Bad(e.to_string()), began.elapsed());
+                    pace.ended(&Disconnect::ProtocolError(e.to_string()), began.elapsed());
                     continue;
                 }
             };
             let ended = self.client(stream, outbox, &mut judge);
             pace.ended(&ended, began.elapsed());
             match ended {
-                Ended::Bad(why) => tracing::warn!(
+                Disconnect::ProtocolError(why) => tracing::warn!(
                     wait_ms = u64::try_from(pace.pause(began.elapsed()).as_millis()).unwrap_or(u64::MAX),
-                    "closed a connection on the door: {why}"
+                    "closed a connection on the probe socket: {why}"
                 ),
-                Ended::Gone(why) => tracing::info!("the gateway left: {why}"),
-                Ended::Stopping => return Ok(()),
+                Disconnect::Closed(why) => tracing::info!("the gateway left: {why}"),
+                Disconnect::Stopping => return Ok(()),
             }
         }
     }
 
-    fn client(&self, stream: UnixStream, outbox: &Outbox, judge: &mut Judge) -> Ended {
+    fn client(&self, stream: UnixStream, outbox: &Outbox, judge: &mut AckValidator) -> Disconnect {
         let peer = match Peer::of(&stream) {
             Ok(peer) => peer,
-            Err(e) => return Ended::Bad(format!("its credentials cannot be read: {e}")),
+            Err(e) => return Disconnect::ProtocolError(format!("its credentials cannot be read: {e}")),
         };
         if !self.rule.allows(&peer) {
-            return Ended::Bad(format!(
+            return Disconnect::ProtocolError(format!(
                 "user {} (pid {}) is neither the peer user nor in the peer group; see --peer-uid and --peer-group",
                 peer.uid, peer.pid
             ));
@@ -114,7 +114,7 @@ impl Serve {
         judge.connected();
         let mut client = match Client::new(stream, outbox, judge, self.limits) {
             Ok(client) => client,
-            Err(e) => return Ended::Bad(e.to_string()),
+            Err(e) => return Disconnect::ProtocolError(e.to_string()),
         };
         tracing::info!(uid = peer.uid, pid = peer.pid, "a gateway connected");
         let ended = client.serve(&self.hello);
@@ -125,7 +125,7 @@ impl Serve {
 
 /// The numbers of this moment, with the process's own.
 pub(crate) fn status(outbox: &Outbox) -> ipc::Status {
-    outbox.status(process_status::refresh);
+    outbox.status(process_status::update);
     let mut status = outbox.snapshot();
     status.at_ns = process_status::unix_ns();
     status

@@ -2,10 +2,10 @@
 //!
 //! A misbehaving client that is allowed to connect delays the gateway by at most the longest delay.
 
-use super::client::Ended;
+use super::client::Disconnect;
 use std::time::Duration;
 
-/// Times and sizes of the door.
+/// Times and sizes of the socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// First pause after a bad client; doubles each time.
@@ -36,7 +36,7 @@ impl Default for Limits {
 }
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct ReconnectDelay {
     limits: Limits,
     /// Bad clients in a row.
     bad: u32,
@@ -44,9 +44,9 @@ pub(super) struct Pace {
     until: Duration,
 }
 
-impl Pace {
-    pub(super) fn new(limits: Limits) -> Pace {
-        Pace { limits, bad: 0, until: Duration::ZERO }
+impl ReconnectDelay {
+    pub(super) fn new(limits: Limits) -> ReconnectDelay {
+        ReconnectDelay { limits, bad: 0, until: Duration::ZERO }
     }
 
     /// How long to stay shut from `now` on.
@@ -54,14 +54,14 @@ impl Pace {
         self.until.saturating_sub(now)
     }
 
-    pub(super) fn ended(&mut self, how: &Ended, now: Duration) {
+    pub(super) fn ended(&mut self, how: &Disconnect, now: Duration) {
         match how {
-            Ended::Bad(_) => {
+            Disconnect::ProtocolError(_) => {
                 let delay = self.limits.delay_first.saturating_mul(1 << self.bad.min(20)).min(self.limits.delay_max);
                 self.bad = self.bad.saturating_add(1);
                 self.until = now + delay;
             }
-            Ended::Gone(_) | Ended::Stopping => self.bad = 0,
+            Disconnect::Closed(_) | Disconnect::Stopping => self.bad = 0,
         }
     }
 }
@@ -72,29 +72,29 @@ mod tests {
 
     #[test]
     fn the_pause_doubles_up_to_its_cap_and_a_good_client_ends_it() {
-        let mut pace = Pace::new(Limits::default());
+        let mut pace = ReconnectDelay::new(Limits::default());
         let mut now = Duration::from_secs(10);
         assert_eq!(pace.pause(now), Duration::ZERO);
         let mut seen = vec![];
         for _ in 0..12 {
-            pace.ended(&Ended::Bad("x".into()), now);
+            pace.ended(&Disconnect::ProtocolError("x".into()), now);
             seen.push(pace.pause(now).as_millis());
             now += pace.pause(now);
             assert_eq!(pace.pause(now), Duration::ZERO);
         }
         assert_eq!(seen, [100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 30_000, 30_000]);
-        pace.ended(&Ended::Gone("x".into()), now);
+        pace.ended(&Disconnect::Closed("x".into()), now);
         assert_eq!(pace.pause(now), Duration::ZERO);
-        pace.ended(&Ended::Bad("x".into()), now);
+        pace.ended(&Disconnect::ProtocolError("x".into()), now);
         assert_eq!(pace.pause(now).as_millis(), 100);
     }
 
     #[test]
     fn ten_thousand_bad_clients_cost_days_not_memory() {
-        let mut pace = Pace::new(Limits::default());
+        let mut pace = ReconnectDelay::new(Limits::default());
         let mut now = Duration::ZERO;
         for _ in 0..10_000 {
-            pace.ended(&Ended::Bad("x".into()), now);
+            pace.ended(&Disconnect::ProtocolError("x".into()), now);
             now += pace.pause(now);
         }
         assert!(now > Duration::from_secs(3 * 24 * 3600), "{now:?}");

@@ -6,7 +6,7 @@ use ipc::{Closed, Opened, Root, Status};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use probe::gzip::{Request, Sandbox, serve};
-use probe::pod_log::{Door, Logs, Options};
+use probe::pod_log::{LogSink, LogTailer, Options};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -31,7 +31,7 @@ pub enum Event {
 }
 
 #[derive(Default)]
-pub struct Held {
+pub struct Received {
     /// New bytes only; what was held already is trimmed.
     pub events: Vec<Event>,
     pub open: BTreeMap<u32, Opened>,
@@ -46,10 +46,10 @@ pub struct Held {
 
 /// The gateway. Cloning shares.
 #[derive(Clone)]
-pub struct Desk(Arc<Inner>);
+pub struct FakeGateway(Arc<Inner>);
 
 struct Inner {
-    held: Mutex<Held>,
+    held: Mutex<Received>,
     changed: Condvar,
     durable: EventFd,
     stop: EventFd,
@@ -58,10 +58,10 @@ struct Inner {
     prompt: AtomicBool,
 }
 
-impl Desk {
-    pub fn new() -> Desk {
+impl FakeGateway {
+    pub fn new() -> FakeGateway {
         let event = || EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC).expect("an event");
-        Desk(Arc::new(Inner {
+        FakeGateway(Arc::new(Inner {
             held: Mutex::default(),
             changed: Condvar::new(),
             durable: event(),
@@ -71,9 +71,9 @@ impl Desk {
         }))
     }
 
-    /// The same gateway for the next start of the probe: what it holds stays, numbers begin anew.
-    pub fn reconnect(&self) -> Desk {
-        let next = Desk::new();
+    /// The same gateway for the next start of the probe: what it holds stays, numbers begin again.
+    pub fn reconnect(&self) -> FakeGateway {
+        let next = FakeGateway::new();
         {
             let (mut new, old) = (next.0.held.lock().unwrap(), self.0.held.lock().unwrap());
             new.events = old.events.clone();
@@ -83,14 +83,14 @@ impl Desk {
         next
     }
 
-    /// Receipts only when [`Desk::sign`] is called.
-    pub fn slow(self) -> Desk {
+    /// Receipts only when [`FakeGateway::ack`] is called.
+    pub fn manual_ack(self) -> FakeGateway {
         self.0.prompt.store(false, Ordering::SeqCst);
         self
     }
 
     /// Signs for everything that came.
-    pub fn sign(&self) {
+    pub fn ack(&self) {
         let mut held = self.0.held.lock().unwrap();
         let waiting = std::mem::take(&mut held.waiting);
         held.durable.extend(waiting);
@@ -98,12 +98,12 @@ impl Desk {
         let _ = self.0.durable.write(1);
     }
 
-    pub fn with<T>(&self, look: impl FnOnce(&Held) -> T) -> T {
+    pub fn with<T>(&self, look: impl FnOnce(&Received) -> T) -> T {
         look(&self.0.held.lock().unwrap())
     }
 
     /// Waits until `holds`; panics with what there is when it never does.
-    pub fn until(&self, what: &str, mut holds: impl FnMut(&Held) -> bool) {
+    pub fn until(&self, what: &str, mut holds: impl FnMut(&Received) -> bool) {
         let end = Instant::now() + PATIENCE;
         let mut held = self.0.held.lock().unwrap();
         while !holds(&held) {
@@ -142,7 +142,7 @@ impl Desk {
 
     pub fn until_all(&self, text: &str) {
         self.until(&format!("{text:.200}"), |held| held.all().len() >= text.len());
-        let all = self.with(Held::all);
+        let all = self.with(Received::all);
         assert!(all == text, "{} bytes instead of {}: {all:.500}", all.len(), text.len());
     }
 
@@ -161,7 +161,7 @@ impl Desk {
     }
 }
 
-impl Held {
+impl Received {
     /// The new bytes of all streams, in the order in which they came.
     pub fn all(&self) -> String {
         let bytes = self.events.iter().filter_map(|e| match e {
@@ -198,7 +198,7 @@ impl Held {
     }
 }
 
-impl Door for Desk {
+impl LogSink for FakeGateway {
     fn opened(&self, opened: Opened) {
         let mut held = self.0.held.lock().unwrap();
         let key = (opened.id, opened.generation);
@@ -241,7 +241,7 @@ impl Door for Desk {
         drop(held);
         self.0.changed.notify_all();
         if self.0.prompt.load(Ordering::SeqCst) {
-            self.sign();
+            self.ack();
         }
         true
     }
@@ -283,20 +283,20 @@ impl Sandbox for Threads {
 
 /// A probe's log part on a thread.
 pub struct Reader {
-    pub desk: Desk,
+    pub gateway: FakeGateway,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Reader {
-    pub fn start(desk: &Desk, options: &Options) -> Reader {
-        let (logs, door) = (Logs::open(options, Arc::new(Threads)).expect("roots"), desk.clone());
-        let thread = std::thread::spawn(move || logs.run(&door));
-        Reader { desk: desk.clone(), thread: Some(thread) }
+    pub fn start(gateway: &FakeGateway, options: &Options) -> Reader {
+        let (logs, sink) = (LogTailer::open(options, Arc::new(Threads)).expect("roots"), gateway.clone());
+        let thread = std::thread::spawn(move || logs.run(&sink));
+        Reader { gateway: gateway.clone(), thread: Some(thread) }
     }
 
     /// Ends it as a stop does; panics if it panicked.
     pub fn stop(mut self) {
-        self.desk.stop();
+        self.gateway.stop();
         if let Some(thread) = self.thread.take() {
             thread.join().expect("the reader's own assertions hold");
         }
@@ -305,7 +305,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.desk.stop();
+        self.gateway.stop();
     }
 }
 

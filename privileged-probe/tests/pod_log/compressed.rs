@@ -1,6 +1,6 @@
 //! Rotated files that are compressed by `gzip` before, while or after they are read.
 
-use crate::common::{Desk, Node, Reader, append};
+use crate::common::{FakeGateway, Node, Reader, append};
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -21,11 +21,11 @@ fn rotate(live: &Path, suffix: &str) -> PathBuf {
 #[test]
 fn files_that_were_compressed_while_the_probe_was_away_are_read_on_in_order() {
     for keeps_positions in [true, false] {
-        let (node, desk) = (Node::new(), Desk::new());
+        let (node, gateway) = (Node::new(), FakeGateway::new());
         let live = node.container().join("0.log");
         append(&live, &records(0..500));
-        let reader = Reader::start(&desk, &node.options());
-        desk.until_all(&records(0..500));
+        let reader = Reader::start(&gateway, &node.options());
+        gateway.until_all(&records(0..500));
         reader.stop();
 
         append(&live, &records(500..20_000));
@@ -37,60 +37,60 @@ fn files_that_were_compressed_while_the_probe_was_away_are_read_on_in_order() {
         if !keeps_positions {
             fs::remove_file(node.path("state/positions")).expect("positions");
         }
-        let desk = desk.reconnect();
-        let reader = Reader::start(&desk, &node.options());
-        desk.until_all(&records(0..20_060));
+        let gateway = gateway.reconnect();
+        let reader = Reader::start(&gateway, &node.options());
+        gateway.until_all(&records(0..20_060));
         reader.stop();
-        assert_eq!(desk.with(|held| held.trimmed == 0), keeps_positions);
+        assert_eq!(gateway.with(|held| held.trimmed == 0), keeps_positions);
     }
 }
 
 #[test]
 fn a_file_that_was_read_is_not_read_again_once_it_is_compressed() {
-    let (node, mut desk) = (Node::new(), Desk::new());
+    let (node, mut gateway) = (Node::new(), FakeGateway::new());
     let live = node.container().join("0.log");
     for round in 0..3 {
         append(&live, &records(round * 10..round * 10 + 10));
-        let reader = Reader::start(&desk, &node.options());
-        desk.until_all(&records(0..round * 10 + 10));
+        let reader = Reader::start(&gateway, &node.options());
+        gateway.until_all(&records(0..round * 10 + 10));
         reader.stop();
         rotate(&live, &format!("20260101-00000{round}"));
-        desk = desk.reconnect();
+        gateway = gateway.reconnect();
     }
-    assert_eq!(desk.with(|held| held.trimmed), 0);
+    assert_eq!(gateway.with(|held| held.trimmed), 0);
 }
 
 #[test]
 fn a_cut_archive_gives_its_readable_part_and_is_reported() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let live = node.container().join("0.log");
     append(&live, &records(0..10_000));
     let archive = fs::File::options().write(true).open(rotate(&live, "20260101-000000")).expect("the archive");
     archive.set_len(archive.metadata().expect("its size").len() / 2).expect("cut");
     append(&live, &records(10_000..10_001));
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_text(&node.shown("0.log"), &records(10_000..10_001));
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_text(&node.shown("0.log"), &records(10_000..10_001));
     reader.stop();
     let name = node.shown("0.log.20260101-000000.gz");
-    let read = desk.text(&name);
+    let read = gateway.text(&name);
     assert!(read.starts_with(&records(0..4_500)) && records(0..10_000).starts_with(&read));
-    assert_eq!(desk.with(|held| held.closed()), [(name, ipc::DAMAGED.to_owned())]);
+    assert_eq!(gateway.with(|held| held.closed()), [(name, ipc::DAMAGED.to_owned())]);
 }
 
 #[test]
 fn an_archive_of_logrotate_goes_on_where_its_plain_file_was_left() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
     append(&live, "one\ntwo\n");
-    let reader = Reader::start(&desk, &options);
-    desk.until_all("one\ntwo\n");
+    let reader = Reader::start(&gateway, &options);
+    gateway.until_all("one\ntwo\n");
     reader.stop();
     append(&live, "three\n");
     rotate(&live, "1");
     append(&node.path("plain/app.log.2.xz"), "not text\n");
-    let desk = desk.reconnect();
-    let reader = Reader::start(&desk, &options);
-    desk.until_all("one\ntwo\nthree\n");
-    desk.until_refused("compression", 1);
+    let gateway = gateway.reconnect();
+    let reader = Reader::start(&gateway, &options);
+    gateway.until_all("one\ntwo\nthree\n");
+    gateway.until_refused("compression", 1);
     reader.stop();
 }

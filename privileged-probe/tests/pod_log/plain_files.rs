@@ -1,47 +1,47 @@
 //! Plain log files as jobs, logrotate, editors and deployments treat them.
 
-use crate::common::{Desk, Node, Reader, append};
+use crate::common::{FakeGateway, Node, Reader, append};
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::symlink;
 
 #[test]
-fn a_file_written_anew_with_the_same_first_line_is_read_from_its_beginning() {
-    let (node, desk) = (Node::new(), Desk::new());
+fn a_file_written_again_with_the_same_first_line_is_read_from_its_beginning() {
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let file = node.path("plain/copy.log");
     let nights = ["start\nbox 1\n", "start\nbox 2 FAILED\nend\n", "start\nbox 3 stored\nend\n"];
     append(&file, nights[0]);
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_all(nights[0]);
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_all(nights[0]);
     fs::write(&file, nights[1]).expect("longer");
-    desk.until_all(&nights[..2].concat());
+    gateway.until_all(&nights[..2].concat());
     reader.stop();
     fs::write(&file, nights[2]).expect("as long");
-    let desk = desk.reconnect();
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_all(&nights.concat());
+    let gateway = gateway.reconnect();
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_all(&nights.concat());
     reader.stop();
 }
 
 #[test]
 fn the_hole_of_a_truncated_file_is_not_read() {
     for lines in [20, 200_000] {
-        let (node, desk) = (Node::new(), Desk::new());
+        let (node, gateway) = (Node::new(), FakeGateway::new());
         let mut file = fs::File::create(node.path("plain/app.log")).expect("a file");
         let old = "old order\n".repeat(lines);
         file.write_all(old.as_bytes()).expect("written");
-        let reader = Reader::start(&desk, &node.options());
-        desk.until_all(&old);
+        let reader = Reader::start(&gateway, &node.options());
+        gateway.until_all(&old);
         file.set_len(0).expect("truncated");
         file.write_all(b"payment 4711 refused\n").expect("written at the old offset");
-        desk.until_all(&(old + "payment 4711 refused\n"));
+        gateway.until_all(&(old + "payment 4711 refused\n"));
         reader.stop();
     }
 }
 
 #[test]
 fn a_pattern_follows_a_folder_that_is_replaced_and_a_link_that_is_switched() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let release = |name: &str, line: &str| {
         fs::create_dir(node.path(name)).expect("a folder");
         append(&node.path(name).join("app.log"), line);
@@ -49,95 +49,95 @@ fn a_pattern_follows_a_folder_that_is_replaced_and_a_link_that_is_switched() {
         fs::rename(node.path("next"), node.path("current")).expect("switched");
     };
     release("1", "one\n");
-    let reader = Reader::start(&desk, &node.options_for("current/*.log"));
-    desk.until_all("one\n");
+    let reader = Reader::start(&gateway, &node.options_for("current/*.log"));
+    gateway.until_all("one\n");
     release("2", "two\n");
-    desk.until_all("one\ntwo\n");
+    gateway.until_all("one\ntwo\n");
     fs::remove_dir_all(node.path("2")).expect("removed");
     release("2", "three\n");
-    desk.until_all("one\ntwo\nthree\n");
+    gateway.until_all("one\ntwo\nthree\n");
     reader.stop();
 }
 
 #[test]
 fn a_link_is_followed_beneath_its_own_folder_only() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.path("plain/app.20260101"), "inside\n");
     append(&node.path("secret"), "outside\n");
     symlink("app.20260101", node.path("plain/app.log")).expect("a link");
     symlink("../secret", node.path("plain/relative.log")).expect("a link");
     symlink(node.path("secret"), node.path("plain/absolute.log")).expect("a link");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_refused("link", 2);
-    desk.until_all("inside\n");
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_refused("link", 2);
+    gateway.until_all("inside\n");
     reader.stop();
 }
 
 #[test]
 fn quiet_text_without_a_newline_is_sent_and_the_file_is_read_on() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let file = node.path("plain/result.log");
     append(&file, "giving up");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until("the end of the line", |held| held.closed().iter().any(|(_, reason)| reason == "quiet"));
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until("the end of the line", |held| held.closed().iter().any(|(_, reason)| reason == "quiet"));
     reader.stop();
     append(&file, "\nagain\n");
-    let desk = desk.reconnect();
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_all("giving up\nagain\n");
+    let gateway = gateway.reconnect();
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_all("giving up\nagain\n");
     reader.stop();
 }
 
 #[test]
 fn of_a_copy_only_the_unread_lines_are_read() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
     append(&live, "1\n2\n");
-    let reader = Reader::start(&desk, &options);
-    desk.until_all("1\n2\n");
+    let reader = Reader::start(&gateway, &options);
+    gateway.until_all("1\n2\n");
     // copytruncate, with a line that was written just before it.
     append(&node.path("plain/app.log.1"), "1\n2\n3\n");
     fs::write(&live, "").expect("truncated");
-    desk.until_all("1\n2\n3\n");
+    gateway.until_all("1\n2\n3\n");
     append(&live, "4\n");
-    desk.until_all("1\n2\n3\n4\n");
+    gateway.until_all("1\n2\n3\n4\n");
     // As `sed -i` saves.
     append(&node.path("plain/sed0001"), "4\n5\n");
     fs::rename(node.path("plain/sed0001"), &live).expect("replaced");
-    desk.until_all("1\n2\n3\n4\n5\n");
+    gateway.until_all("1\n2\n3\n4\n5\n");
     reader.stop();
 }
 
 #[test]
 fn two_programs_that_write_the_same_lines_are_both_read() {
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     append(&node.path("plain/cart.log"), "started\n");
-    let reader = Reader::start(&desk, &node.options());
-    desk.until_all("started\n");
+    let reader = Reader::start(&gateway, &node.options());
+    gateway.until_all("started\n");
     append(&node.path("plain/checkout.log"), "started\n");
-    desk.until_all("started\nstarted\n");
+    gateway.until_all("started\nstarted\n");
     // Nor is a file that is written after a truncation a copy of what was truncated.
     fs::write(node.path("plain/cart.log"), "new\n").expect("truncated");
-    desk.until_all("started\nstarted\nnew\n");
+    gateway.until_all("started\nstarted\nnew\n");
     let mut later = fs::File::create(node.path("later")).expect("a file");
     later.write_all(b"started\n").expect("written");
     later.set_modified(std::time::SystemTime::now()).expect("finer than the file system's clock");
     fs::rename(node.path("later"), node.path("plain/stock.log")).expect("renamed");
-    desk.until_all("started\nstarted\nnew\nstarted\n");
+    gateway.until_all("started\nstarted\nnew\nstarted\n");
     reader.stop();
 }
 
 #[test]
 fn more_files_than_descriptors_among_many_other_names_are_all_followed() {
     const FILES: usize = 4_500;
-    let (node, desk) = (Node::new(), Desk::new());
+    let (node, gateway) = (Node::new(), FakeGateway::new());
     (0..17_000).for_each(|n| append(&node.path(&format!("plain/{n}.txt")), ""));
-    let reader = Reader::start(&desk, &node.options());
+    let reader = Reader::start(&gateway, &node.options());
     for round in 1..=2 {
         (0..FILES).for_each(|n| append(&node.path(&format!("plain/{n}.log")), &format!("{n:04}\n")));
-        desk.until("every line", |held| held.status.log.read == (round * FILES * 5) as u64);
-        desk.with(|held| assert_eq!(held.streams.values().filter(|bytes| bytes.len() == round * 5).count(), FILES));
+        gateway.until("every line", |held| held.status.log.read == (round * FILES * 5) as u64);
+        gateway.with(|held| assert_eq!(held.streams.values().filter(|bytes| bytes.len() == round * 5).count(), FILES));
     }
     reader.stop();
-    desk.with(|held| assert!(held.closed().iter().any(|(_, reason)| reason == "evicted")));
+    gateway.with(|held| assert!(held.closed().iter().any(|(_, reason)| reason == "evicted")));
 }

@@ -3,11 +3,11 @@
 use crate::Test;
 use crate::programs::{self, Running, Waiting};
 use caps::{CapSet, Capability};
-use ipc::stacks::{End, Kind, Table};
+use ipc::stacks::{Kind, Table, UnwindEnd};
 use ipc::{Stacks, Status};
 use nix::poll::PollTimeout;
 use probe::outbox::Outbox;
-use probe::parser_sandbox::Nursery;
+use probe::parser_sandbox::ParserSandbox;
 use probe::profiler::{Options, Profiler};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,17 +50,17 @@ pub(crate) struct Observed {
 type Missing = (String, String);
 
 /// Loads, gives up, starts programs, and looks until there is enough of each.
-pub(crate) fn observe(nursery: &Arc<Nursery>, wanted: bool) -> Result<Observed, Missing> {
+pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Observed, Missing> {
     if !wanted {
         return Err(("not asked for".into(), "run without a filter".into()));
     }
-    let off = |off: probe::profiler::Off| (off.reason, off.fix);
+    let off = |off: probe::profiler::Unavailable| (off.reason, off.fix);
     let options = Options { hz: HZ, tables: true, window: WINDOW };
-    let profiler = Profiler::load(&options, nursery.clone()).map_err(off)?;
+    let profiler = Profiler::load(&options, sandbox.clone()).map_err(off)?;
     if let Some(f) = profiler.features().into_iter().find(|f| !f.on) {
         return Err((f.reason, "kernel 5.17 or later".into()));
     }
-    let plain = Profiler::load(&Options { tables: false, ..options }, nursery.clone()).map_err(off)?;
+    let plain = Profiler::load(&Options { tables: false, ..options }, sandbox.clone()).map_err(off)?;
     only_ptrace().map_err(|e| (e, "run as root".into()))?;
     let (outbox, plain_outbox) = (Outbox::new().expect("outbox"), Outbox::new().expect("outbox"));
     let mut threads = spawn(profiler, &outbox);
@@ -170,18 +170,18 @@ fn add(
             continue;
         }
         let comm = &process.comm;
-        if stack.end == End::Complete {
+        if stack.end == UnwindEnd::Complete {
             observed.complete_ever.insert(comm.clone());
         }
         let first = *first_seen.entry(comm.clone()).or_insert(stacks.from_ns);
-        if stack.end == End::KernelOnly || stacks.from_ns < first + 1_000_000_000 {
+        if stack.end == UnwindEnd::KernelOnly || stacks.from_ns < first + 1_000_000_000 {
             continue;
         }
         let seen = observed.programs.entry(comm.clone()).or_default();
         let n = u64::from(stack.count);
         let places: Vec<_> = stack.locations.iter().map(|l| table.locations[*l as usize]).collect();
         seen.samples += n;
-        seen.complete += if stack.end == End::Complete { n } else { 0 };
+        seen.complete += if stack.end == UnwindEnd::Complete { n } else { 0 };
         *seen.ends.entry(stack.end.name()).or_default() += n;
         for place in &places {
             let name = text(place.function);

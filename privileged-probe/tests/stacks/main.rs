@@ -1,6 +1,6 @@
 //! Stacks on a real kernel, and parsers in real processes.
 //!
-//! A program of its own, like the probe: the nurseries are forked before any thread exists, the profilers are loaded, every
+//! A program of its own, like the probe: the sandboxes are forked before any thread exists, the profilers are loaded, every
 //! capability but SYS_PTRACE is given up, and only then do the programs start whose stacks must be complete: what is proven is what
 //! holds after the drop. Without BPF, PERFMON or root the kernel's part is skipped and says so; the parsers' part never is.
 
@@ -8,7 +8,7 @@ mod kernel;
 mod parsers;
 mod programs;
 
-use probe::parser_sandbox::Nursery;
+use probe::parser_sandbox::ParserSandbox;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -29,10 +29,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let filter: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let nursery = std::sync::Arc::new(Nursery::start().expect("a nursery"));
-    let doomed = Nursery::start().expect("a second nursery");
-    let seen = kernel::observe(&nursery, filter.is_empty() || filter.iter().any(|f| "kernel".contains(f.as_str())));
-    let mut tests = parsers::tests(&nursery, doomed);
+    let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("a nursery"));
+    let doomed = ParserSandbox::start().expect("a second nursery");
+    let seen = kernel::observe(&sandbox, filter.is_empty() || filter.iter().any(|f| "kernel".contains(f.as_str())));
+    let mut tests = parsers::tests(&sandbox, doomed);
     match &seen {
         Ok(seen) => tests.extend(kernel::tests(seen)),
         Err((missing, fix)) => skip("stacks on this kernel", missing, fix),

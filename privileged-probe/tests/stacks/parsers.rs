@@ -4,8 +4,8 @@ use crate::Test;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use probe::parser::{Answer, Question};
-use probe::parser_sandbox::{Loss, Nursery, PARSER_SECONDS};
+use probe::parser::{ParseReply, ParseRequest};
+use probe::parser_sandbox::{PARSER_SECONDS, ParseFailure, ParserSandbox};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -14,20 +14,20 @@ use std::time::{Duration, Instant};
 /// Mutations that go through a real process; ten thousand go through the same code in the unit tests.
 const MUTATIONS: usize = 300;
 
-pub(crate) fn tests<'a>(nursery: &'a Nursery, doomed: Nursery) -> Vec<Test<'a>> {
+pub(crate) fn tests<'a>(sandbox: &'a ParserSandbox, doomed: ParserSandbox) -> Vec<Test<'a>> {
     vec![
-        ("a_system_library_comes_back_with_rows_and_names", Box::new(|| honest(nursery))),
-        ("mutated_executables_never_end_the_nursery", Box::new(|| mutated(nursery))),
-        ("a_file_without_end_and_a_file_that_is_cut_are_answered_in_time", Box::new(|| absurd(nursery))),
-        ("a_file_that_would_take_for_ever_is_given_up_after_its_seconds", Box::new(|| endless(nursery))),
-        ("a_parser_and_its_nursery_hold_no_right_and_no_file_of_ours", Box::new(|| bare(nursery))),
-        ("what_is_no_regular_file_is_not_read", Box::new(|| irregular(nursery))),
+        ("a_system_library_comes_back_with_rows_and_names", Box::new(|| honest(sandbox))),
+        ("mutated_executables_never_end_the_nursery", Box::new(|| mutated(sandbox))),
+        ("a_file_without_end_and_a_file_that_is_cut_are_answered_in_time", Box::new(|| absurd(sandbox))),
+        ("a_file_that_would_take_for_ever_is_given_up_after_its_seconds", Box::new(|| endless(sandbox))),
+        ("a_parser_and_its_nursery_hold_no_right_and_no_file_of_ours", Box::new(|| bare(sandbox))),
+        ("what_is_no_regular_file_is_not_read", Box::new(|| irregular(sandbox))),
         ("a_dead_nursery_is_noticed_and_answers_nothing", Box::new(move || death(doomed))),
     ]
 }
 
-fn layout(nursery: &Nursery, file: &File) -> Result<Answer, Loss> {
-    nursery.ask(&[(file, Question::Layout)]).remove(0)
+fn layout(sandbox: &ParserSandbox, file: &File) -> Result<ParseReply, ParseFailure> {
+    sandbox.ask(&[(file, ParseRequest::Layout)]).remove(0)
 }
 
 fn temp(bytes: &[u8]) -> File {
@@ -40,20 +40,20 @@ fn victim() -> Vec<u8> {
     std::fs::read("/usr/bin/true").or_else(|_| std::fs::read("/bin/true")).expect("true")
 }
 
-fn honest(nursery: &Nursery) {
+fn honest(sandbox: &ParserSandbox) {
     let maps = std::fs::read_to_string("/proc/self/maps").expect("maps");
     let libc = maps.lines().filter_map(|l| l.split_whitespace().nth(5)).find(|p| p.contains("libc.so")).expect("libc");
     let file = File::open(libc).expect("libc");
-    let Ok(Answer::Layout(layout)) = layout(nursery, &file) else { panic!("no layout of libc") };
+    let Ok(ParseReply::Layout(layout)) = layout(sandbox, &file) else { panic!("no layout of libc") };
     assert!(layout.rows.len() > 10_000, "{} rows", layout.rows.len());
     let middle = u64::from(layout.rows[layout.rows.len() / 2].pc);
-    let Ok(Answer::Names(names)) = nursery.ask(&[(&file, Question::Names(vec![middle]))]).remove(0) else {
+    let Ok(ParseReply::Names(names)) = sandbox.ask(&[(&file, ParseRequest::Names(vec![middle]))]).remove(0) else {
         panic!("no names")
     };
     assert!(names.iter().all(|f| f.start <= middle && middle < f.end));
 }
 
-fn mutated(nursery: &Nursery) {
+fn mutated(sandbox: &ParserSandbox) {
     let original = victim();
     let mut state = 0x0123_4567_89ab_cdefu64;
     let mut chance = |n: usize| {
@@ -75,38 +75,38 @@ fn mutated(nursery: &Nursery) {
             temp(&bytes)
         })
         .collect();
-    let before = nursery.counts();
-    let jobs: Vec<(&File, Question)> = files.iter().map(|f| (f, Question::Layout)).collect();
-    let answers = nursery.ask(&jobs);
-    let after = nursery.counts();
-    assert!(after.alive, "the nursery must outlive every file");
+    let before = sandbox.counts();
+    let jobs: Vec<(&File, ParseRequest)> = files.iter().map(|f| (f, ParseRequest::Layout)).collect();
+    let answers = sandbox.ask(&jobs);
+    let after = sandbox.counts();
+    assert!(after.alive, "the parser sandbox must outlive every file");
     assert_eq!(after.parsers_run - before.parsers_run, MUTATIONS as u64);
     let lost = answers.iter().filter(|a| a.is_err()).count() as u64;
     assert_eq!((after.failed - before.failed) + (after.killed - before.killed), lost, "each loss is counted");
     assert!(lost > 0 && lost < MUTATIONS as u64, "{lost} of {MUTATIONS} lost: the mutations test nothing");
-    assert!(layout(nursery, &temp(&original)).is_ok(), "the next honest file is answered");
+    assert!(layout(sandbox, &temp(&original)).is_ok(), "the next honest file is answered");
 }
 
-fn absurd(nursery: &Nursery) {
+fn absurd(sandbox: &ParserSandbox) {
     let original = victim();
     let endless = temp(&original);
     endless.set_len(1 << 40).expect("a sparse terabyte");
     let cut = temp(&original[..original.len() / 3]);
     let empty = temp(b"");
     let begun = Instant::now();
-    let answers = nursery.ask(&[
-        (&endless, Question::Layout),
-        (&cut, Question::Layout),
-        (&empty, Question::Names(vec![1, 2, 3])),
+    let answers = sandbox.ask(&[
+        (&endless, ParseRequest::Layout),
+        (&cut, ParseRequest::Layout),
+        (&empty, ParseRequest::Names(vec![1, 2, 3])),
     ]);
     assert!(begun.elapsed() < Duration::from_secs(u64::from(PARSER_SECONDS) + 3));
-    assert!(matches!(&answers[0], Err(Loss::Nothing(why)) if why.contains("bearable")), "{:?}", answers[0]);
+    assert!(matches!(&answers[0], Err(ParseFailure::Rejected(why)) if why.contains("bearable")), "{:?}", answers[0]);
     assert!(answers[1].is_err(), "half an ELF file has no section table");
-    assert!(matches!(&answers[2], Err(Loss::Nothing(_))));
+    assert!(matches!(&answers[2], Err(ParseFailure::Rejected(_))));
 }
 
 /// A small file whose unwind section stands for hours of work: each of very many functions runs one very long preamble.
-fn endless(nursery: &Nursery) {
+fn endless(sandbox: &ParserSandbox) {
     const FUNCTIONS: u32 = 60_000;
     const PREAMBLE: usize = 200_000;
     let mut frames = Vec::new();
@@ -127,15 +127,15 @@ fn endless(nursery: &Nursery) {
     }
     frames.extend_from_slice(&[0; 4]);
     let file = temp(&elf_with(&frames));
-    let before = nursery.counts().killed;
+    let before = sandbox.counts().killed;
     let begun = Instant::now();
-    assert_eq!(layout(nursery, &file), Err(Loss::Died));
+    assert_eq!(layout(sandbox, &file), Err(ParseFailure::ParserDied));
     let took = begun.elapsed();
     assert!(took > Duration::from_millis(500), "{took:?}: it was refused, not ended");
     assert!(took < Duration::from_secs(u64::from(PARSER_SECONDS) + 3), "{took:?}");
     assert_eq!(parsers_at_work(), 0, "it was ended, not left alone");
-    assert_eq!(nursery.counts().killed, before + 1);
-    assert!(nursery.alive());
+    assert_eq!(sandbox.counts().killed, before + 1);
+    assert!(sandbox.alive());
 }
 
 /// The least ELF file with an `.eh_frame`: header, section names, section, three section headers.
@@ -187,8 +187,8 @@ fn parsers_at_work() -> usize {
     nurseries().into_iter().flat_map(children).filter(works).count()
 }
 
-fn bare(nursery: &Nursery) {
-    assert!(nursery.alive());
+fn bare(sandbox: &ParserSandbox) {
+    assert!(sandbox.alive());
     let found = nurseries();
     assert!(!found.is_empty());
     for pid in found {
@@ -204,28 +204,28 @@ fn bare(nursery: &Nursery) {
     }
 }
 
-fn irregular(nursery: &Nursery) {
+fn irregular(sandbox: &ParserSandbox) {
     let folder = tempfile::tempdir().expect("a folder");
     for file in [File::open("/dev/zero").expect("zero"), File::open(folder.path()).expect("folder")] {
-        assert!(matches!(layout(nursery, &file), Err(Loss::Nothing(_))));
+        assert!(matches!(layout(sandbox, &file), Err(ParseFailure::Rejected(_))));
     }
     let writable = temp(&victim());
-    assert!(layout(nursery, &writable).is_ok());
+    assert!(layout(sandbox, &writable).is_ok());
     let mut first = [0; 4];
     writable.read_exact_at(&mut first, 0).expect("read");
     assert_eq!(&first, b"\x7fELF", "a parser has no call to write to a file with");
 }
 
-fn death(doomed: Nursery) {
+fn death(doomed: ParserSandbox) {
     assert!(doomed.alive());
     // The second that was started is the younger one.
     let pid = nurseries().into_iter().max().expect("a nursery");
     kill(Pid::from_raw(pid as i32), Signal::SIGKILL).expect("killed");
-    let mut fds = [PollFd::new(doomed.gone_fd(), PollFlags::empty())];
+    let mut fds = [PollFd::new(doomed.exit_fd(), PollFlags::empty())];
     let woken = poll(&mut fds, PollTimeout::from(10_000u16)).expect("poll");
-    assert_eq!(woken, 1, "the descriptor hangs up when the nursery is gone");
+    assert_eq!(woken, 1, "the descriptor hangs up when the parser sandbox is gone");
     assert!(!doomed.alive());
     let file = temp(&victim());
-    assert_eq!(layout(&doomed, &file), Err(Loss::Gone));
+    assert_eq!(layout(&doomed, &file), Err(ParseFailure::SandboxGone));
     assert!(!doomed.counts().alive);
 }

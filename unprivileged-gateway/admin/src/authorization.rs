@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::query_string::Query;
 
-/// Paths that need no key: what an orchestrator asks, and the doors for members of the cluster, which look at the seal of what is brought.
+/// Paths that need no key: what an orchestrator asks, and the listeners for members of the cluster, which look at the seal of what is brought.
 const OPEN: [&str; 6] = ["/-/ready", "/-/healthy", "/-/live", "/metrics", PACKET_PATH, EXCHANGE_PATH];
 /// Open on loopback only (Alloy's peer lists).
 const OPEN_ON_LOOPBACK: &str = "/api/v0/web/";
@@ -37,10 +37,10 @@ pub(super) struct Connection {
 
 /// What the gate says.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Verdict {
+pub(super) enum Decision {
     Pass,
     /// The token came in the URL of a page: keep it as a cookie, and go on to the URL without it.
-    Welcome {
+    SetCookie {
         cookie: String,
         to: String,
     },
@@ -51,13 +51,13 @@ pub(super) enum Verdict {
     },
 }
 
-impl Verdict {
-    fn refuse(status: StatusCode, message: impl Into<String>) -> Verdict {
-        Verdict::Refuse { status, message: message.into(), challenge: None }
+impl Decision {
+    fn refuse(status: StatusCode, message: impl Into<String>) -> Decision {
+        Decision::Refuse { status, message: message.into(), challenge: None }
     }
 }
 
-pub(super) struct Gate {
+pub(super) struct Authorizer {
     auth: Auth,
     /// Asked for when `auth` is unset.
     token: Secret,
@@ -66,44 +66,52 @@ pub(super) struct Gate {
     known: ArcSwapOption<(Instant, Secret)>,
 }
 
-impl Gate {
-    pub(super) fn new(auth: Auth, token: Secret, hosts: &[String]) -> Gate {
+impl Authorizer {
+    pub(super) fn new(auth: Auth, token: Secret, hosts: &[String]) -> Authorizer {
         let hosts = hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
-        Gate { auth, token, hosts, known: ArcSwapOption::empty() }
+        Authorizer { auth, token, hosts, known: ArcSwapOption::empty() }
     }
 
-    pub(super) fn judge(&self, method: &Method, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Verdict {
-        if let Some(refused) = self.wrong_name(uri, headers, connection) {
+    pub(super) fn authorize(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+        connection: Connection,
+    ) -> Decision {
+        if let Some(refused) = self.host_not_allowed(uri, headers, connection) {
             return refused;
         }
         if !matches!(*method, Method::GET | Method::HEAD)
-            && let Some(refused) = foreign(headers)
+            && let Some(refused) = is_cross_origin(headers)
         {
             return refused;
         }
         let path = uri.path();
         let loopback = connection.local.ip().to_canonical().is_loopback();
         if OPEN.contains(&path) || (loopback && path.starts_with(OPEN_ON_LOOPBACK)) {
-            return Verdict::Pass;
+            return Decision::Pass;
         }
         if path == RELOAD_PATH && connection.peer.ip().to_canonical().is_loopback() {
-            return Verdict::Pass;
+            return Decision::Pass;
         }
         match &self.auth {
-            Auth::Open => Verdict::Pass,
-            Auth::Mtls if connection.certified => Verdict::Pass,
-            Auth::Mtls => Verdict::refuse(StatusCode::UNAUTHORIZED, "a client certificate is needed (http.auth: mtls)"),
+            Auth::Open => Decision::Pass,
+            Auth::Mtls if connection.certified => Decision::Pass,
+            Auth::Mtls => {
+                Decision::refuse(StatusCode::UNAUTHORIZED, "a client certificate is needed (http.auth: mtls)")
+            }
             Auth::Basic(_) => self.basic(headers),
             Auth::Unset | Auth::Bearer(_) => self.keyed(method, uri, headers, connection),
         }
     }
 
     /// Host, and the authority of an absolute URL, must be a name of ours.
-    fn wrong_name(&self, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Option<Verdict> {
+    fn host_not_allowed(&self, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Option<Decision> {
         let mut named = headers.get_all(header::HOST).iter().map(|value| value.to_str().unwrap_or("?"));
         let host = named.next().unwrap_or_default();
         if host.is_empty() || named.next().is_some() {
-            return Some(Verdict::refuse(StatusCode::BAD_REQUEST, "a request must name one Host"));
+            return Some(Decision::refuse(StatusCode::BAD_REQUEST, "a request must name one Host"));
         }
         let authority = uri.authority().map(|authority| authority.as_str());
         let stranger = [Some(host), authority].into_iter().flatten().find(|name| !self.is_ours(name, connection))?;
@@ -111,7 +119,7 @@ impl Gate {
         let message = format!(
             "the name \"{shown}\" is not one of this gateway's: use localhost or its address, or add the name to http.hosts"
         );
-        Some(Verdict::refuse(StatusCode::FORBIDDEN, message))
+        Some(Decision::refuse(StatusCode::FORBIDDEN, message))
     }
 
     fn is_ours(&self, authority: &str, connection: Connection) -> bool {
@@ -126,38 +134,40 @@ impl Gate {
         bare.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == local || (local.is_loopback() && ip.is_loopback()))
     }
 
-    fn basic(&self, headers: &HeaderMap) -> Verdict {
+    fn basic(&self, headers: &HeaderMap) -> Decision {
         let shown = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes()).and_then(|v| after(v, "Basic "));
         match self.expected() {
-            Ok(expected) if shown.is_some_and(|shown| same(shown, expected.expose().as_bytes())) => Verdict::Pass,
-            Ok(_) => Verdict::Refuse {
+            Ok(expected) if shown.is_some_and(|shown| same(shown, expected.expose().as_bytes())) => Decision::Pass,
+            Ok(_) => Decision::Refuse {
                 status: StatusCode::UNAUTHORIZED,
                 message: "user and password are needed (http.auth: basic)".to_owned(),
                 challenge: Some("Basic realm=\"bulkhead\", charset=\"UTF-8\""),
             },
-            Err(error) => unready(&error),
+            Err(error) => credentials_unavailable(&error),
         }
     }
 
     /// The token of the printed URL, or the bearer secret: in a header, a cookie, or the URL.
-    fn keyed(&self, method: &Method, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Verdict {
+    fn keyed(&self, method: &Method, uri: &Uri, headers: &HeaderMap, connection: Connection) -> Decision {
         let expected = match self.expected() {
             Ok(expected) => expected,
-            Err(error) => return unready(&error),
+            Err(error) => return credentials_unavailable(&error),
         };
         let right = |shown: &[u8]| same(shown, expected.expose().as_bytes());
         let bearer = headers.get(header::AUTHORIZATION).and_then(|value| after(value.as_bytes(), "Bearer "));
         if bearer.is_some_and(right) {
-            return Verdict::Pass;
+            return Decision::Pass;
         }
         let in_url = right(Query::parse(uri.query()).text("token").as_bytes());
         let page = !uri.path().starts_with("/api/");
         let cookie =
             cookie(headers, &cookie_name(connection)).and_then(|value| unhex(&value)).is_some_and(|v| right(&v));
         match (in_url, page && matches!(*method, Method::GET | Method::HEAD), cookie) {
-            (true, true, _) => Verdict::Welcome { cookie: set_cookie(&expected, connection), to: without_token(uri) },
-            (true, false, _) | (false, _, true) => Verdict::Pass,
-            (false, _, false) => Verdict::Refuse {
+            (true, true, _) => {
+                Decision::SetCookie { cookie: set_cookie(&expected, connection), to: without_token(uri) }
+            }
+            (true, false, _) | (false, _, true) => Decision::Pass,
+            (false, _, false) => Decision::Refuse {
                 status: StatusCode::UNAUTHORIZED,
                 message: self.what_is_needed().to_owned(),
                 challenge: Some("Bearer"),
@@ -197,16 +207,16 @@ impl Gate {
 }
 
 /// The credential cannot be checked, so nobody comes in; the cause is for the log, not for the stranger.
-fn unready(error: &SecretError) -> Verdict {
+fn credentials_unavailable(error: &SecretError) -> Decision {
     tracing::error!(%error, "the credential of http.auth cannot be read: nobody is let in");
-    Verdict::refuse(
+    Decision::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
         "this gateway cannot check credentials at the moment; its log says why",
     )
 }
 
 /// A browser that sends Origin must have loaded the page from the very host it asks now.
-fn foreign(headers: &HeaderMap) -> Option<Verdict> {
+fn is_cross_origin(headers: &HeaderMap) -> Option<Decision> {
     let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or("?");
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let of = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
@@ -214,7 +224,7 @@ fn foreign(headers: &HeaderMap) -> Option<Verdict> {
         return None;
     }
     let message = "a request that changes something must come from this gateway's own page, or carry no Origin";
-    Some(Verdict::refuse(StatusCode::FORBIDDEN, message))
+    Some(Decision::refuse(StatusCode::FORBIDDEN, message))
 }
 
 /// `host:port`, `[v6]:port` or `host`, without the port.

@@ -1,6 +1,6 @@
-//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the questions below `/api/v1/cluster`, and the doors of `transport: http`.
+//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the questions below `/api/v1/cluster`, and the listeners of `transport: http`.
 //!
-//! What peers bring is sealed with the cluster's key, which is all that these two doors ask for; where the cluster has its own port, they are
+//! What peers bring is sealed with the cluster's key, which is all that these two listeners ask for; where the cluster has its own port, they are
 //! walled up.
 
 use crate::api_error::{ApiError, json};

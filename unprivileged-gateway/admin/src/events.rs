@@ -47,8 +47,8 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let ready = first.into_iter().collect();
     let ended = app.ended.subscribe();
     let listener =
-        Listener { app, status, ended, tail, gathered: Gathered::default(), traces_seen, ready, _place: place };
-    let events = stream::unfold(listener, Listener::next);
+        EventStream { app, status, ended, tail, gathered: PendingLines::default(), traces_seen, ready, _place: place };
+    let events = stream::unfold(listener, EventStream::next);
     let mut response = Sse::new(events).into_response();
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     // A proxy must pass each event on as it comes.
@@ -56,12 +56,12 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     Ok(response)
 }
 
-struct Listener {
+struct EventStream {
     app: Arc<App>,
     status: watch::Receiver<Arc<str>>,
     ended: watch::Receiver<bool>,
     tail: Option<Tail>,
-    gathered: Gathered,
+    gathered: PendingLines,
     traces_seen: u64,
     /// Events that are due.
     ready: VecDeque<Event>,
@@ -69,7 +69,7 @@ struct Listener {
 }
 
 #[derive(Default)]
-struct Gathered {
+struct PendingLines {
     lines: VecDeque<ShownLine>,
     skipped: u64,
     /// When they are to be sent.
@@ -82,7 +82,7 @@ struct LogsEvent<'a> {
     skipped: u64,
 }
 
-impl Gathered {
+impl PendingLines {
     /// Keeps the newest [`LINES_MAX`]; the rest counts as skipped.
     fn add(&mut self, tailed: Tailed) {
         self.skipped += tailed.skipped;
@@ -98,7 +98,7 @@ impl Gathered {
 
     fn take(&mut self) -> Option<Event> {
         let event = event("logs", &LogsEvent { lines: &self.lines, skipped: self.skipped });
-        *self = Gathered::default();
+        *self = PendingLines::default();
         event
     }
 }
@@ -107,9 +107,9 @@ fn event(name: &str, value: &impl Serialize) -> Option<Event> {
     serde_json::to_string(value).ok().map(|data| Event::default().event(name).data(data))
 }
 
-impl Listener {
+impl EventStream {
     /// The next event; `None` when the gateway ends.
-    async fn next(mut self) -> Option<(Result<Event, Infallible>, Listener)> {
+    async fn next(mut self) -> Option<(Result<Event, Infallible>, EventStream)> {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 return Some((Ok(event), self));

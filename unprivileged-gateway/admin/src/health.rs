@@ -47,7 +47,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
 
 /// Reads the configuration again; 400 with what `gateway check` prints if it is refused.
 pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
-    match app.parts.reloads.ask().await {
+    match app.parts.reloads.reload().await {
         Ok(told) => text(StatusCode::OK, &told),
         Err(why) => text(StatusCode::BAD_REQUEST, &why),
     }

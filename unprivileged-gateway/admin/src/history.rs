@@ -28,13 +28,13 @@ struct Sample {
 }
 
 #[derive(Default)]
-struct Drum {
+struct SampleBuffer {
     samples: VecDeque<Sample>,
     last: Option<Totals>,
 }
 
 #[derive(Default)]
-pub(super) struct History(Mutex<Drum>);
+pub(super) struct History(Mutex<SampleBuffer>);
 
 #[derive(Debug, Serialize)]
 pub(super) struct HistoryAnswer {

@@ -25,12 +25,12 @@ pub mod wal_service;
 pub use api_error::ApiError;
 pub use serve::{CONNECTIONS_MAX, HEADER_BYTES_MAX};
 pub use token::{TOKEN_FILE, TokenError, token};
-pub use wal::{NoDesk, WalDesk};
+pub use wal::{NoWalAdmin, WalAdmin};
 
-use crate::reloads::{Refused, Reloads, Shown};
+use crate::reloads::{ConfigStatus, Refused, ReloadHandle};
 use api_error::{json, text};
 use arc_swap::ArcSwap;
-use authorization::{Connection, Gate, RELOAD_PATH, Verdict};
+use authorization::{Authorizer, Connection, Decision, RELOAD_PATH};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
@@ -41,10 +41,10 @@ use history::{History, SAMPLES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use net::tls;
 use peers::cluster::{Cluster, EXCHANGE_PATH, PACKET_PATH};
-use peers::leave::Bell;
+use peers::leave::LeaveSignal;
 use query_string::Query;
 use receive::otlp::LocalAddrs;
-use receive::probe::{self, Board};
+use receive::probe::{self, ProbeState};
 use scrape::Targets;
 use serde::Serialize;
 use telemetry::{StatusSnapshot, StatusSource, Telemetry, logging, unix_ms};
@@ -64,7 +64,7 @@ const SEARCHES_MAX: usize = 2;
 /// A store that does not answer within this time is dead-locked.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// One sample of the curves and one status for the streams.
-const BEAT: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_secs(1);
 
 /// Scripts, styles and requests from this origin only; pictures also from `data:`; no frames, no forms, no base.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
@@ -92,7 +92,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// The OTLP doors are here now.
+    /// The OTLP listeners are here now.
     pub fn take(&mut self, otlp: LocalAddrs) {
         let url = |address: Option<SocketAddr>| address.map(|address| format!("http://{address}"));
         (self.otlp_grpc, self.otlp_http) = (url(otlp.grpc), url(otlp.http));
@@ -124,30 +124,30 @@ struct ConfigAnswer<'a> {
 }
 
 /// Everything the front office shows.
-pub struct Parts {
+pub struct AdminContext {
     pub telemetry: Telemetry,
     pub status: Arc<dyn StatusSource>,
     /// `None`: `local_view` is off.
     pub view: Option<View>,
     /// `None`: no probe is expected.
-    pub probe: Option<Board>,
+    pub probe: Option<ProbeState>,
     /// What is scraped; empty where nothing is.
     pub targets: Targets,
     pub cluster: Cluster,
-    pub wal: Arc<dyn WalDesk>,
+    pub wal: Arc<dyn WalAdmin>,
     pub node: NodeInfo,
     /// What is in force, and the way to ask for another.
-    pub reloads: Reloads,
+    pub reloads: ReloadHandle,
     pub http: Http,
-    /// Of [`token`]; asked for while `http.auth` is unset.
+    /// Of [`token()`]; asked for while `http.auth` is unset.
     pub token: Secret,
     /// For `gateway leave`.
-    pub leave: Bell,
+    pub leave: LeaveSignal,
 }
 
 struct App {
-    parts: Parts,
-    gate: ArcSwap<Gate>,
+    parts: AdminContext,
+    gate: ArcSwap<Authorizer>,
     history: History,
     searches: Semaphore,
     streams: Arc<Semaphore>,
@@ -165,7 +165,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub fn new(parts: Parts) -> Admin {
+    pub fn new(parts: AdminContext) -> Admin {
         let app = Arc::new(App {
             gate: ArcSwap::from_pointee(gate(&parts, &parts.http)),
             history: History::default(),
@@ -199,15 +199,15 @@ impl App {
     }
 }
 
-fn gate(parts: &Parts, http: &Http) -> Gate {
-    Gate::new(http.auth.clone(), parts.token.clone(), &http.hosts)
+fn gate(parts: &AdminContext, http: &Http) -> Authorizer {
+    Authorizer::new(http.auth.clone(), parts.token.clone(), &http.hosts)
 }
 
 fn router(app: Arc<App>) -> Router {
     let api = Router::new()
         .route("/status", get(current_status))
         .route("/events", get(events::events))
-        .route("/history", get(past))
+        .route("/history", get(history))
         .route("/logs", get(explore::logs))
         .route("/traces", get(explore::traces))
         .route("/traces/{id}", get(explore::trace))
@@ -244,7 +244,7 @@ fn router(app: Arc<App>) -> Router {
         .route(RELOAD_PATH, post(health::reload))
         .route("/metrics", get(health::metrics))
         .route("/", get(page))
-        .fallback(elsewhere)
+        .fallback(not_found)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(app.clone(), guard))
         .with_state(app)
@@ -258,7 +258,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     })
 }
 
-/// One photograph. Errors: 503 when it is not there in time.
+/// One snapshot. Errors: 503 when it is not there in time.
 async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
     let source = app.parts.status.clone();
     match timeout(ANSWER_MAX, blocking(move || source.snapshot())).await {
@@ -269,7 +269,7 @@ async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
 
 /// Once a second: a sample for the curves, a status for the streams, and out with what is older than the view's window.
 async fn beat_for_ever(app: Arc<App>) {
-    let mut ticks = tokio::time::interval(BEAT);
+    let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         ticks.tick().await;
@@ -296,17 +296,17 @@ async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
             "this gateway has no `cluster`, so nobody could take what it holds: end the process instead; its log stays";
         return Err(ApiError::new(StatusCode::CONFLICT, why));
     }
-    app.parts.leave.ring();
+    app.parts.leave.trigger();
     Ok(json(StatusCode::ACCEPTED, &serde_json::json!({ "leaves": true })))
 }
 
-async fn past(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
     let window_s = Query::parse(uri.query()).number("window_s")?.unwrap_or(SAMPLES_MAX as u64);
     Ok(json(StatusCode::OK, &app.history.answer(window_s)))
 }
 
 async fn config(State(app): State<Arc<App>>) -> Response {
-    let Shown { page, refused, needs_restart, .. } = &*app.parts.reloads.shown();
+    let ConfigStatus { page, refused, needs_restart, .. } = &*app.parts.reloads.shown();
     json(StatusCode::OK, &ConfigAnswer { page, refused, needs_restart })
 }
 
@@ -322,7 +322,7 @@ async fn log_level(uri: Uri) -> Result<Response, ApiError> {
 }
 
 async fn probe(State(app): State<Arc<App>>) -> Response {
-    let shown = app.parts.probe.as_ref().map_or_else(probe::Shown::unconfigured, Board::shown);
+    let shown = app.parts.probe.as_ref().map_or_else(probe::ProbeReport::unconfigured, ProbeState::shown);
     json(StatusCode::OK, &shown)
 }
 
@@ -330,7 +330,7 @@ async fn page(uri: Uri, headers: HeaderMap) -> Response {
     assets::file(&uri, &headers)
 }
 
-async fn elsewhere(method: Method, uri: Uri, headers: HeaderMap) -> Response {
+async fn not_found(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     match uri.path() {
         path if is_api(path) => ApiError::missing("there is no such path in this API").into_response(),
         _ if method == Method::GET || method == Method::HEAD => assets::file(&uri, &headers),
@@ -352,11 +352,11 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
     let Some(connection) = request.extensions().get::<Connection>().copied() else {
         return with_headers(text(StatusCode::INTERNAL_SERVER_ERROR, "a request without a connection"));
     };
-    let verdict = app.gate.load().judge(request.method(), request.uri(), request.headers(), connection);
+    let verdict = app.gate.load().authorize(request.method(), request.uri(), request.headers(), connection);
     with_headers(match verdict {
-        Verdict::Pass => next.run(request).await,
-        Verdict::Welcome { cookie, to } => welcome(&cookie, &to),
-        Verdict::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
+        Decision::Pass => next.run(request).await,
+        Decision::SetCookie { cookie, to } => welcome(&cookie, &to),
+        Decision::Refuse { status, message, challenge } => refuse(&request, status, message, challenge),
     })
 }
 

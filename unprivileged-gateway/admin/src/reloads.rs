@@ -12,7 +12,7 @@ const WAITING: usize = 16;
 /// The text for whoever asked. `Err`: nothing was changed.
 pub type Answer = Result<String, String>;
 /// The office's end of the bell.
-pub type Asked = mpsc::Receiver<oneshot::Sender<Answer>>;
+pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<Answer>>;
 
 /// A configuration that was not taken.
 #[derive(Clone, Debug, Serialize)]
@@ -24,7 +24,7 @@ pub struct Refused {
 
 /// The notice.
 #[derive(Clone, Debug, Default)]
-pub struct Shown {
+pub struct ConfigStatus {
     pub page: ConfigPage,
     pub addresses: Addresses,
     /// Since when it is in force.
@@ -37,31 +37,31 @@ pub struct Shown {
 
 /// Notice and bell. Cheap to clone.
 #[derive(Clone)]
-pub struct Reloads {
-    shown: Arc<ArcSwap<Shown>>,
+pub struct ReloadHandle {
+    shown: Arc<ArcSwap<ConfigStatus>>,
     bell: mpsc::Sender<oneshot::Sender<Answer>>,
 }
 
-impl Reloads {
-    pub fn new(shown: Shown) -> (Reloads, Asked) {
+impl ReloadHandle {
+    pub fn new(shown: ConfigStatus) -> (ReloadHandle, ReloadRequests) {
         let (bell, asked) = mpsc::channel(WAITING);
-        (Reloads { shown: Arc::new(ArcSwap::from_pointee(shown)), bell }, asked)
+        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), bell }, asked)
     }
 
-    pub fn shown(&self) -> Arc<Shown> {
+    pub fn shown(&self) -> Arc<ConfigStatus> {
         self.shown.load_full()
     }
 
     /// Reads the files again, and waits for what comes of it.
-    pub async fn ask(&self) -> Answer {
+    pub async fn reload(&self) -> Answer {
         let (reply, answer) = oneshot::channel();
         let gone = || "this gateway is about to end and reads no configuration".to_owned();
         self.bell.send(reply).await.map_err(|_| gone())?;
         answer.await.map_err(|_| gone())?
     }
 
-    pub fn change(&self, change: impl FnOnce(&mut Shown)) {
-        let mut shown = Shown::clone(&self.shown.load());
+    pub fn change(&self, change: impl FnOnce(&mut ConfigStatus)) {
+        let mut shown = ConfigStatus::clone(&self.shown.load());
         change(&mut shown);
         self.shown.store(Arc::new(shown));
     }

@@ -83,15 +83,16 @@ async fn connection(
     // Small answers must not wait for more.
     let _ = socket.set_nodelay(true);
     let Some(tls) = tls else {
-        return talk(router, socket, Connection { local, peer, tls: false, certified: false }, closed).await;
+        return serve_connection(router, socket, Connection { local, peer, tls: false, certified: false }, closed)
+            .await;
     };
     if let Ok(Ok(stream)) = timeout(SPEAK, tls.accept(socket)).await {
         let certified = stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty());
-        talk(router, stream, Connection { local, peer, tls: true, certified }, closed).await;
+        serve_connection(router, stream, Connection { local, peer, tls: true, certified }, closed).await;
     }
 }
 
-async fn talk(
+async fn serve_connection(
     router: Router,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     from: Connection,
@@ -104,10 +105,10 @@ async fn talk(
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(SPEAK).max_buf_size(HEADER_BYTES_MAX);
-    let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(Patient::new(stream)), service));
+    let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = told(&mut closed) => {
+        () = wait_for_shutdown(&mut closed) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -118,20 +119,20 @@ async fn talk(
 }
 
 /// Waits for the word that the listener closes.
-async fn told(closed: &mut watch::Receiver<bool>) {
+async fn wait_for_shutdown(closed: &mut watch::Receiver<bool>) {
     // A sender that is gone says the same.
     let _ = closed.wait_for(|closed| *closed).await;
 }
 
 /// A stream whose writes fail once the other side has taken nothing for [`TAKE`].
-struct Patient<S> {
+struct WriteTimeoutStream<S> {
     stream: S,
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Patient<S> {
-    fn new(stream: S) -> Patient<S> {
-        Patient { stream, stalled: None }
+impl<S> WriteTimeoutStream<S> {
+    fn new(stream: S) -> WriteTimeoutStream<S> {
+        WriteTimeoutStream { stream, stalled: None }
     }
 
     /// A write that is pending starts the clock, one that went through stops it.
@@ -146,7 +147,7 @@ impl<S> Patient<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Patient<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -156,7 +157,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Patient<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Patient<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.judge(context, written)

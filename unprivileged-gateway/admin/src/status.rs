@@ -2,7 +2,7 @@
 //!
 //! A test compares its numbers with those of `/metrics`.
 
-use crate::Parts;
+use crate::AdminContext;
 use crate::summary::{given_up, summary};
 use model::signal::Signal;
 use serde_json::{Map, Value, json};
@@ -14,7 +14,7 @@ use telemetry::{
 use view::View;
 
 /// The whole status. Times in ms since the epoch.
-pub(super) fn status(parts: &Parts, snapshot: &StatusSnapshot) -> Value {
+pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> Value {
     let telemetry = &parts.telemetry;
     let node = &parts.node;
     let reloads = parts.reloads.shown();
@@ -89,19 +89,19 @@ fn signals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Map<String, Valu
     Signal::ALL.into_iter().map(|signal| (signal.name().to_owned(), of(signal))).collect()
 }
 
-/// The doors of served signals, used or not, and whatever else has counted.
-fn sources(parts: &Parts, snapshot: &StatusSnapshot) -> Vec<Value> {
+/// The listeners of served signals, used or not, and whatever else has counted.
+fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
     let rows = parts.telemetry.sources().into_iter().filter(|row| {
         // A row of zeros is a promise: only what a source can bring is listed before it has brought it.
         let here = match row.source {
             Source::Probe => parts.probe.is_some(),
-            Source::Own | Source::Leaver => false,
+            Source::SelfMetrics | Source::HandOver => false,
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
             Source::Scrape => !parts.targets.roll.watched().is_empty(),
             Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
         };
-        let door = here && row.source.brings(row.signal) && log_of(snapshot, row.signal).is_some();
-        door || row.accepted + row.refused > 0
+        let listener = here && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
+        listener || row.accepted + row.refused > 0
     });
     rows.map(|row| {
         json!({

@@ -138,7 +138,7 @@ fn cut(text: &str) -> String {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use telemetry::{DestinationInfo, LastError, Pace, Rejection, Waiting, Wire};
+    use telemetry::{DestinationInfo, ExportProtocol, LastError, Pace, Rejection, Waiting};
 
     const NOW_MS: u64 = 10_000_000;
 
@@ -147,7 +147,7 @@ mod tests {
         let info = DestinationInfo {
             kind: "loki".to_owned(),
             name: "logs".to_owned(),
-            wire: Wire::LokiPush,
+            wire: ExportProtocol::LokiPush,
             signals: vec![Signal::Logs],
             url: String::new(),
             host: String::new(),

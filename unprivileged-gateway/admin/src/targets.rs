@@ -11,7 +11,7 @@ use axum::response::Response;
 use discovery::{Dropped, Job};
 use http::{StatusCode, Uri};
 use model::labels::Labels;
-use scrape::{Last, Targets, Watched};
+use scrape::{ActiveTarget, LastScrape, Targets};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ struct Answer {
 #[serde(rename_all = "camelCase")]
 struct Data {
     active_targets: Vec<Active>,
-    dropped_targets: Vec<Lost>,
+    dropped_targets: Vec<DroppedTarget>,
     /// By job; more may have been dropped than are kept to be shown.
     dropped_target_counts: BTreeMap<Arc<str>, usize>,
     /// Active targets that match, shown or not.
@@ -41,8 +41,8 @@ struct Data {
 #[derive(serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Active {
-    discovered_labels: Shown,
-    labels: Shown,
+    discovered_labels: LabelsJson,
+    labels: LabelsJson,
     scrape_pool: Arc<str>,
     scrape_url: String,
     global_url: String,
@@ -61,8 +61,8 @@ struct Active {
 
 #[derive(serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Lost {
-    discovered_labels: Shown,
+struct DroppedTarget {
+    discovered_labels: LabelsJson,
     scrape_pool: Arc<str>,
 }
 
@@ -83,9 +83,9 @@ struct Summary {
 }
 
 /// A label set as a JSON object.
-struct Shown(Labels);
+struct LabelsJson(Labels);
 
-impl Serialize for Shown {
+impl Serialize for LabelsJson {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.0.len()))?;
         for (name, value) in self.0.iter() {
@@ -96,7 +96,7 @@ impl Serialize for Shown {
 }
 
 /// What is asked for; everything is optional.
-struct Question {
+struct TargetsQuery {
     /// `active`, `dropped` or `any`.
     state: String,
     pool: String,
@@ -114,7 +114,7 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
         text if text.is_empty() || words.contains(&text) => Ok(text.to_owned()),
         _ => Err(ApiError::bad(format!("{key} is one of {}, or left out", words.join(", ")))),
     };
-    let question = Question {
+    let question = TargetsQuery {
         state: one_of("state", &["active", "dropped", "any"])?,
         pool: query.text("scrapePool").to_owned(),
         health: one_of("health", &["up", "down", "unknown"])?,
@@ -127,15 +127,15 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
         .await
 }
 
-fn health(last: &Last) -> &'static str {
+fn health(last: &LastScrape) -> &'static str {
     match last {
-        Last { begun_ms: None, .. } => "unknown",
-        Last { error: None, .. } => "up",
-        Last { error: Some(_), .. } => "down",
+        LastScrape { begun_ms: None, .. } => "unknown",
+        LastScrape { error: None, .. } => "up",
+        LastScrape { error: Some(_), .. } => "down",
     }
 }
 
-fn answer(targets: &Targets, question: &Question, node: &Arc<str>) -> Data {
+fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
     let jobs = targets.board.jobs();
     let mut summaries: BTreeMap<Arc<str>, Summary> = jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
     let (mut active, mut total) = (Vec::new(), 0);
@@ -193,11 +193,11 @@ fn summary(job: &Arc<Job>) -> Summary {
     }
 }
 
-fn lost(job: &Arc<str>, dropped: &Dropped) -> Lost {
-    Lost { discovered_labels: Shown(dropped.discovered.labels()), scrape_pool: job.clone() }
+fn lost(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget {
+    DroppedTarget { discovered_labels: LabelsJson(dropped.discovered.labels()), scrape_pool: job.clone() }
 }
 
-fn matches(watched: &Watched, last: &Last, words: &[String]) -> bool {
+fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool {
     let target = &watched.target;
     let contains = |text: &str, word: &str| match text.is_ascii() {
         // Most texts are ASCII: no lower-case copy of ten thousand label sets for each letter that is typed.
@@ -213,12 +213,12 @@ fn matches(watched: &Watched, last: &Last, words: &[String]) -> bool {
     })
 }
 
-fn row(watched: &Watched, last: Last, health: &'static str, owner: &Arc<str>) -> Active {
+fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &Arc<str>) -> Active {
     let target = &watched.target;
     let at = last.begun_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     Active {
-        discovered_labels: Shown(target.discovered.labels()),
-        labels: Shown(target.labels.clone()),
+        discovered_labels: LabelsJson(target.discovered.labels()),
+        labels: LabelsJson(target.labels.clone()),
         scrape_pool: watched.job.clone(),
         scrape_url: target.url(),
         global_url: target.url(),

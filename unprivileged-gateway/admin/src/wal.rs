@@ -1,14 +1,14 @@
 //! The routes `/api/v1/wal/*`, which `gateway wal` uses while a gateway holds the folder.
 //!
-//! [`WalDesk`] does the work, on a blocking thread since it reads the disk.
+//! [`WalAdmin`] does the work, on a blocking thread since it reads the disk.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::{Query, decode};
 use crate::{App, blocking};
 use axum::extract::State;
 use axum::response::Response;
-use deliver::replay::quarantine::Wish;
-use deliver::replay::retained::Span;
+use deliver::replay::quarantine::ReplayFilter;
+use deliver::replay::retained::TimeRange;
 use http::{StatusCode, Uri};
 use model::signal::Signal;
 use serde_json::Value;
@@ -21,7 +21,7 @@ const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
 
 /// What the holder of the logs can do for an operator. Called on a thread that may wait for the disk.
-pub trait WalDesk: Send + Sync + 'static {
+pub trait WalAdmin: Send + Sync + 'static {
     /// Bytes, segments and cursors of every log.
     fn stats(&self) -> Result<Value, ApiError>;
     /// At most `limit` quarantined records, newest first, older than `before` if it is given.
@@ -36,13 +36,13 @@ pub trait WalDesk: Send + Sync + 'static {
         Err(closed())
     }
     /// Sends held records to a destination once more. Slow. Errors: 404 unknown, 409 while something else is sent again.
-    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: Span) -> Result<Value, ApiError> {
+    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: TimeRange) -> Result<Value, ApiError> {
         let _ = (destination, wanted, span);
         Err(closed())
     }
     /// Sends quarantined records to their destinations once more. Slow. Errors: 409 while something else is sent again.
-    fn replay_quarantine(&self, wish: &Wish) -> Result<Value, ApiError> {
-        let _ = wish;
+    fn replay_quarantine(&self, request: &ReplayFilter) -> Result<Value, ApiError> {
+        let _ = request;
         Err(closed())
     }
     /// Reads every record of every log. Slow.
@@ -56,36 +56,36 @@ pub trait WalDesk: Send + Sync + 'static {
 
 type Answer = Result<Response, ApiError>;
 
-async fn ask(app: &App, work: impl FnOnce(&dyn WalDesk) -> Result<Value, ApiError> + Send + 'static) -> Answer {
-    let desk = app.parts.wal.clone();
-    let value = blocking(move || work(&*desk)).await??;
+async fn ask(app: &App, work: impl FnOnce(&dyn WalAdmin) -> Result<Value, ApiError> + Send + 'static) -> Answer {
+    let service = app.parts.wal.clone();
+    let value = blocking(move || work(&*service)).await??;
     Ok(json(StatusCode::OK, &value))
 }
 
 pub(super) async fn stats(State(app): State<Arc<App>>) -> Answer {
-    ask(&app, |desk| desk.stats()).await
+    ask(&app, |service| service.stats()).await
 }
 
 pub(super) async fn quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
     let limit = query.number("limit")?.unwrap_or(ROWS).clamp(1, ROWS_MAX);
     let before = query.number("before")?;
-    ask(&app, move |desk| desk.quarantine(limit, before)).await
+    ask(&app, move |service| service.quarantine(limit, before)).await
 }
 
 pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let id = last(&uri).parse().map_err(|_| ApiError::missing("a quarantined record is named by its number"))?;
-    ask(&app, move |desk| desk.quarantined(id)).await
+    ask(&app, move |service| service.quarantined(id)).await
 }
 
 pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let (kind, name) = (part(&uri, 1), last(&uri));
-    ask(&app, move |desk| desk.forget(&kind, &name)).await
+    ask(&app, move |service| service.forget(&kind, &name)).await
 }
 
 pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let id = DestinationId::new(&part(&uri, 1), &last(&uri));
-    ask(&app, move |desk| desk.set_aside(&id)).await
+    ask(&app, move |service| service.set_aside(&id)).await
 }
 
 pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
@@ -99,8 +99,8 @@ pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     };
     let at =
         |key, absent| Ok::<u64, ApiError>(query.number(key)?.map_or(absent, |ms: u64| ms.saturating_mul(1_000_000)));
-    let span = Span { from: at("from", 0)?, to: at("to", now_ns())? };
-    ask(&app, move |desk| desk.replay(&id, wanted, span)).await
+    let span = TimeRange { from: at("from", 0)?, to: at("to", now_ns())? };
+    ask(&app, move |service| service.replay(&id, wanted, span)).await
 }
 
 pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
@@ -113,8 +113,8 @@ pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> 
             Some(DestinationId::new(kind, name))
         }
     };
-    let wish = Wish { destination, id: query.number("id")? };
-    ask(&app, move |desk| desk.replay_quarantine(&wish)).await
+    let request = ReplayFilter { destination, id: query.number("id")? };
+    ask(&app, move |service| service.replay_quarantine(&request)).await
 }
 
 /// A segment of the path, counted from its end.
@@ -129,17 +129,17 @@ fn last(uri: &Uri) -> String {
 pub(super) async fn export(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let log = last(&uri);
     let from = Query::parse(uri.query()).number("from")?.unwrap_or(0);
-    ask(&app, move |desk| desk.export(&log, from)).await
+    ask(&app, move |service| service.export(&log, from)).await
 }
 
 pub(super) async fn verify(State(app): State<Arc<App>>) -> Answer {
-    ask(&app, |desk| desk.verify()).await
+    ask(&app, |service| service.verify()).await
 }
 
 /// For a gateway without logs, and for tests.
-pub struct NoDesk;
+pub struct NoWalAdmin;
 
-impl WalDesk for NoDesk {
+impl WalAdmin for NoWalAdmin {
     fn stats(&self) -> Result<Value, ApiError> {
         Err(closed())
     }

@@ -1,10 +1,10 @@
 //! Serves `/api/v1/wal/*` from the running store. One replay runs at a time.
 
-use crate::{ApiError, WalDesk};
+use crate::{ApiError, WalAdmin};
 use arc_swap::ArcSwap;
 use config::Config;
-use deliver::replay::quarantine::{Row, Wish, replay};
-use deliver::replay::retained::{self, Span};
+use deliver::replay::quarantine::{ReplayFilter, Row, replay};
+use deliver::replay::retained::{self, TimeRange};
 use http::StatusCode;
 use model::signal::Signal;
 use serde_json::{Value, json};
@@ -21,8 +21,7 @@ fn failed(e: LookError) -> ApiError {
     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string())
 }
 
-/// The clerk.
-pub struct Desk {
+pub struct StoreAdmin {
     store: Store,
     /// In force.
     config: Arc<ArcSwap<Config>>,
@@ -30,18 +29,18 @@ pub struct Desk {
     replaying: OneRound,
 }
 
-impl Desk {
-    pub fn new(store: Store, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> Desk {
-        Desk { store, config, telemetry, replaying: OneRound::default() }
+impl StoreAdmin {
+    pub fn new(store: Store, config: Arc<ArcSwap<Config>>, telemetry: Telemetry) -> StoreAdmin {
+        StoreAdmin { store, config, telemetry, replaying: OneRound::default() }
     }
 
-    fn alone(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+    fn lock_replay(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
         let busy = "something is being sent again already: wait for its end";
         self.replaying.try_lock().map_err(|_| ApiError::new(StatusCode::CONFLICT, busy))
     }
 }
 
-impl WalDesk for Desk {
+impl WalAdmin for StoreAdmin {
     fn stats(&self) -> Result<Value, ApiError> {
         self.store.wal_stats().map_err(failed)
     }
@@ -100,8 +99,8 @@ impl WalDesk for Desk {
         Ok(json!({ "destination": destination.as_str(), "set_aside": rows }))
     }
 
-    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: Span) -> Result<Value, ApiError> {
-        let _alone = self.alone()?;
+    fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: TimeRange) -> Result<Value, ApiError> {
+        let _alone = self.lock_replay()?;
         let config = self.config.load_full();
         let mut rows = Vec::new();
         for signal in retained::signals(&config, destination).map_err(ApiError::missing)? {
@@ -116,11 +115,11 @@ impl WalDesk for Desk {
         Ok(json!({ "destination": destination.as_str(), "signals": rows }))
     }
 
-    fn replay_quarantine(&self, wish: &Wish) -> Result<Value, ApiError> {
-        let _alone = self.alone()?;
+    fn replay_quarantine(&self, request: &ReplayFilter) -> Result<Value, ApiError> {
+        let _alone = self.lock_replay()?;
         let view = self.store.quarantine_view().map_err(failed)?;
         let config = self.config.load_full();
-        let round = replay(&self.store, &config, &view, wish);
+        let round = replay(&self.store, &config, &view, request);
         let rows = tokio::runtime::Handle::current().block_on(round).map_err(|e| {
             let text = format!("{e}; what was sent since the last note will be sent again");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text)

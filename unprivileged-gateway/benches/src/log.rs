@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const HEADER: usize = 16;
-/// A file is not begun anew before it holds this many bytes.
+/// A file is not begun again before it holds this many bytes.
 const SEGMENT: u64 = 64 << 20;
 /// Groups kept in memory for a reader that keeps up, bytes.
 const TAIL: usize = 6 << 20;

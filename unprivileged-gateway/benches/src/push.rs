@@ -1,7 +1,7 @@
 //! The reader's thread: follow the log, transcode with the product's codec, POST. Plain blocking IO: one request is in flight.
 
 use crate::log::Reader;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::loki::{Encoder, Options};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -24,7 +24,7 @@ pub(crate) fn run(mut log: Reader, sink: SocketAddr) {
             let before = log.position;
             let read = log.read(left, |request, received_at| {
                 seq += 1;
-                loki.add(seq, &Sidecar { received_at, ..Sidecar::default() }, request);
+                loki.add(seq, &IntakeMetadata { received_at, ..IntakeMetadata::default() }, request);
             });
             if let Err(e) = read {
                 eprintln!("floor-twin: {e}");

@@ -29,10 +29,10 @@ struct Group {
     commits: u64,
 }
 
-thread_local! { static GROUP_OF_THIS_DOOR: RefCell<Option<Group>> = const { RefCell::new(None) } }
+thread_local! { static GROUP_OF_THIS_LISTENER: RefCell<Option<Group>> = const { RefCell::new(None) } }
 
 fn with_group<R>(f: impl FnOnce(&mut Group) -> R) -> R {
-    GROUP_OF_THIS_DOOR.with_borrow_mut(|g| f(g.as_mut().expect("set before the runtime starts")))
+    GROUP_OF_THIS_LISTENER.with_borrow_mut(|g| f(g.as_mut().expect("set before the runtime starts")))
 }
 
 impl Group {
@@ -77,7 +77,7 @@ async fn accept(parts: Vec<Bytes>, length: usize) {
 }
 
 pub(crate) fn run(at: SocketAddr, writer: Writer) -> io::Result<()> {
-    GROUP_OF_THIS_DOOR.set(Some(Group { writer, waiters: Vec::new(), commits: 0 }));
+    GROUP_OF_THIS_LISTENER.set(Some(Group { writer, waiters: Vec::new(), commits: 0 }));
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_io().event_interval(256).on_thread_park(|| with_group(Group::commit)).build()?;
     runtime.block_on(async {

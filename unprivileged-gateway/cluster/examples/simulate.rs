@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         };
     }
     if let Some(seed) = number("--estate") {
-        let told = hand_over::run(seed, hand_over::Rule::None, true);
+        let told = hand_over::run(seed, hand_over::InjectedBug::None, true);
         println!("{}", told.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
         return if told.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -73,7 +73,9 @@ fn main() -> ExitCode {
         let known: Vec<Report> = known.into_iter().map(|run| Report { crash: run.ok(), ..Report::default() }).collect();
         say(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
     }
-    for what in [scenarios::Move::Joins, scenarios::Move::Leaves, scenarios::Move::Crashes] {
+    for what in
+        [scenarios::MembershipChange::Joins, scenarios::MembershipChange::Leaves, scenarios::MembershipChange::Crashes]
+    {
         let runs: Vec<_> = (from..from + seeds.min(200)).filter_map(|seed| scenarios::moved(seed, what).ok()).collect();
         let worst = |side: fn(&(Duration, Duration)) -> Duration| runs.iter().map(side).max().unwrap_or_default();
         let (neglected, shared) = (worst(|run| run.0), worst(|run| run.1));
@@ -98,7 +100,7 @@ fn estates(from: u64, seeds: u64) -> ExitCode {
     let started = Instant::now();
     let (mut sum, mut broken) = (hand_over::Report::default(), 0);
     for seed in from..from + seeds {
-        match hand_over::run(seed, hand_over::Rule::None, false) {
+        match hand_over::run(seed, hand_over::InjectedBug::None, false) {
             Ok(report) => sum += report,
             Err(why) => {
                 println!("{why}");
@@ -109,13 +111,13 @@ fn estates(from: u64, seeds: u64) -> ExitCode {
     let took = started.elapsed().as_secs_f64();
     println!("{seeds} stories of leaving, {broken} broken promises, {took:.1} s");
     println!("{:.0} cluster-hours an hour", sum.time.as_secs_f64() / took);
-    let hand_over::Report { letters, handed_over, twice, left: (clean, rest), .. } = sum;
-    println!("{letters} letters acknowledged, {handed_over} handed over, {twice} arrived twice with an excuse");
+    let hand_over::Report { records, handed_over, twice, left: (clean, rest), .. } = sum;
+    println!("{records} records acknowledged, {handed_over} handed over, {twice} arrived twice with an excuse");
     println!("{clean} members left with nothing, {rest} with a rest that nobody could take in time");
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn fail(broken: &scenarios::Broken) -> ExitCode {
+fn fail(broken: &scenarios::InvariantViolation) -> ExitCode {
     println!("{broken}");
     ExitCode::FAILURE
 }

@@ -21,7 +21,7 @@ pub enum Refused {
     Replay,
     /// Its sender has not joined, or this node has not heard of it yet.
     Stranger,
-    /// Well sealed, but nonsense inside: a member of another version, or a broken one.
+    /// Well sealed, but invalid data inside: a member of another version, or a broken one.
     Malformed,
     /// The cluster has as many members as it may.
     Full,

@@ -6,26 +6,26 @@ use foca::Member;
 
 use crate::bytes::{Put, Reader};
 use crate::id::Id;
-use crate::member::{Card, NAME_BYTES_MAX, State};
+use crate::member::{MemberInfo, MemberState, NAME_BYTES_MAX};
 use crate::ring::Name;
 
-/// A [`Card`] without the identity, and when it was written.
+/// A [`MemberInfo`] without the identity, and when it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct MemberRecord {
     /// Lamport time: of two cards of one session the later holds.
     pub(crate) time: u64,
-    pub(crate) state: State,
+    pub(crate) state: MemberState,
     pub(crate) http: SocketAddr,
     pub(crate) hand_over: u16,
     pub(crate) config_hash: u64,
     pub(crate) name: Name,
 }
 
-impl Written {
+impl MemberRecord {
     /// Cuts a name that is too long, between characters.
-    pub(crate) fn new(card: &Card) -> Written {
+    pub(crate) fn new(card: &MemberInfo) -> MemberRecord {
         let cut = (0..=NAME_BYTES_MAX.min(card.name.len())).rev().find(|at| card.name.is_char_boundary(*at));
-        Written {
+        MemberRecord {
             time: 1,
             state: card.state,
             http: card.http,
@@ -35,8 +35,8 @@ impl Written {
         }
     }
 
-    pub(crate) fn card(&self, id: Id) -> Card {
-        Card {
+    pub(crate) fn card(&self, id: Id) -> MemberInfo {
+        MemberInfo {
             name: self.name.clone(),
             addr: id.addr,
             http: self.http,
@@ -47,13 +47,13 @@ impl Written {
         }
     }
 
-    fn read(r: &mut Reader<'_>) -> Option<Written> {
-        Some(Written {
+    fn read(r: &mut Reader<'_>) -> Option<MemberRecord> {
+        Some(MemberRecord {
             time: r.u64()?,
             state: match r.u8()? {
-                0 => State::Viewer,
-                1 => State::Participant,
-                2 => State::Terminating,
+                0 => MemberState::Viewer,
+                1 => MemberState::Participant,
+                2 => MemberState::Terminating,
                 _ => return None,
             },
             http: r.addr()?,
@@ -78,7 +78,7 @@ impl Written {
 pub(crate) struct Entry {
     pub(crate) member: Member<Id>,
     /// `None`: dead, or not heard yet.
-    pub(crate) card: Option<Written>,
+    pub(crate) card: Option<MemberRecord>,
 }
 
 impl Entry {
@@ -97,7 +97,7 @@ impl Entry {
             let member = read_member(&mut r)?;
             let card = match r.u8()? {
                 0 => None,
-                1 => Some(Written::read(&mut r)?),
+                1 => Some(MemberRecord::read(&mut r)?),
                 _ => return None,
             };
             all.push(Entry { member, card });

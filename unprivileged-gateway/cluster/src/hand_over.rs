@@ -1,7 +1,7 @@
 //! The state machines of a hand-over and of a return after an interrupted one. The caller does the I/O.
 //!
-//! [`Leaving`] tries members in turn, and waits a little for one that already has a part. Invariant: a successor is recorded in the
-//! [`Note`] before it gets data. [`Returning`] queries those successors and removes the note once the cursors are corrected.
+//! [`LeavePlan`] tries members in turn, and waits a little for one that already has a part. Invariant: a successor is recorded in the
+//! [`HandOverRecord`] before it gets data. [`ReturnPlan`] queries those successors and removes the note once the cursors are corrected.
 //! Limitation: if a successor is gone by then, the last records that it took are delivered twice.
 
 use std::collections::VecDeque;
@@ -11,27 +11,27 @@ use std::time::Duration;
 use crate::ring::Name;
 
 /// How long a member that has got a part is waited for before another one gets the same.
-pub const LOYAL: Duration = Duration::from_secs(5);
+pub const PARTIAL_WAIT: Duration = Duration::from_secs(5);
 /// Pause before somebody who could not be reached, or could take no more, is asked again.
-pub const AGAIN: Duration = Duration::from_secs(1);
+pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long after its time a member may still look for somebody whom it can tell what stays.
-const TELL: Duration = Duration::from_secs(3);
+const INFORM_GRACE: Duration = Duration::from_secs(3);
 /// Members on a note; the newest stay.
 pub const NOTED_MAX: usize = 16;
 
 /// Another member that may take over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heir {
+pub struct Successor {
     pub name: Name,
     /// Its entrance for members that leave.
     pub at: SocketAddr,
     /// It is about to leave too: better than nobody, and asked once.
-    pub goes_too: bool,
+    pub is_leaving: bool,
 }
 
 /// How an attempt to hand over has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gave {
+pub enum HandOverOutcome {
     All,
     /// It has said that it takes no more for now; what it has signed for is all that it has.
     Refused,
@@ -41,12 +41,12 @@ pub enum Gave {
 
 /// What a member that leaves does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Meet this one; then [`Leaving::met`].
-    Meet(Heir),
-    /// Have the note on the disk; then [`Leaving::noted`].
-    Note(Note),
-    /// Cross off what it says it has got before, and hand over until nothing waits; then [`Leaving::gave`].
+pub enum LeaveStep {
+    /// Meet this one; then [`LeavePlan::connected`].
+    Meet(Successor),
+    /// Have the note on the disk; then [`LeavePlan::record_saved`].
+    Note(HandOverRecord),
+    /// Cross off what it says it has got before, and hand over until nothing waits; then [`LeavePlan::finished_attempt`].
     Give,
     /// Nobody is there now.
     Wait(Duration),
@@ -54,23 +54,23 @@ pub enum Step {
     End { rest: bool },
 }
 
-struct Asked {
-    heir: Heir,
+struct Candidate {
+    successor: Successor,
     /// None: never again.
     again_at: Option<Duration>,
     /// It may have more than it could sign for, since then.
-    knows: Option<Duration>,
+    confirmed_at: Option<Duration>,
     /// It was there when it was asked last.
     there: bool,
     /// It was asked only to be told what stays.
-    told: bool,
+    informed: bool,
 }
 
 /// A member that leaves.
-pub struct Leaving {
-    all: Vec<Asked>,
+pub struct LeavePlan {
+    all: Vec<Candidate>,
     until: Duration,
-    note: Note,
+    note: HandOverRecord,
     /// Whoever is connected, and whether he stands on the note.
     with: Option<(usize, bool)>,
     /// Nothing survives on this disk, so that no note is worth stopping for.
@@ -78,12 +78,19 @@ pub struct Leaving {
     given: bool,
 }
 
-impl Leaving {
-    /// `heirs`: the best first. `note`: as it lies on the disk. All times are on one clock.
-    pub fn new(heirs: Vec<Heir>, note: Note, ephemeral: bool, until: Duration) -> Leaving {
-        let (now, later): (Vec<Heir>, Vec<Heir>) = heirs.into_iter().partition(|heir| !heir.goes_too);
-        let asked = |heir| Asked { heir, again_at: Some(Duration::ZERO), knows: None, there: false, told: false };
-        Leaving {
+impl LeavePlan {
+    /// `successors`: the best first. `note`: as it lies on the disk. All times are on one clock.
+    pub fn new(successors: Vec<Successor>, note: HandOverRecord, ephemeral: bool, until: Duration) -> LeavePlan {
+        let (now, later): (Vec<Successor>, Vec<Successor>) =
+            successors.into_iter().partition(|successor| !successor.is_leaving);
+        let asked = |successor| Candidate {
+            successor,
+            again_at: Some(Duration::ZERO),
+            confirmed_at: None,
+            there: false,
+            informed: false,
+        };
+        LeavePlan {
             all: now.into_iter().chain(later).map(asked).collect(),
             until,
             note,
@@ -94,15 +101,15 @@ impl Leaving {
     }
 
     /// Whether somebody may have more than he could sign for: then the note stays, whatever is on the disk beside it.
-    pub fn is_unsure(&self) -> bool {
+    pub fn has_unconfirmed(&self) -> bool {
         let interrupted = !self.given && self.with.is_some_and(|(_, noted)| noted);
-        interrupted || self.all.iter().any(|one| one.knows.is_some())
+        interrupted || self.all.iter().any(|one| one.confirmed_at.is_some())
     }
 
     /// `waits`: whether anything is left to hand over.
-    pub fn step(&mut self, now: Duration, waits: bool) -> Step {
+    pub fn step(&mut self, now: Duration, waits: bool) -> LeaveStep {
         if !waits {
-            return Step::End { rest: false };
+            return LeaveStep::End { rest: false };
         }
         if self.given || now >= self.until {
             return self.tell(now);
@@ -110,15 +117,15 @@ impl Leaving {
         if let Some((at, noted)) = self.with {
             if noted {
                 // It has just said what it has.
-                self.all[at].knows = None;
-                return Step::Give;
+                self.all[at].confirmed_at = None;
+                return LeaveStep::Give;
             }
             // First the note: a crash from here on must not make anything go out twice.
-            let Heir { name, at, .. } = &self.all[at].heir;
+            let Successor { name, at, .. } = &self.all[at].successor;
             self.note.add(name, *at);
-            return Step::Note(self.note.clone());
+            return LeaveStep::Note(self.note.clone());
         }
-        let loyal = |one: &Asked| one.knows.is_some_and(|since| now < since + LOYAL);
+        let loyal = |one: &Candidate| one.confirmed_at.is_some_and(|since| now < since + PARTIAL_WAIT);
         let waited_for = self.all.iter().position(|one| one.again_at.is_some() && loyal(one));
         let soonest = || {
             let all = self.all.iter().enumerate().filter_map(|(at, one)| Some((one.again_at?, at)));
@@ -128,27 +135,27 @@ impl Leaving {
             return self.tell(now);
         };
         if again_at > now {
-            return Step::Wait((again_at - now).min(self.until - now));
+            return LeaveStep::Wait((again_at - now).min(self.until - now));
         }
         self.with = Some((at, false));
-        Step::Meet(self.all[at].heir.clone())
+        LeaveStep::Meet(self.all[at].successor.clone())
     }
 
     /// Something stays, and somebody should know.
-    fn tell(&mut self, now: Duration) -> Step {
-        let who = |there| self.all.iter().position(|one| !one.told && one.there == there);
+    fn tell(&mut self, now: Duration) -> LeaveStep {
+        let who = |there| self.all.iter().position(|one| !one.informed && one.there == there);
         // Whoever does not answer costs all the time that there is.
-        let next = who(true).or_else(|| who(false)).filter(|_| self.with.is_none() && now < self.until + TELL);
+        let next = who(true).or_else(|| who(false)).filter(|_| self.with.is_none() && now < self.until + INFORM_GRACE);
         if let Some(at) = next {
-            self.all[at].told = true;
+            self.all[at].informed = true;
             self.with = Some((at, false));
-            return Step::Meet(self.all[at].heir.clone());
+            return LeaveStep::Meet(self.all[at].successor.clone());
         }
-        Step::End { rest: true }
+        LeaveStep::End { rest: true }
     }
 
     /// `false`: it could not be reached, or let nobody in.
-    pub fn met(&mut self, now: Duration, there: bool) {
+    pub fn connected(&mut self, now: Duration, there: bool) {
         if let Some((at, _)) = self.with {
             self.all[at].there = there;
         }
@@ -158,7 +165,7 @@ impl Leaving {
     }
 
     /// `false`: the disk took no note.
-    pub fn noted(&mut self, now: Duration, written: bool) {
+    pub fn record_saved(&mut self, now: Duration, written: bool) {
         match &mut self.with {
             Some((_, noted)) if written || self.ephemeral => *noted = true,
             // What stays is sent by whoever starts here again; what was given without a note would be sent twice.
@@ -167,37 +174,37 @@ impl Leaving {
     }
 
     /// Not to be said when the time was over before the other side had an answer: then it is still there.
-    pub fn gave(&mut self, now: Duration, how: Gave) {
+    pub fn finished_attempt(&mut self, now: Duration, how: HandOverOutcome) {
         match how {
-            Gave::All => self.given = true,
-            Gave::Refused => self.part(now, false),
-            Gave::Broken => self.part(now, true),
+            HandOverOutcome::All => self.given = true,
+            HandOverOutcome::Refused => self.part(now, false),
+            HandOverOutcome::Broken => self.part(now, true),
         }
     }
 
     fn part(&mut self, now: Duration, knows: bool) {
         let Some(one) = self.with.take().and_then(|(at, _)| self.all.get_mut(at)) else { return };
-        one.again_at = (!one.heir.goes_too).then_some(now + AGAIN);
+        one.again_at = (!one.successor.is_leaving).then_some(now + RETRY_AFTER);
         if knows {
             // At once: connections break for small reasons.
             one.again_at = one.again_at.map(|_| now);
-            (one.knows, one.there) = (Some(now), false);
+            (one.confirmed_at, one.there) = (Some(now), false);
         }
     }
 }
 
 /// Who was given something, as it lies on the disk: an address and a name a line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Note(Vec<(SocketAddr, String)>);
+pub struct HandOverRecord(Vec<(SocketAddr, String)>);
 
-impl Note {
+impl HandOverRecord {
     /// Lines that say nothing are passed over.
-    pub fn read(text: &str) -> Note {
+    pub fn read(text: &str) -> HandOverRecord {
         let line = |line: &str| {
             let (at, name) = line.split_once(' ').unwrap_or((line, ""));
             Some((at.parse().ok()?, name.to_owned()))
         };
-        let mut note = Note::default();
+        let mut note = HandOverRecord::default();
         text.lines().filter_map(line).for_each(|(at, name)| note.add(&name, at));
         note
     }
@@ -219,10 +226,10 @@ impl Note {
 
 /// What a member does after a start, before it sends anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Back {
-    /// Ask this one what it has, and cross that off; then [`Returning::step`].
+pub enum ReturnStep {
+    /// Ask this one what it has, and cross that off; then [`ReturnPlan::step`].
     Ask { name: String, at: SocketAddr },
-    /// Have the cursors on the disk; then [`Returning::kept`].
+    /// Have the cursors on the disk; then [`ReturnPlan::cursors_saved`].
     Keep,
     /// Take the note down.
     Forget,
@@ -231,39 +238,39 @@ pub enum Back {
 }
 
 /// A member that comes back to its disk.
-pub struct Returning {
+pub struct ReturnPlan {
     ask: VecDeque<(SocketAddr, String)>,
     kept: Option<bool>,
     ended: bool,
 }
 
-impl Returning {
-    pub fn new(note: Note) -> Returning {
+impl ReturnPlan {
+    pub fn new(note: HandOverRecord) -> ReturnPlan {
         let ended = note.is_empty();
         // Whoever was asked last has most.
-        Returning { ask: note.0.into_iter().rev().collect(), kept: None, ended }
+        ReturnPlan { ask: note.0.into_iter().rev().collect(), kept: None, ended }
     }
 
-    pub fn step(&mut self) -> Back {
+    pub fn step(&mut self) -> ReturnStep {
         if self.ended {
-            return Back::Begin;
+            return ReturnStep::Begin;
         }
         if let Some((at, name)) = self.ask.pop_front() {
-            return Back::Ask { name, at };
+            return ReturnStep::Ask { name, at };
         }
         match self.kept {
-            None => Back::Keep,
+            None => ReturnStep::Keep,
             Some(true) => {
                 self.ended = true;
-                Back::Forget
+                ReturnStep::Forget
             }
             // What was crossed off is known in memory only: the next start must ask again.
-            Some(false) => Back::Begin,
+            Some(false) => ReturnStep::Begin,
         }
     }
 
     /// Whether the cursors are on the disk.
-    pub fn kept(&mut self, kept: bool) {
+    pub fn cursors_saved(&mut self, kept: bool) {
         self.kept = Some(kept);
     }
 }
@@ -274,23 +281,23 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn heirs(names: &[&str]) -> Vec<Heir> {
-        let heir = |(port, name): (u16, &&str)| Heir {
+    fn successors(names: &[&str]) -> Vec<Successor> {
+        let successor = |(port, name): (u16, &&str)| Successor {
             name: (*name).into(),
             at: SocketAddr::from(([127, 0, 0, 1], port)),
-            goes_too: name.starts_with("goes"),
+            is_leaving: name.starts_with("goes"),
         };
-        (1..).zip(names).map(heir).collect()
+        (1..).zip(names).map(successor).collect()
     }
 
-    fn leaving(names: &[&str]) -> Leaving {
-        Leaving::new(heirs(names), Note::default(), false, 25 * SECOND)
+    fn leaving(names: &[&str]) -> LeavePlan {
+        LeavePlan::new(successors(names), HandOverRecord::default(), false, 25 * SECOND)
     }
 
     /// Whom it means to meet.
-    fn meets(leaving: &mut Leaving, now: Duration) -> Option<String> {
+    fn meets(leaving: &mut LeavePlan, now: Duration) -> Option<String> {
         match leaving.step(now, true) {
-            Step::Meet(heir) => Some(heir.name.to_string()),
+            LeaveStep::Meet(successor) => Some(successor.name.to_string()),
             _ => None,
         }
     }
@@ -299,65 +306,67 @@ mod tests {
     fn the_note_comes_before_the_first_thing_and_whoever_has_a_part_is_waited_for() {
         let mut leaving = leaving(&["goes-too", "a", "b"]);
         assert_eq!(meets(&mut leaving, SECOND).as_deref(), Some("a"), "who stays comes first");
-        leaving.met(SECOND, true);
-        let Step::Note(note) = leaving.step(SECOND, true) else { panic!("no note") };
+        leaving.connected(SECOND, true);
+        let LeaveStep::Note(note) = leaving.step(SECOND, true) else { panic!("no note") };
         assert_eq!(note.text(), "127.0.0.1:2 a\n");
-        leaving.noted(SECOND, true);
-        assert_eq!(leaving.step(SECOND, true), Step::Give);
-        leaving.gave(2 * SECOND, Gave::Broken);
+        leaving.record_saved(SECOND, true);
+        assert_eq!(leaving.step(SECOND, true), LeaveStep::Give);
+        leaving.finished_attempt(2 * SECOND, HandOverOutcome::Broken);
         assert_eq!(meets(&mut leaving, 2 * SECOND).as_deref(), Some("a"), "at once");
-        leaving.met(2 * SECOND, false);
-        assert_eq!(leaving.step(2 * SECOND, true), Step::Wait(AGAIN), "nobody else gets the same");
+        leaving.connected(2 * SECOND, false);
+        assert_eq!(leaving.step(2 * SECOND, true), LeaveStep::Wait(RETRY_AFTER), "nobody else gets the same");
         assert_eq!(meets(&mut leaving, 3 * SECOND).as_deref(), Some("a"));
-        leaving.met(6 * SECOND, false);
+        leaving.connected(6 * SECOND, false);
         assert_eq!(meets(&mut leaving, 7 * SECOND).as_deref(), Some("b"), "but not for ever");
-        leaving.met(7 * SECOND, false);
+        leaving.connected(7 * SECOND, false);
         assert_eq!(meets(&mut leaving, 7 * SECOND).as_deref(), Some("goes-too"));
-        leaving.met(7 * SECOND, false);
+        leaving.connected(7 * SECOND, false);
         assert_eq!(meets(&mut leaving, 8 * SECOND).as_deref(), Some("a"), "in turn, as long as there is time");
-        leaving.met(8 * SECOND, false);
-        assert_eq!(leaving.step(9 * SECOND, false), Step::End { rest: false });
+        leaving.connected(8 * SECOND, false);
+        assert_eq!(leaving.step(9 * SECOND, false), LeaveStep::End { rest: false });
         assert_eq!(meets(&mut leaving, 25 * SECOND).as_deref(), Some("a"), "somebody should know what stays");
-        leaving.met(26 * SECOND, false);
+        leaving.connected(26 * SECOND, false);
         assert_eq!(meets(&mut leaving, 26 * SECOND).as_deref(), Some("b"));
-        leaving.met(26 * SECOND, true);
-        assert_eq!(leaving.step(26 * SECOND, true), Step::End { rest: true });
-        assert!(leaving.is_unsure(), "nobody knows how much `a` has");
+        leaving.connected(26 * SECOND, true);
+        assert_eq!(leaving.step(26 * SECOND, true), LeaveStep::End { rest: true });
+        assert!(leaving.has_unconfirmed(), "nobody knows how much `a` has");
     }
 
     #[test]
     fn without_a_note_only_a_disk_that_ends_gives_anything_away() {
-        for (ephemeral, then) in [(true, Step::Give), (false, Step::Wait(AGAIN))] {
-            let mut leaving = Leaving::new(heirs(&["a"]), Note::default(), ephemeral, 25 * SECOND);
+        for (ephemeral, then) in [(true, LeaveStep::Give), (false, LeaveStep::Wait(RETRY_AFTER))] {
+            let mut leaving = LeavePlan::new(successors(&["a"]), HandOverRecord::default(), ephemeral, 25 * SECOND);
             assert!(meets(&mut leaving, SECOND).is_some());
-            leaving.met(SECOND, true);
-            leaving.noted(SECOND, false);
+            leaving.connected(SECOND, true);
+            leaving.record_saved(SECOND, false);
             assert_eq!(leaving.step(SECOND, true), then);
         }
         assert_eq!(
-            Leaving::new(Vec::new(), Note::default(), true, SECOND).step(Duration::ZERO, true),
-            Step::End { rest: true }
+            LeavePlan::new(Vec::new(), HandOverRecord::default(), true, SECOND).step(Duration::ZERO, true),
+            LeaveStep::End { rest: true }
         );
     }
 
     #[test]
     fn a_note_is_short_reads_back_and_goes_when_the_cursors_are_safe() {
-        let mut note = Note::read("nonsense\n127.0.0.1:1\n[::1]:2 b\n127.0.0.1:1 a\n");
+        let mut note = HandOverRecord::read("nonsense\n127.0.0.1:1\n[::1]:2 b\n127.0.0.1:1 a\n");
         assert_eq!(note.text(), "[::1]:2 b\n127.0.0.1:1 a\n");
         for port in 100..200 {
             note.add("x", SocketAddr::from(([10, 0, 0, 1], port)));
         }
-        assert_eq!((note.0.len(), Note::read(&note.text())), (NOTED_MAX, note));
-        for (kept, then) in [(true, [Back::Forget, Back::Begin]), (false, [Back::Begin, Back::Begin])] {
-            let mut returning = Returning::new(Note::read("127.0.0.1:1 a\n127.0.0.1:2 b\n"));
+        assert_eq!((note.0.len(), HandOverRecord::read(&note.text())), (NOTED_MAX, note));
+        for (kept, then) in
+            [(true, [ReturnStep::Forget, ReturnStep::Begin]), (false, [ReturnStep::Begin, ReturnStep::Begin])]
+        {
+            let mut returning = ReturnPlan::new(HandOverRecord::read("127.0.0.1:1 a\n127.0.0.1:2 b\n"));
             let asked = [returning.step(), returning.step()].map(|back| match back {
-                Back::Ask { name, .. } => name,
+                ReturnStep::Ask { name, .. } => name,
                 other => panic!("{other:?}"),
             });
-            assert_eq!((asked, returning.step()), (["b".to_owned(), "a".to_owned()], Back::Keep));
-            returning.kept(kept);
+            assert_eq!((asked, returning.step()), (["b".to_owned(), "a".to_owned()], ReturnStep::Keep));
+            returning.cursors_saved(kept);
             assert_eq!([returning.step(), returning.step()], then);
         }
-        assert_eq!(Returning::new(Note::default()).step(), Back::Begin);
+        assert_eq!(ReturnPlan::new(HandOverRecord::default()).step(), ReturnStep::Begin);
     }
 }

@@ -55,10 +55,10 @@ impl foca::Identity for Id {
 
 /// Chance for choices that need not be secret (SplitMix64).
 #[derive(Clone)]
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Prng(pub(crate) u64);
 
-impl Dice {
-    pub(crate) fn roll(&mut self) -> u64 {
+impl Prng {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -66,9 +66,9 @@ impl Dice {
     }
 
     /// At most `wanted` of `all`, in random order.
-    pub(crate) fn pick<T>(&mut self, mut all: Vec<T>, wanted: usize) -> Vec<T> {
+    pub(crate) fn sample<T>(&mut self, mut all: Vec<T>, wanted: usize) -> Vec<T> {
         for at in 0..wanted.min(all.len()) {
-            let other = at + (self.roll() % (all.len() - at) as u64) as usize;
+            let other = at + (self.next_u64() % (all.len() - at) as u64) as usize;
             all.swap(at, other);
         }
         all.truncate(wanted);
@@ -76,20 +76,20 @@ impl Dice {
     }
 }
 
-impl TryRng for Dice {
+impl TryRng for Prng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        Ok((self.roll() >> 32) as u32)
+        Ok((self.next_u64() >> 32) as u32)
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        Ok(self.roll())
+        Ok(self.next_u64())
     }
 
     fn try_fill_bytes(&mut self, out: &mut [u8]) -> Result<(), Infallible> {
         for chunk in out.chunks_mut(8) {
-            chunk.copy_from_slice(&self.roll().to_le_bytes()[..chunk.len()]);
+            chunk.copy_from_slice(&self.next_u64().to_le_bytes()[..chunk.len()]);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Cluster membership and ownership of targets, without sockets, clock or randomness of its own.
 //!
-//! A [`Node`] takes packets, exchanges and the time, and returns [`Do`]. From the participants every node computes the same [`Ring`].
-//! [`Leaving`] and [`Returning`] decide the hand-over of undelivered data.
+//! A [`Node`] takes packets, exchanges and the time, and returns [`Effect`]. From the participants every node computes the same [`Ring`].
+//! [`LeavePlan`] and [`ReturnPlan`] decide the hand-over of undelivered data.
 //!
 //! Time is a [`Duration`](std::time::Duration) since an origin that the caller chooses.
 #![forbid(unsafe_code)]
@@ -21,9 +21,12 @@ mod swim;
 mod timers;
 
 pub use counters::{Counters, Refused};
-pub use hand_over::{AGAIN, Back, Gave, Heir, LOYAL, Leaving, NOTED_MAX, Note, Returning, Step};
-pub use member::{Card, Member, NAME_BYTES_MAX, State, View};
-pub use node::{Do, Node};
-pub use orphans::{ORPHANS_MAX, Orphan, Orphans};
+pub use hand_over::{
+    HandOverOutcome, HandOverRecord, LeavePlan, LeaveStep, NOTED_MAX, PARTIAL_WAIT, RETRY_AFTER, ReturnPlan,
+    ReturnStep, Successor,
+};
+pub use member::{Member, MemberInfo, MemberState, NAME_BYTES_MAX, PeerView};
+pub use node::{Effect, Node};
+pub use orphans::{ORPHANS_MAX, OrphanedLog, OrphanedLogs};
 pub use ring::{Name, Ring, TOKENS_A_NODE};
 pub use settings::{EXCHANGE_BYTES_MAX, KEY_BYTES_MIN, MEMBERS_MAX, PACKET_BYTES_MAX, Secret, Settings};

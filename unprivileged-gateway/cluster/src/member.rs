@@ -7,7 +7,7 @@ use crate::ring::Name;
 
 /// What a member does in the cluster. The order is a life: it only moves down, except that a viewer may stay one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum State {
+pub enum MemberState {
     /// Joined, but takes no work: its configuration is still loading, or it never will.
     Viewer,
     /// Owns its share of the ring.
@@ -16,20 +16,20 @@ pub enum State {
     Terminating,
 }
 
-impl State {
+impl MemberState {
     /// The word that the API and the metrics use.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            State::Viewer => "viewer",
-            State::Participant => "participant",
-            State::Terminating => "terminating",
+            MemberState::Viewer => "viewer",
+            MemberState::Participant => "participant",
+            MemberState::Terminating => "terminating",
         }
     }
 }
 
 /// What a member says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Card {
+pub struct MemberInfo {
     /// Unique in the cluster; at most [`NAME_BYTES_MAX`] bytes, longer ones are cut. Its place on the ring follows from it.
     pub name: Name,
     /// Where others reach it: packets and exchanges.
@@ -38,7 +38,7 @@ pub struct Card {
     pub http: SocketAddr,
     /// UDP port, beside `addr`, where it takes what a member that leaves has to hand over; 0: nowhere.
     pub hand_over: u16,
-    pub state: State,
+    pub state: MemberState,
     /// Which start of the node this is; of two with one address the larger is the living one. Unix milliseconds at start
     /// are right; a clock that went backwards does no harm.
     pub incarnation: u64,
@@ -52,7 +52,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 /// A member as this node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    pub card: Card,
+    pub card: MemberInfo,
     pub is_self: bool,
     /// The way there and back, smoothed. `None`: itself, or not measured yet.
     pub rtt: Option<Duration>,
@@ -62,10 +62,10 @@ pub struct Member {
 
 /// What a peer's last exchange said that it sees.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct PeerView {
     /// The peer.
     pub of: Name,
     pub at: Duration,
     /// Sorted by name; the dead are left out.
-    pub members: Vec<(Name, State)>,
+    pub members: Vec<(Name, MemberState)>,
 }

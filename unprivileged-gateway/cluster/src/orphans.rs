@@ -10,22 +10,22 @@ pub const ORPHANS_MAX: usize = 1_000;
 
 /// What lies on a volume that nobody has mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Orphan {
+pub struct OrphanedLog {
     pub records: u64,
     pub bytes: u64,
     /// When it left, Unix milliseconds.
     pub since_ms: u64,
     /// Which life of the member that was: the `incarnation` of its card.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// The list, by the name of the member that left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Orphans(BTreeMap<String, Orphan>);
+pub struct OrphanedLogs(BTreeMap<String, OrphanedLog>);
 
-impl Orphans {
+impl OrphanedLogs {
     /// A member says what it leaves behind. `false`: the list is full.
-    pub fn note(&mut self, member: &str, orphan: Orphan) -> bool {
+    pub fn note(&mut self, member: &str, orphan: OrphanedLog) -> bool {
         let room = self.0.len() < ORPHANS_MAX || self.0.contains_key(member);
         if room {
             self.0.insert(member.to_owned(), orphan);
@@ -34,15 +34,15 @@ impl Orphans {
     }
 
     /// A member is here, in this life. `true`: that has changed the list.
-    pub fn is_back(&mut self, member: &str, life: u64) -> bool {
-        let back = self.0.get(member).is_some_and(|orphan| orphan.life != life);
+    pub fn owner_returned(&mut self, member: &str, life: u64) -> bool {
+        let back = self.0.get(member).is_some_and(|orphan| orphan.incarnation != life);
         if back {
             self.0.remove(member);
         }
         back
     }
 
-    pub fn all(&self) -> impl ExactSizeIterator<Item = (&str, &Orphan)> {
+    pub fn all(&self) -> impl ExactSizeIterator<Item = (&str, &OrphanedLog)> {
         self.0.iter().map(|(member, orphan)| (member.as_str(), orphan))
     }
 }
@@ -53,13 +53,13 @@ mod tests {
 
     #[test]
     fn a_line_goes_when_its_owner_is_seen_in_another_life_whatever_the_clock_says() {
-        let orphan = |life| Orphan { records: 7, bytes: 900, since_ms: 50, life };
-        let mut orphans = Orphans::default();
+        let orphan = |life| OrphanedLog { records: 7, bytes: 900, since_ms: 50, incarnation: life };
+        let mut orphans = OrphanedLogs::default();
         assert!(orphans.note("gateway-4", orphan(40)));
-        assert!(!orphans.is_back("gateway-4", 40), "it is still about to leave");
-        assert!(!orphans.is_back("gateway-3", 99));
+        assert!(!orphans.owner_returned("gateway-4", 40), "it is still about to leave");
+        assert!(!orphans.owner_returned("gateway-3", 99));
         assert_eq!(orphans.all().count(), 1);
-        assert!(orphans.is_back("gateway-4", 30), "its clock went back");
+        assert!(orphans.owner_returned("gateway-4", 30), "its clock went back");
         assert_eq!(orphans.all().count(), 0);
         assert!((0..ORPHANS_MAX).all(|n| orphans.note(&n.to_string(), orphan(1))));
         assert!(!orphans.note("one more", orphan(1)) && orphans.note("7", orphan(2)));

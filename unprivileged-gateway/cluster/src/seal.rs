@@ -58,7 +58,7 @@ impl Kind {
 
 /// The part of a message that can be read without a key, and believed only once the rest has been opened.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
+pub(crate) struct MessageHeader {
     pub(crate) kind: Kind,
     /// The sender's session.
     pub(crate) from: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Head {
 
 /// For whom a message is: the receiver's session (0: not known yet) and, in an answer, the number of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct To {
+pub(crate) struct Recipient {
     pub(crate) session: u64,
     pub(crate) request: u64,
 }
@@ -105,7 +105,7 @@ impl Seal {
     }
 
     /// `key` is that of `head.from`; a number is used once in the life of a session.
-    pub(crate) fn close(&self, key: &SessionKey, head: Head, to: To, body: &[u8]) -> Vec<u8> {
+    pub(crate) fn close(&self, key: &SessionKey, head: MessageHeader, to: Recipient, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(OVERHEAD + body.len());
         out.bytes(&[VERSION, head.kind as u8 | if self.key.is_some() { SEALED } else { 0 }]);
         out.bytes(&self.mark.to_le_bytes());
@@ -126,8 +126,8 @@ impl Seal {
         out
     }
 
-    /// The part in clear. `me`: the session that this is for, or 0 where a stranger may knock.
-    pub(crate) fn head(&self, bytes: &[u8], me: u64) -> Result<Head, Refused> {
+    /// The part in clear. `me`: the session that this is for, or 0 where any node may send.
+    pub(crate) fn head(&self, bytes: &[u8], me: u64) -> Result<MessageHeader, Refused> {
         if bytes.len() < OVERHEAD {
             return Err(Refused::Length);
         }
@@ -145,11 +145,17 @@ impl Seal {
         if to != me as u16 {
             return Err(Refused::Stale);
         }
-        Ok(Head { kind: known, from, number })
+        Ok(MessageHeader { kind: known, from, number })
     }
 
     /// The body, if the seal fits. `bytes` have passed [`Seal::head`].
-    pub(crate) fn open(&self, key: &SessionKey, head: Head, to: To, bytes: &[u8]) -> Result<Vec<u8>, Refused> {
+    pub(crate) fn open(
+        &self,
+        key: &SessionKey,
+        head: MessageHeader,
+        to: Recipient,
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, Refused> {
         let (front, body) = bytes.split_at_checked(HEAD).ok_or(Refused::Length)?;
         let aad = self.bound(front, to);
         match &key.0 {
@@ -168,7 +174,7 @@ impl Seal {
     }
 
     /// What the seal covers besides the body.
-    fn bound(&self, head: &[u8], to: To) -> Vec<u8> {
+    fn bound(&self, head: &[u8], to: Recipient) -> Vec<u8> {
         [head, &to.session.to_le_bytes(), &to.request.to_le_bytes(), self.cluster.as_bytes()].concat()
     }
 }
@@ -184,21 +190,21 @@ fn checksum(aad: &[u8], body: &[u8]) -> [u8; TAG] {
 }
 
 /// Proof that a newcomer is here now: it can only send back what it was given a moment ago. Nothing is stored for it.
-pub(crate) struct Cookies(hmac::Key);
+pub(crate) struct JoinCookies(hmac::Key);
 
 /// Unit: seconds. A cookie is good for one to two of these.
 const COOKIE_SECONDS: u64 = 10;
 
-impl Cookies {
-    pub(crate) fn new(secret: [u64; 4]) -> Cookies {
-        Cookies(hmac::Key::new(hmac::HMAC_SHA256, &secret.map(u64::to_le_bytes).concat()))
+impl JoinCookies {
+    pub(crate) fn new(secret: [u64; 4]) -> JoinCookies {
+        JoinCookies(hmac::Key::new(hmac::HMAC_SHA256, &secret.map(u64::to_le_bytes).concat()))
     }
 
-    pub(crate) fn bake(&self, session: u64, now: std::time::Duration) -> u64 {
+    pub(crate) fn issue(&self, session: u64, now: std::time::Duration) -> u64 {
         self.at(session, now.as_secs() / COOKIE_SECONDS)
     }
 
-    pub(crate) fn good(&self, cookie: u64, session: u64, now: std::time::Duration) -> bool {
+    pub(crate) fn verify(&self, cookie: u64, session: u64, now: std::time::Duration) -> bool {
         let time = now.as_secs() / COOKIE_SECONDS;
         cookie == self.at(session, time) || (time > 0 && cookie == self.at(session, time - 1))
     }
@@ -213,7 +219,7 @@ impl Cookies {
 ///
 /// That many because a sender numbers what it sends to all members in one row.
 #[derive(Clone, Debug)]
-pub(crate) struct Window {
+pub(crate) struct ReplayWindow {
     newest: u64,
     seen: [u64; WORDS],
 }
@@ -221,19 +227,19 @@ pub(crate) struct Window {
 const WORDS: usize = 16;
 const SPAN: u64 = WORDS as u64 * 64;
 
-impl Window {
+impl ReplayWindow {
     /// Of a member that others have named: what it sent a moment before `number` may still be on its way.
-    pub(crate) fn around(number: u64) -> Window {
-        Window { newest: number.saturating_sub(1), seen: [0; WORDS] }
+    pub(crate) fn around(number: u64) -> ReplayWindow {
+        ReplayWindow { newest: number.saturating_sub(1), seen: [0; WORDS] }
     }
 
     /// Of a newcomer: everything up to `number` counts as seen.
-    pub(crate) fn after(number: u64) -> Window {
-        Window { newest: number, seen: [u64::MAX; WORDS] }
+    pub(crate) fn after(number: u64) -> ReplayWindow {
+        ReplayWindow { newest: number, seen: [u64::MAX; WORDS] }
     }
 
     /// Ticks a number off. `false`: it was, or it is too old to tell.
-    pub(crate) fn tick_off(&mut self, number: u64) -> bool {
+    pub(crate) fn accept(&mut self, number: u64) -> bool {
         if number > self.newest {
             if number - self.newest >= SPAN {
                 self.seen = [0; WORDS];
@@ -280,8 +286,8 @@ mod tests {
             let key = crate::settings::Secret::new(bytes(words[0]));
             let seal = Seal::new(&Settings { name: words[1].into(), key, ..Settings::default() });
             let kind = Kind::of(number(2) as u8).expect("a kind");
-            let head = Head { kind, from: number(3), number: number(5) };
-            let to = To { session: number(4), request: number(6) };
+            let head = MessageHeader { kind, from: number(3), number: number(5) };
+            let to = Recipient { session: number(4), request: number(6) };
             let (key, body, sealed) = (seal.session(head.from), bytes(words[7]), bytes(words[8]));
             assert_eq!(seal.close(&key, head, to, &body), sealed, "{line}");
             assert!(seal.head(&sealed, to.session).is_ok());
@@ -292,25 +298,25 @@ mod tests {
     /// Against a set that forgets nothing.
     #[test]
     fn a_number_passes_once_whatever_the_order() {
-        let mut dice = crate::id::Dice(3);
-        let (mut window, mut seen, mut top) = (Window::around(1), BTreeSet::new(), 1);
+        let mut dice = crate::id::Prng(3);
+        let (mut window, mut seen, mut top) = (ReplayWindow::around(1), BTreeSet::new(), 1);
         for _ in 0..200_000 {
-            let number = match dice.roll() % 100 {
-                0 => top + dice.roll() % 3000,
-                _ => (top + 3).saturating_sub(dice.roll() % 1100).max(1),
+            let number = match dice.next_u64() % 100 {
+                0 => top + dice.next_u64() % 3000,
+                _ => (top + 3).saturating_sub(dice.next_u64() % 1100).max(1),
             };
             top = top.max(number);
             let expected = top - number < SPAN && seen.insert(number);
-            assert_eq!(window.tick_off(number), expected, "{number}, newest {top}");
+            assert_eq!(window.accept(number), expected, "{number}, newest {top}");
         }
     }
 
     #[test]
     fn a_cookie_is_good_for_ten_to_twenty_seconds_and_one_session() {
-        let cookies = Cookies::new([1, 2, 3, 4]);
+        let cookies = JoinCookies::new([1, 2, 3, 4]);
         let at = Duration::from_secs;
-        let cookie = cookies.bake(7, at(105));
-        assert!(cookies.good(cookie, 7, at(105)) && cookies.good(cookie, 7, at(115)));
-        assert!(!cookies.good(cookie, 7, at(120)) && !cookies.good(cookie, 8, at(105)));
+        let cookie = cookies.issue(7, at(105));
+        assert!(cookies.verify(cookie, 7, at(105)) && cookies.verify(cookie, 7, at(115)));
+        assert!(!cookies.verify(cookie, 7, at(120)) && !cookies.verify(cookie, 8, at(105)));
     }
 }

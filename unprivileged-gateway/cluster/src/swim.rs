@@ -127,50 +127,50 @@ pub(crate) struct Codec;
 
 /// Bytes that are no message, or no room for one.
 #[derive(Debug)]
-pub(crate) struct Garbled;
+pub(crate) struct CodecError;
 
-impl fmt::Display for Garbled {
+impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("not a message of the failure detector, or no room for it")
     }
 }
 
-impl std::error::Error for Garbled {}
+impl std::error::Error for CodecError {}
 
 impl foca::Codec<Id> for Codec {
-    type Error = Garbled;
+    type Error = CodecError;
 
-    fn encode_header(&mut self, header: &Header<Id>, buf: impl BufMut) -> Result<(), Garbled> {
+    fn encode_header(&mut self, header: &Header<Id>, buf: impl BufMut) -> Result<(), CodecError> {
         encode(buf, |out| write_header(header, out))
     }
 
-    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Id>, Garbled> {
+    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Id>, CodecError> {
         decode(buf, read_header)
     }
 
-    fn encode_member(&mut self, member: &Member<Id>, buf: impl BufMut) -> Result<(), Garbled> {
+    fn encode_member(&mut self, member: &Member<Id>, buf: impl BufMut) -> Result<(), CodecError> {
         encode(buf, |out| write_member(member, out))
     }
 
-    fn decode_member(&mut self, buf: impl Buf) -> Result<Member<Id>, Garbled> {
+    fn decode_member(&mut self, buf: impl Buf) -> Result<Member<Id>, CodecError> {
         decode(buf, read_member)
     }
 }
 
-fn encode(mut buf: impl BufMut, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), Garbled> {
+fn encode(mut buf: impl BufMut, write: impl FnOnce(&mut Vec<u8>)) -> Result<(), CodecError> {
     let mut out = Vec::with_capacity(80);
     write(&mut out);
     if buf.remaining_mut() < out.len() {
-        return Err(Garbled);
+        return Err(CodecError);
     }
     buf.put_slice(&out);
     Ok(())
 }
 
-fn decode<T>(mut buf: impl Buf, read: impl FnOnce(&mut Reader<'_>) -> Option<T>) -> Result<T, Garbled> {
+fn decode<T>(mut buf: impl Buf, read: impl FnOnce(&mut Reader<'_>) -> Option<T>) -> Result<T, CodecError> {
     let mut r = Reader(buf.chunk());
     let before = r.0.len();
-    let value = read(&mut r).ok_or(Garbled)?;
+    let value = read(&mut r).ok_or(CodecError)?;
     let taken = before - r.0.len();
     buf.advance(taken);
     Ok(value)

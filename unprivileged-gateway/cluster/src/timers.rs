@@ -10,33 +10,33 @@ use std::time::Duration;
 /// A delay that a busy machine may cause and that puts nothing off.
 const LATE: Duration = Duration::from_millis(200);
 
-pub(crate) struct Agenda<T> {
+pub(crate) struct TimerQueue<T> {
     /// Due time without what was slept through, and a running number that keeps equal times in order.
     items: BinaryHeap<Reverse<(Duration, T, u64)>>,
     added: u64,
     /// All time that was slept through.
-    lost: Duration,
+    suspended_for: Duration,
 }
 
-impl<T: Ord> Agenda<T> {
-    pub(crate) fn new() -> Agenda<T> {
-        Agenda { items: BinaryHeap::new(), added: 0, lost: Duration::ZERO }
+impl<T: Ord> TimerQueue<T> {
+    pub(crate) fn new() -> TimerQueue<T> {
+        TimerQueue { items: BinaryHeap::new(), added: 0, suspended_for: Duration::ZERO }
     }
 
     pub(crate) fn add(&mut self, at: Duration, what: T) {
         self.added += 1;
-        self.items.push(Reverse((at.saturating_sub(self.lost), what, self.added)));
+        self.items.push(Reverse((at.saturating_sub(self.suspended_for), what, self.added)));
     }
 
     pub(crate) fn next(&self) -> Option<Duration> {
-        self.items.peek().map(|Reverse((at, ..))| *at + self.lost)
+        self.items.peek().map(|Reverse((at, ..))| *at + self.suspended_for)
     }
 
     /// To be said first whenever the process does anything: what is added afterwards is not put off.
-    pub(crate) fn awake(&mut self, now: Duration) {
+    pub(crate) fn resumed(&mut self, now: Duration) {
         let late = self.next().map_or(Duration::ZERO, |next| now.saturating_sub(next));
         if late > LATE {
-            self.lost += late;
+            self.suspended_for += late;
         }
     }
 
@@ -58,14 +58,14 @@ mod tests {
 
     #[test]
     fn time_that_was_slept_through_is_not_held_against_others() {
-        let mut agenda = Agenda::new();
+        let mut agenda = TimerQueue::new();
         agenda.add(SECOND, "probe");
         agenda.add(3 * SECOND, "bury");
         assert_eq!(agenda.due(SECOND - SECOND / 10), None);
         // 59 s late.
-        agenda.awake(60 * SECOND);
+        agenda.resumed(60 * SECOND);
         agenda.add(61 * SECOND, "new");
-        agenda.awake(60 * SECOND);
+        agenda.resumed(60 * SECOND);
         assert_eq!(agenda.due(60 * SECOND), Some("probe"));
         assert_eq!(agenda.due(60 * SECOND), None);
         assert_eq!(agenda.due(61 * SECOND), Some("new"));

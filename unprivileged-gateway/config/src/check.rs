@@ -38,7 +38,7 @@ pub(super) struct Checked {
 
 /// Judges the whole. Paths that are tainted were spoken of already.
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
-    let mut judge = Judge { tree, tainted, sources, findings: Vec::new() };
+    let mut judge = Checker { tree, tainted, sources, findings: Vec::new() };
     fit_request(&mut config, &mut judge);
     storage(&config, &mut judge);
     memory(&config, &mut judge);
@@ -53,21 +53,21 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     crate::process::check(&config, &mut judge);
     check_send::send(&config.send, &mut judge);
     check_send::at_most(&config, &mut judge);
-    circles(&config, &mut judge);
-    purpose(&config, &mut judge);
+    forwarding_loops(&config, &mut judge);
+    has_input_and_output(&config, &mut judge);
     in_the_store(tree, "", &mut judge);
     Checked { config, findings: judge.findings }
 }
 
 /// Collects findings and knows where each path was written.
-pub(super) struct Judge<'a> {
+pub(super) struct Checker<'a> {
     tree: &'a Node,
     tainted: &'a BTreeSet<String>,
     sources: &'a Sources,
     findings: Vec<Finding>,
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     pub(super) fn is_tainted(&self, path: &str) -> bool {
         let below = |stem: &String| {
             stem.is_empty()
@@ -128,7 +128,7 @@ impl Judge<'_> {
 }
 
 /// Half of a small budget is less than the default request: then the default gives way, and only the default.
-fn fit_request(config: &mut Config, judge: &mut Judge<'_>) {
+fn fit_request(config: &mut Config, judge: &mut Checker<'_>) {
     let half = config.memory.budget / 2;
     let Some(otlp) = &mut config.receive.otlp else { return };
     if !judge.is_written("receive.otlp.max_request") && otlp.max_request > half {
@@ -146,12 +146,12 @@ fn fit_request(config: &mut Config, judge: &mut Judge<'_>) {
     }
 }
 
-fn storage(config: &Config, judge: &mut Judge<'_>) {
+fn storage(config: &Config, judge: &mut Checker<'_>) {
     judge.at_least("storage.max", config.storage.max, STORAGE_BYTES_MIN);
     judge.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
 }
 
-fn memory(config: &Config, judge: &mut Judge<'_>) {
+fn memory(config: &Config, judge: &mut Checker<'_>) {
     judge.at_least("memory.budget", config.memory.budget, BUDGET_BYTES_MIN);
     let Some(otlp) = &config.receive.otlp else { return };
     let (request, half) = (otlp.max_request, config.memory.budget / 2);
@@ -170,8 +170,8 @@ fn memory(config: &Config, judge: &mut Judge<'_>) {
     }
 }
 
-fn page(config: &Config, judge: &mut Judge<'_>) {
-    door(judge, "http", "http.listen", config.http.listen, &config.http.auth, config.http.tls.as_ref());
+fn page(config: &Config, judge: &mut Checker<'_>) {
+    listener_auth(judge, "http", "http.listen", config.http.listen, &config.http.auth, config.http.tls.as_ref());
     for (at, host) in config.http.hosts.iter().enumerate() {
         let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
         if host.is_empty() || !host.chars().all(fine) {
@@ -182,16 +182,16 @@ fn page(config: &Config, judge: &mut Judge<'_>) {
     credentials(judge, "http.auth", &config.http.auth);
 }
 
-fn receive(config: &Config, judge: &mut Judge<'_>) {
+fn receive(config: &Config, judge: &mut Checker<'_>) {
     let Some(otlp) = &config.receive.otlp else { return };
     let Otlp { grpc, http, auth, tls, .. } = otlp;
     for (path, address) in [("receive.otlp.grpc", grpc), ("receive.otlp.http", http)] {
         if let Some(address) = address {
-            door(judge, "receive.otlp", path, *address, auth, tls.as_ref());
+            listener_auth(judge, "receive.otlp", path, *address, auth, tls.as_ref());
         }
     }
     if grpc.is_none() && http.is_none() {
-        let message = "`receive.otlp` has both doors off".to_owned();
+        let message = "`receive.otlp` has both listeners off".to_owned();
         judge.error("receive.otlp", message, "open `grpc` or `http`, or remove `receive.otlp`");
     }
     judge.at_least("receive.otlp.max_request", otlp.max_request, REQUEST_BYTES_MIN);
@@ -203,7 +203,14 @@ fn receive(config: &Config, judge: &mut Judge<'_>) {
 }
 
 /// Who may reach a listener must have been said, unless only this machine can.
-fn door(judge: &mut Judge<'_>, section: &str, path: &str, address: SocketAddr, auth: &Auth, tls: Option<&ServerTls>) {
+fn listener_auth(
+    judge: &mut Checker<'_>,
+    section: &str,
+    path: &str,
+    address: SocketAddr,
+    auth: &Auth,
+    tls: Option<&ServerTls>,
+) {
     let off_loopback = !address.ip().to_canonical().is_loopback();
     match auth {
         Auth::Unset if off_loopback && !judge.is_tainted(&format!("{section}.auth")) => {
@@ -226,7 +233,7 @@ fn door(judge: &mut Judge<'_>, section: &str, path: &str, address: SocketAddr, a
     }
 }
 
-fn credentials(judge: &mut Judge<'_>, path: &str, auth: &Auth) {
+fn credentials(judge: &mut Checker<'_>, path: &str, auth: &Auth) {
     match auth {
         Auth::Bearer(_) => judge.inline_secret(&format!("{path}.bearer"), "bearer_file"),
         Auth::Basic(_) => judge.inline_secret(&format!("{path}.basic.password"), "password_file"),
@@ -235,7 +242,7 @@ fn credentials(judge: &mut Judge<'_>, path: &str, auth: &Auth) {
 }
 
 /// Two listeners cannot share a port, and an unspecified address takes the port of every address.
-fn ports(config: &Config, judge: &mut Judge<'_>) {
+fn ports(config: &Config, judge: &mut Checker<'_>) {
     let otlp = config.receive.otlp.as_ref();
     let cluster = config.cluster.as_ref().filter(|cluster| cluster.enabled && cluster.transport == Transport::UdpTcp);
     let listeners = [
@@ -257,28 +264,30 @@ fn ports(config: &Config, judge: &mut Judge<'_>) {
     }
 }
 
-/// A destination that is one of our own doors sends every record round again, for ever.
-fn circles(config: &Config, judge: &mut Judge<'_>) {
+/// A destination that is one of our own listeners sends every record round again, for ever.
+fn forwarding_loops(config: &Config, judge: &mut Checker<'_>) {
     let Some(otlp) = &config.receive.otlp else { return };
-    let doors: Vec<SocketAddr> = [otlp.grpc, otlp.http].into_iter().flatten().filter(|door| door.port() != 0).collect();
+    let listeners: Vec<SocketAddr> =
+        [otlp.grpc, otlp.http].into_iter().flatten().filter(|listener| listener.port() != 0).collect();
     for (name, to) in &config.send.otlp {
         let Some((host, port)) = host_and_port(&to.endpoint) else { continue };
         let address: Option<IpAddr> =
             if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() };
-        let is_us = |door: &&SocketAddr| {
-            let same = address.is_some_and(|ip| ip == door.ip() || (door.ip().is_unspecified() && ip.is_loopback()));
-            door.port() == port && same
+        let is_us = |listener: &&SocketAddr| {
+            let same =
+                address.is_some_and(|ip| ip == listener.ip() || (listener.ip().is_unspecified() && ip.is_loopback()));
+            listener.port() == port && same
         };
-        if let Some(door) = doors.iter().find(is_us) {
-            let message = format!("`send.otlp.{name}` sends to {door}, which is this gateway's own door");
+        if let Some(listener) = listeners.iter().find(is_us) {
+            let message = format!("`send.otlp.{name}` sends to {listener}, which is this gateway's own listener");
             let help =
-                "every record would come round again; give the backend's address, or move the door to another port";
+                "every record would come round again; give the backend's address, or move the listener to another port";
             judge.warning(&format!("send.otlp.{name}.endpoint"), message, help);
         }
     }
 }
 
-fn view(config: &Config, judge: &mut Judge<'_>) {
+fn view(config: &Config, judge: &mut Checker<'_>) {
     let Some(view) = &config.local_view else { return };
     judge.at_least("local_view.max", view.max, VIEW_BYTES_MIN);
     judge.within("local_view.window", view.window, VIEW_WINDOW_MIN, VIEW_WINDOW_MAX);
@@ -288,7 +297,7 @@ fn view(config: &Config, judge: &mut Judge<'_>) {
 const SECRET_FILES: [&str; 5] = ["bearer_file", "password_file", "client_secret_file", "key_file", "file"];
 
 /// Nix copies a file that a configuration names into its store, where every user of the machine may read it.
-fn in_the_store(node: &Node, path: &str, judge: &mut Judge<'_>) {
+fn in_the_store(node: &Node, path: &str, judge: &mut Checker<'_>) {
     if let Value::List(items) = &node.value {
         items.iter().enumerate().for_each(|(number, item)| in_the_store(item, &join(path, &number.to_string()), judge));
     }
@@ -310,7 +319,7 @@ fn in_the_store(node: &Node, path: &str, judge: &mut Judge<'_>) {
 }
 
 /// A gateway that takes in nothing, or has nowhere to put it, runs; but nobody can want it.
-fn purpose(config: &Config, judge: &mut Judge<'_>) {
+fn has_input_and_output(config: &Config, judge: &mut Checker<'_>) {
     let sends = config.send.all().next().is_some();
     let collects = !check_local_sources::sources(config).is_empty();
     let doubtful = ["receive", "logs", "scrape", "profiles"].iter().any(|path| judge.is_tainted(path));

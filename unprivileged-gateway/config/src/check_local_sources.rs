@@ -1,6 +1,6 @@
 //! Checks of local sources: sockets, names, intervals, and that each has a destination.
 
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::check_scrape::{self, INTERVAL_MAX, INTERVAL_MIN};
 use crate::check_send::{is_label, is_name};
 use crate::validate::join;
@@ -20,7 +20,7 @@ const PULL_MIN: Duration = Duration::from_secs(2);
 /// Longest name of a unit, in bytes: systemd's own limit.
 const UNIT_BYTES_MAX: usize = 255;
 
-pub(super) fn collect(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn collect(config: &Config, judge: &mut Checker<'_>) {
     probe(config, judge);
     if let Some(logs) = &config.logs {
         log_rules(logs, judge);
@@ -80,7 +80,7 @@ pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
 }
 
 /// What only the probe can give needs one.
-fn probe(config: &Config, judge: &mut Judge<'_>) {
+fn probe(config: &Config, judge: &mut Checker<'_>) {
     if let Some(probe) = &config.probe {
         let length = probe.socket.as_os_str().as_bytes().len();
         if length > SOCKET_PATH_BYTES_MAX {
@@ -97,11 +97,11 @@ fn probe(config: &Config, judge: &mut Judge<'_>) {
     }
 }
 
-fn log_rules(logs: &Logs, judge: &mut Judge<'_>) {
+fn log_rules(logs: &Logs, judge: &mut Checker<'_>) {
     for (name, files) in &logs.files {
         if let (Some(unknown), None) = (&files.encoding, files.encoding()) {
-            let cure = "use a name that web browsers know, such as utf-16le, iso-8859-1, windows-1251, shift_jis, gbk or euc-kr";
-            judge.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), cure);
+            let fix = "use a name that web browsers know, such as utf-16le, iso-8859-1, windows-1251, shift_jis, gbk or euc-kr";
+            judge.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), fix);
         }
     }
     if let Some(pods) = &logs.pods {
@@ -147,7 +147,7 @@ fn log_rules(logs: &Logs, judge: &mut Judge<'_>) {
 }
 
 /// What is collected and taken by nobody is read for nothing.
-fn taken(config: &Config, judge: &mut Judge<'_>, path: &str, signal: Signal) {
+fn taken(config: &Config, judge: &mut Checker<'_>, path: &str, signal: Signal) {
     // What is scraped are series, and OTLP backends take no series.
     let otlp = signal != Signal::Metrics && config.send.otlp.values().any(|to| to.signals.contains(&signal));
     let takers = match signal {

@@ -1,9 +1,9 @@
 //! Checks of scrape jobs: addresses, rules, times, credentials.
 
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::check_send::{is_label, is_name, oauth2};
 use crate::validate::join;
-use crate::{Asked, Relabel, Scheme, Scrape};
+use crate::{Relabel, Scheme, Scrape, ScrapeSettings};
 use model::relabel::Rules;
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +14,7 @@ pub(super) const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Shortest `timeout`.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-pub(super) fn jobs(scrape: &Scrape, judge: &mut Judge<'_>) {
+pub(super) fn jobs(scrape: &Scrape, judge: &mut Checker<'_>) {
     for (name, job) in &scrape.listed {
         let path = format!("scrape.static.{name}");
         asked(judge, &path, name, &job.asked);
@@ -53,7 +53,7 @@ pub(super) fn jobs(scrape: &Scrape, judge: &mut Judge<'_>) {
 }
 
 /// `HOST:PORT`, or a name for several.
-pub(super) fn address(judge: &mut Judge<'_>, path: &str, target: &str) {
+pub(super) fn address(judge: &mut Checker<'_>, path: &str, target: &str) {
     if let Some(name) = target.strip_prefix("dnssrv+") {
         if name.is_empty() || name.contains([':', '/']) {
             let message = format!("`{path}` is not dnssrv+NAME");
@@ -75,7 +75,7 @@ pub(super) fn address(judge: &mut Judge<'_>, path: &str, target: &str) {
     }
 }
 
-fn asked(judge: &mut Judge<'_>, path: &str, name: &str, asked: &Asked) {
+fn asked(judge: &mut Checker<'_>, path: &str, name: &str, asked: &ScrapeSettings) {
     if !is_name(name) {
         let help = "use letters, digits, `-` and `_`, starting with a letter or digit";
         judge.error(path, format!("`{name}` cannot be the name of a job"), help);
@@ -98,7 +98,7 @@ fn asked(judge: &mut Judge<'_>, path: &str, name: &str, asked: &Asked) {
     access(judge, path, asked);
 }
 
-fn rules(judge: &mut Judge<'_>, path: &str, rules: &[Relabel]) {
+fn rules(judge: &mut Checker<'_>, path: &str, rules: &[Relabel]) {
     for (at, rule) in rules.iter().enumerate() {
         if let Err(bad) = Rules::new(&[rule.rule()]) {
             let message = format!("`{path}.{at}` cannot be used: {}", bad.why);
@@ -111,7 +111,7 @@ fn rules(judge: &mut Judge<'_>, path: &str, rules: &[Relabel]) {
     }
 }
 
-fn access(judge: &mut Judge<'_>, path: &str, asked: &Asked) {
+fn access(judge: &mut Checker<'_>, path: &str, asked: &ScrapeSettings) {
     if let Some(auth) = &asked.auth {
         if auth.bearer.is_some() {
             judge.inline_secret(&join(path, "auth.bearer"), "bearer_file");

@@ -1,9 +1,11 @@
 //! Checks of destinations: addresses, credentials, headers, names.
 
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::mask::{safe_key, secret_like};
 use crate::validate::join;
-use crate::{Common, Config, Loki, OAuth2, OtlpOut, OutTls, Protocol, Pyroscope, RemoteWrite, SecretSource, Send};
+use crate::{
+    Common, Config, DestinationTls, Loki, OAuth2, OtlpDestination, Protocol, Pyroscope, RemoteWrite, SecretSource, Send,
+};
 use http::{HeaderName, HeaderValue, Uri};
 use model::quantity::print_size;
 use model::relabel::{Rule, Rules};
@@ -23,7 +25,7 @@ const AT_MOST_MIN: u64 = 4 << 20;
 const OWN_HEADERS: [&str; 8] =
     ["connection", "content-encoding", "content-length", "content-type", "host", "te", "transfer-encoding", "upgrade"];
 
-pub(super) fn send(send: &Send, judge: &mut Judge<'_>) {
+pub(super) fn send(send: &Send, judge: &mut Checker<'_>) {
     for (name, loki) in &send.loki {
         let path = format!("send.loki.{name}");
         named(judge, &path, name, &loki.common, send.loki.keys().collect());
@@ -62,7 +64,7 @@ pub(super) fn send(send: &Send, judge: &mut Judge<'_>) {
 }
 
 /// `at_most` of each destination, beside what the log can hold.
-pub(super) fn at_most(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn at_most(config: &Config, judge: &mut Checker<'_>) {
     for (kind, name, common) in config.send.all() {
         let Some(at_most) = common.at_most else { continue };
         let at = format!("send.{kind}.{name}.at_most");
@@ -84,7 +86,7 @@ pub(super) fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(fine) && name.len() <= NAME_CHARS_MAX
 }
 
-fn named(judge: &mut Judge<'_>, path: &str, name: &str, common: &Common, all: BTreeSet<&String>) {
+fn named(judge: &mut Checker<'_>, path: &str, name: &str, common: &Common, all: BTreeSet<&String>) {
     let help = format!("use letters, digits, `-` and `_`, at most {NAME_CHARS_MAX}, starting with a letter or digit");
     if !is_name(name) {
         judge.error(path, format!("`{name}` cannot be the name of a destination"), help.clone());
@@ -105,7 +107,7 @@ fn named(judge: &mut Judge<'_>, path: &str, name: &str, common: &Common, all: BT
     }
 }
 
-fn renames<'a>(judge: &mut Judge<'_>, kind: &str, all: impl Iterator<Item = (&'a String, &'a Common)>) {
+fn renames<'a>(judge: &mut Checker<'_>, kind: &str, all: impl Iterator<Item = (&'a String, &'a Common)>) {
     let mut seen: BTreeSet<&str> = BTreeSet::new();
     for (name, common) in all {
         if let Some(was) = common.was.as_deref().filter(|was| !seen.insert(was)) {
@@ -115,7 +117,7 @@ fn renames<'a>(judge: &mut Judge<'_>, kind: &str, all: impl Iterator<Item = (&'a
     }
 }
 
-fn common(judge: &mut Judge<'_>, path: &str, common: &Common) {
+fn common(judge: &mut Checker<'_>, path: &str, common: &Common) {
     judge.within(&join(path, "timeout"), common.timeout, TIMEOUT_MIN, TIMEOUT_MAX);
     if common.bearer.is_some() {
         judge.inline_secret(&join(path, "bearer"), "bearer_file");
@@ -126,7 +128,7 @@ fn common(judge: &mut Judge<'_>, path: &str, common: &Common) {
     if let Some(to) = &common.oauth2 {
         oauth2(judge, &join(path, "oauth2"), to);
     }
-    if let Some(OutTls::On(tls)) = &common.tls
+    if let Some(DestinationTls::On(tls)) = &common.tls
         && tls.cert_file.is_some() != tls.key_file.is_some()
     {
         let message = format!("`{path}.tls` has one of `cert_file` and `key_file`");
@@ -139,7 +141,7 @@ fn common(judge: &mut Judge<'_>, path: &str, common: &Common) {
     }
 }
 
-pub(super) fn oauth2(judge: &mut Judge<'_>, path: &str, to: &OAuth2) {
+pub(super) fn oauth2(judge: &mut Checker<'_>, path: &str, to: &OAuth2) {
     let at = join(path, "token_url");
     if let Some(uri) = url(judge, &at, &to.token_url)
         && uri.scheme_str() == Some("http")
@@ -152,7 +154,7 @@ pub(super) fn oauth2(judge: &mut Judge<'_>, path: &str, to: &OAuth2) {
     }
 }
 
-fn header(judge: &mut Judge<'_>, path: &str, name: &str, value: &SecretSource, has_credentials: bool) {
+fn header(judge: &mut Checker<'_>, path: &str, name: &str, value: &SecretSource, has_credentials: bool) {
     let at = join(path, name);
     let lower = name.to_ascii_lowercase();
     if HeaderName::from_bytes(name.as_bytes()).is_err() {
@@ -171,7 +173,7 @@ fn header(judge: &mut Judge<'_>, path: &str, name: &str, value: &SecretSource, h
     }
 }
 
-fn loki_rules(judge: &mut Judge<'_>, path: &str, loki: &Loki) {
+fn loki_rules(judge: &mut Checker<'_>, path: &str, loki: &Loki) {
     if let Some(uri) = url(judge, &join(path, "url"), &loki.url) {
         tls_agrees(judge, path, "url", uri.scheme_str() == Some("https"), loki.common.tls.as_ref());
         if matches!(uri.path(), "" | "/") {
@@ -193,7 +195,7 @@ fn loki_rules(judge: &mut Judge<'_>, path: &str, loki: &Loki) {
     }
 }
 
-fn pyroscope_rules(judge: &mut Judge<'_>, path: &str, to: &Pyroscope) {
+fn pyroscope_rules(judge: &mut Checker<'_>, path: &str, to: &Pyroscope) {
     if let Some(uri) = url(judge, &join(path, "url"), &to.url) {
         tls_agrees(judge, path, "url", uri.scheme_str() == Some("https"), to.common.tls.as_ref());
         if uri.path().ends_with("/Push") || uri.path().ends_with("/ingest") {
@@ -214,7 +216,7 @@ fn pyroscope_rules(judge: &mut Judge<'_>, path: &str, to: &Pyroscope) {
     }
 }
 
-fn remote_write_rules(judge: &mut Judge<'_>, path: &str, to: &RemoteWrite) {
+fn remote_write_rules(judge: &mut Checker<'_>, path: &str, to: &RemoteWrite) {
     if let Some(uri) = url(judge, &join(path, "url"), &to.url) {
         tls_agrees(judge, path, "url", uri.scheme_str() == Some("https"), to.common.tls.as_ref());
         if matches!(uri.path(), "" | "/") {
@@ -250,7 +252,7 @@ fn remote_write_rules(judge: &mut Judge<'_>, path: &str, to: &RemoteWrite) {
 }
 
 /// `tenant` of a backend that keeps tenants apart by header.
-fn tenant(judge: &mut Judge<'_>, path: &str, backend: &str, tenant: Option<&String>, common: &Common) {
+fn tenant(judge: &mut Checker<'_>, path: &str, backend: &str, tenant: Option<&String>, common: &Common) {
     let Some(tenant) = tenant else { return };
     let fine = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
     if tenant.len() > TENANT_BYTES_MAX || !tenant.chars().all(fine) || tenant == "." || tenant == ".." {
@@ -269,7 +271,7 @@ pub(super) fn is_label(name: &str) -> bool {
     starts_well && name.chars().all(fine) && !name.starts_with("__")
 }
 
-fn external_labels<'a>(judge: &mut Judge<'_>, path: &str, names: impl Iterator<Item = &'a String>) {
+fn external_labels<'a>(judge: &mut Checker<'_>, path: &str, names: impl Iterator<Item = &'a String>) {
     for name in names.filter(|name| !is_label(name)) {
         let message = format!("`{name}` cannot be the name of a label");
         let help = "use letters, digits and `_`, not two at the start";
@@ -277,7 +279,7 @@ fn external_labels<'a>(judge: &mut Judge<'_>, path: &str, names: impl Iterator<I
     }
 }
 
-fn otlp_rules(judge: &mut Judge<'_>, path: &str, otlp: &OtlpOut) {
+fn otlp_rules(judge: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
     endpoint(judge, path, otlp);
     judge.at_least(&join(path, "limits.request"), otlp.limits.request, 1 << 10);
     let at = join(path, "signals");
@@ -296,7 +298,7 @@ fn otlp_rules(judge: &mut Judge<'_>, path: &str, otlp: &OtlpOut) {
     }
 }
 
-fn endpoint(judge: &mut Judge<'_>, path: &str, otlp: &OtlpOut) {
+fn endpoint(judge: &mut Checker<'_>, path: &str, otlp: &OtlpDestination) {
     let at = join(path, "endpoint");
     let tls = otlp.common.tls.as_ref();
     if otlp.endpoint.contains("://") {
@@ -323,17 +325,19 @@ fn endpoint(judge: &mut Judge<'_>, path: &str, otlp: &OtlpOut) {
 }
 
 /// `http://` is its own consent and `https://` its own demand; a `tls` that says the opposite is a mistake in one of the two.
-fn tls_agrees(judge: &mut Judge<'_>, path: &str, key: &str, https: bool, tls: Option<&OutTls>) {
+fn tls_agrees(judge: &mut Checker<'_>, path: &str, key: &str, https: bool, tls: Option<&DestinationTls>) {
     let message = match (https, tls) {
-        (true, Some(OutTls::Off)) => format!("`{path}.{key}` is https, but `{path}.tls` is off"),
-        (false, Some(OutTls::On(_))) => format!("`{path}.{key}` is http, but `{path}.tls` names how to use TLS"),
+        (true, Some(DestinationTls::Off)) => format!("`{path}.{key}` is https, but `{path}.tls` is off"),
+        (false, Some(DestinationTls::On(_))) => {
+            format!("`{path}.{key}` is http, but `{path}.tls` names how to use TLS")
+        }
         _ => return,
     };
     judge.error(&join(path, "tls"), message, "change the scheme, or remove `tls`");
 }
 
 /// Parses a URL; what is wrong with it is said without repeating it, since it may hold a password.
-fn url(judge: &mut Judge<'_>, at: &str, text: &str) -> Option<Uri> {
+fn url(judge: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
     let wrong = |what: &str| format!("`{at}` {what}");
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Settings of the cluster: its listener, the addresses to join, and its key.
 
 use crate::Config;
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::unit::{self, AddressText, FreeText, PathText};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -146,7 +146,7 @@ impl Seed {
     }
 }
 
-pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
     let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return };
     if cluster.name.len() > NAME_BYTES_MAX {
         let message = format!("`cluster.name` has {} bytes; it may have {NAME_BYTES_MAX}", cluster.name.len());

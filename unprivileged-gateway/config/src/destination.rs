@@ -5,7 +5,7 @@
 use crate::secret::{self, Secret, SecretError, SecretSource, SourceForm};
 use crate::server::Basic;
 use crate::unit::{self, DurationText, PathText, SizeText};
-use crate::{EdgeOut, OAuth2, RemoteWrite};
+use crate::{EdgeDestination, OAuth2, RemoteWrite};
 use model::signal::Signal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ pub struct Send {
     pub loki: BTreeMap<String, Loki>,
     /// Any OTLP backend (Tempo, a collector), one entry a destination.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub otlp: BTreeMap<String, OtlpOut>,
+    pub otlp: BTreeMap<String, OtlpDestination>,
     /// Pyroscope, one entry a destination; takes profiles.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pyroscope: BTreeMap<String, Pyroscope>,
@@ -31,7 +31,7 @@ pub struct Send {
     pub remote_write: BTreeMap<String, RemoteWrite>,
     /// Another gateway, over QUIC, one entry a destination; takes every signal.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub edge: BTreeMap<String, EdgeOut>,
+    pub edge: BTreeMap<String, EdgeDestination>,
 }
 
 impl Send {
@@ -175,7 +175,7 @@ impl Default for PyroscopeLimits {
 
 /// One OTLP backend.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct OtlpOut {
+pub struct OtlpDestination {
     /// `host:port`, or a URL. With `protocol: http` the path `/v1/logs` or `/v1/traces` is added to it.
     #[schemars(extend("format" = "endpoint"))]
     pub endpoint: String,
@@ -243,7 +243,7 @@ pub enum Compression {
 pub struct Common {
     /// `off`, or the certificates to use; an endpoint without a scheme needs one of the two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<OutTls>,
+    pub tls: Option<DestinationTls>,
     /// User and password for `Authorization: Basic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basic: Option<Basic>,
@@ -346,7 +346,7 @@ pub enum OnRemove {
 /// TLS towards a backend: said off, or on with these files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "TlsForm", into = "TlsForm")]
-pub enum OutTls {
+pub enum DestinationTls {
     Off,
     On(ClientTls),
 }
@@ -366,25 +366,25 @@ enum OffWord {
     Off,
 }
 
-impl std::convert::From<TlsForm> for OutTls {
-    fn from(form: TlsForm) -> OutTls {
+impl std::convert::From<TlsForm> for DestinationTls {
+    fn from(form: TlsForm) -> DestinationTls {
         match form {
-            TlsForm::Off(OffWord::Off) => OutTls::Off,
-            TlsForm::On(tls) => OutTls::On(tls),
+            TlsForm::Off(OffWord::Off) => DestinationTls::Off,
+            TlsForm::On(tls) => DestinationTls::On(tls),
         }
     }
 }
 
-impl std::convert::From<OutTls> for TlsForm {
-    fn from(tls: OutTls) -> TlsForm {
+impl std::convert::From<DestinationTls> for TlsForm {
+    fn from(tls: DestinationTls) -> TlsForm {
         match tls {
-            OutTls::Off => TlsForm::Off(OffWord::Off),
-            OutTls::On(tls) => TlsForm::On(tls),
+            DestinationTls::Off => TlsForm::Off(OffWord::Off),
+            DestinationTls::On(tls) => TlsForm::On(tls),
         }
     }
 }
 
-impl JsonSchema for OutTls {
+impl JsonSchema for DestinationTls {
     fn inline_schema() -> bool {
         true
     }
@@ -418,10 +418,10 @@ pub struct ClientTls {
 }
 
 /// `host:port` with `tls: off` is plain text, without it TLS; a scheme says it itself.
-pub fn url_of(destination: &OtlpOut) -> String {
+pub fn url_of(destination: &OtlpDestination) -> String {
     match destination.endpoint.contains("://") {
         true => destination.endpoint.clone(),
-        false if destination.common.tls == Some(OutTls::Off) => format!("http://{}", destination.endpoint),
+        false if destination.common.tls == Some(DestinationTls::Off) => format!("http://{}", destination.endpoint),
         false => format!("https://{}", destination.endpoint),
     }
 }

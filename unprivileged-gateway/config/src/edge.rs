@@ -3,8 +3,8 @@
 //! Limitation: QUIC is UDP; a network that lets only TCP through needs `send.otlp` instead.
 
 use crate::Config;
-use crate::check::Judge;
-use crate::destination::{ClientTls, Common, From, OnRemove, OutTls};
+use crate::check::Checker;
+use crate::destination::{ClientTls, Common, DestinationTls, From, OnRemove};
 use crate::server::ServerTls;
 use crate::unit::{self, AddressText, DurationText};
 use crate::validate::join;
@@ -23,7 +23,7 @@ const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Other gateways, over QUIC. Each shows a certificate; its name owns what it sends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct EdgeIn {
+pub struct EdgeReceiver {
     /// Address and UDP port.
     #[serde(default = "everywhere", with = "unit::address")]
     #[schemars(with = "AddressText", extend("default" = "0.0.0.0:4319"))]
@@ -54,7 +54,7 @@ fn a_thousand() -> u32 {
 /// Another gateway that takes what this one holds, as it lies in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "EdgeForm", into = "EdgeForm")]
-pub struct EdgeOut {
+pub struct EdgeDestination {
     pub endpoint: String,
     pub signals: Vec<Signal>,
     pub congestion: Congestion,
@@ -63,7 +63,7 @@ pub struct EdgeOut {
     pub common: Common,
 }
 
-/// How fast is fast enough on a road that others use as well.
+/// How fast is fast enough on a path that others use as well.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Congestion {
@@ -82,7 +82,7 @@ struct EdgeForm {
     /// Which signals it takes.
     #[serde(default = "all_signals")]
     signals: Vec<Signal>,
-    /// What a lost packet means: `cubic` halves its pace for it, `bbr` measures how much the road takes.
+    /// What a lost packet means: `cubic` halves its pace for it, `bbr` measures how much the path takes.
     #[serde(default)]
     congestion: Congestion,
     /// Whom to trust, and the certificate that says who we are; read again for each connection.
@@ -109,23 +109,24 @@ fn yes() -> bool {
     true
 }
 
-impl std::convert::From<EdgeForm> for EdgeOut {
-    fn from(form: EdgeForm) -> EdgeOut {
+impl std::convert::From<EdgeForm> for EdgeDestination {
+    fn from(form: EdgeForm) -> EdgeDestination {
         let EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove } = form;
-        let common = Common { tls: Some(OutTls::On(tls.clone())), from, was, intake, on_remove, ..Common::default() };
-        EdgeOut { endpoint, signals, congestion, tls, common }
+        let common =
+            Common { tls: Some(DestinationTls::On(tls.clone())), from, was, intake, on_remove, ..Common::default() };
+        EdgeDestination { endpoint, signals, congestion, tls, common }
     }
 }
 
-impl std::convert::From<EdgeOut> for EdgeForm {
-    fn from(edge: EdgeOut) -> EdgeForm {
-        let EdgeOut { endpoint, signals, congestion, tls, common } = edge;
+impl std::convert::From<EdgeDestination> for EdgeForm {
+    fn from(edge: EdgeDestination) -> EdgeForm {
+        let EdgeDestination { endpoint, signals, congestion, tls, common } = edge;
         let Common { from, was, intake, on_remove, .. } = common;
         EdgeForm { endpoint, signals, congestion, tls, from, was, intake, on_remove }
     }
 }
 
-impl JsonSchema for EdgeOut {
+impl JsonSchema for EdgeDestination {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "EdgeOut".into()
     }
@@ -135,7 +136,7 @@ impl JsonSchema for EdgeOut {
 }
 
 /// `receive.edge`: nobody comes in without a certificate, so there is no `auth` to ask for.
-pub(super) fn receive(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn receive(config: &Config, judge: &mut Checker<'_>) {
     let Some(edge) = &config.receive.edge else { return };
     if edge.tls.client_ca_file.is_none() {
         let message = "`receive.edge.tls` names no `client_ca_file`".to_owned();
@@ -150,7 +151,7 @@ pub(super) fn receive(config: &Config, judge: &mut Judge<'_>) {
 }
 
 /// One entry of `send.edge`, beyond what all destinations share.
-pub(super) fn send(judge: &mut Judge<'_>, path: &str, edge: &EdgeOut) {
+pub(super) fn send(judge: &mut Checker<'_>, path: &str, edge: &EdgeDestination) {
     let at = join(path, "endpoint");
     let port = edge.endpoint.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The outside, as far as configuration asks.
-pub trait Surroundings {
+pub trait Environment {
     fn variable(&self, name: &str) -> Option<String>;
     fn host_name(&self) -> Option<String>;
     /// Bytes this process may use before the kernel ends it; None: no limit is set.
@@ -16,9 +16,9 @@ pub trait Surroundings {
 }
 
 /// The real machine.
-pub struct Machine;
+pub struct SystemEnvironment;
 
-impl Surroundings for Machine {
+impl Environment for SystemEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
@@ -40,14 +40,14 @@ impl Surroundings for Machine {
 
 /// A machine that is what it is told to be.
 #[derive(Clone, Debug, Default)]
-pub struct Imagined {
+pub struct FakeEnvironment {
     pub variables: BTreeMap<String, String>,
     pub host_name: Option<String>,
     pub memory_limit: Option<u64>,
     pub paths: BTreeSet<PathBuf>,
 }
 
-impl Surroundings for Imagined {
+impl Environment for FakeEnvironment {
     fn variable(&self, name: &str) -> Option<String> {
         self.variables.get(name).cloned()
     }

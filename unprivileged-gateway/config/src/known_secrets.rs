@@ -8,7 +8,7 @@ use crate::{Auth, Basic, Config, OAuth2, Secret, SecretSource, TargetAuth};
 impl Config {
     /// As of now; a file that cannot be read has nothing to hide.
     pub fn secrets(&self) -> Vec<Secret> {
-        let mut held = Held::default();
+        let mut held = SecretCollector::default();
         for (_, _, common) in self.send.all() {
             held.0.extend(common.bearer.clone());
             held.file(common.bearer_file.as_deref());
@@ -16,8 +16,8 @@ impl Config {
             held.oauth2(common.oauth2.as_ref());
             common.headers.values().for_each(|value| held.source(value));
         }
-        let doors = self.receive.otlp.as_ref().map(|otlp| &otlp.auth);
-        for auth in [Some(&self.http.auth), doors].into_iter().flatten() {
+        let listeners = self.receive.otlp.as_ref().map(|otlp| &otlp.auth);
+        for auth in [Some(&self.http.auth), listeners].into_iter().flatten() {
             match auth {
                 Auth::Bearer(source) => held.source(source),
                 Auth::Basic(basic) => held.basic(Some(basic)),
@@ -39,9 +39,9 @@ impl Config {
 }
 
 #[derive(Default)]
-struct Held(Vec<Secret>);
+struct SecretCollector(Vec<Secret>);
 
-impl Held {
+impl SecretCollector {
     fn source(&mut self, source: &SecretSource) {
         self.0.extend(source.read());
     }

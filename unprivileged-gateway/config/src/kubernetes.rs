@@ -1,7 +1,7 @@
 //! Settings of the Kubernetes API and of discovery through it. The needed rights are in `docs/kubernetes.md`.
 
 use crate::Config;
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::unit::{self, DurationText, FreeText, PathText};
 use crate::validate::join;
 use http::Uri;
@@ -83,7 +83,7 @@ pub struct Monitors {
 
 impl Default for Monitors {
     fn default() -> Monitors {
-        Monitors { interval: Duration::from_secs(30), clustered: true, native_histograms: true, files: true }
+        Monitors { interval: crate::SCRAPE_INTERVAL, clustered: true, native_histograms: true, files: true }
     }
 }
 
@@ -105,14 +105,14 @@ impl Default for AnnotatedPods {
     fn default() -> AnnotatedPods {
         let apps = ["prometheus", "loki", "tempo", "mimir", "pyroscope"];
         AnnotatedPods {
-            interval: Duration::from_secs(30),
+            interval: crate::SCRAPE_INTERVAL,
             clustered: true,
             exclude_apps: apps.map(str::to_owned).into(),
         }
     }
 }
 
-pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
     if let Some(kubernetes) = &config.kubernetes {
         if let Err(help) = kubernetes.api() {
             judge.error("kubernetes.api", "`kubernetes.api` names no API that can be used".to_owned(), help);

@@ -41,28 +41,30 @@ mod yaml_tree;
 
 pub use cluster::{Advertise, CLUSTER_PORT, Cluster, HAND_OVER_PORT, Seed, SeedKind, Transport};
 pub use destination::{
-    ClientTls, Common, Compression, From, Line, Loki, LokiLimits, OnRemove, OtlpLimits, OtlpOut, OutTls, Protocol,
-    Pyroscope, PyroscopeLimits, Send, served_signals,
+    ClientTls, Common, Compression, DestinationTls, From, Line, Loki, LokiLimits, OnRemove, OtlpDestination,
+    OtlpLimits, Protocol, Pyroscope, PyroscopeLimits, Send, served_signals,
 };
-pub use edge::{Congestion, EDGE_PORT, EdgeIn, EdgeOut};
+pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
 pub use finding::{Finding, Findings, Severity};
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors};
-pub use load::{Given, Loaded, Override, Request, load};
+pub use load::{Loaded, Override, OverrideValue, Request, load};
 pub use local_sources::{
-    Cpu, Every, Journal, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, Profiles, Programs, Pull, Scrape,
+    Cpu, Journal, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, ProfiledPrograms, Profiles, Pull, ReadInterval, Scrape,
 };
 pub use mask::secret_like;
 pub use print::Explained;
 pub use process::{Records, Stage};
-pub use strict_yaml::{Mistake, Paper};
+pub use strict_yaml::{SemanticError, StrictYaml};
 pub use suggest::nearest;
 
-pub use environment::{Imagined, Machine, Surroundings};
+pub use environment::{Environment, FakeEnvironment, SystemEnvironment};
 pub use oauth2::OAuth2;
-pub use relabel::{Relabel, Verb, read_rules};
+pub use relabel::{Relabel, RelabelAction, read_rules};
 pub use remote_write::{RemoteWrite, RemoteWriteLimits};
 pub use schema::published as schema;
-pub use scrape::{Asked, InFiles, Listed, Scheme, ScrapeLimits, TargetAuth, TargetTls};
+pub use scrape::{
+    FileSdJob, SCRAPE_INTERVAL, SCRAPE_TIMEOUT, Scheme, ScrapeLimits, ScrapeSettings, StaticJob, TargetAuth, TargetTls,
+};
 pub use secret::{MASK, SECRET_FILE_BYTES_MAX, Secret, SecretError, SecretSource};
 pub use section::read_section;
 pub use server::{Auth, Basic, ServerTls};
@@ -129,7 +131,7 @@ pub struct Config {
 impl Config {
     /// Destinations whose `tls: off` was the consent to send in the clear; the start names them.
     pub fn sent_in_the_clear(&self) -> Vec<String> {
-        let off = |to: &&OtlpOut| to.common.tls == Some(OutTls::Off) && !to.endpoint.contains("://");
+        let off = |to: &&OtlpDestination| to.common.tls == Some(DestinationTls::Off) && !to.endpoint.contains("://");
         let named = self.send.otlp.iter().filter(|(_, to)| off(to));
         named.map(|(name, to)| format!("send.otlp.{name} ({})", to.endpoint)).collect()
     }
@@ -241,10 +243,10 @@ pub struct Receive {
     pub otlp: Option<Otlp>,
     /// Other gateways, over QUIC with certificates on both sides.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub edge: Option<EdgeIn>,
+    pub edge: Option<EdgeReceiver>,
 }
 
-/// The OTLP doors.
+/// The OTLP listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Otlp {
@@ -266,7 +268,7 @@ pub struct Otlp {
     pub max_connection_age: Duration,
     /// Connections that stay open, of both listeners together. Further ones are answered too, and closed after one request.
     pub max_connections: u32,
-    /// Serve both doors with this certificate.
+    /// Serve both listeners with this certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<ServerTls>,
     /// Who may send: `none`, `mtls`, or a map with `bearer_file` or `basic`.

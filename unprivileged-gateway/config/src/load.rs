@@ -3,7 +3,7 @@
 //! Later layers win: defaults, files in the order given, `BULKHEAD_` variables, flags. Every value keeps its origin. Limitation: a
 //! later layer cannot remove a key.
 
-use crate::environment::Surroundings;
+use crate::environment::Environment;
 use crate::expand::expand;
 use crate::finding::Finding;
 use crate::source::{Layer, Place, Source, Sources};
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// Largest configuration file, in bytes.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// What runs when no file is named: both OTLP doors on loopback, this machine's own numbers, the last minutes in memory; nothing
+/// What runs when no file is named: both OTLP listeners on loopback, this machine's own numbers, the last minutes in memory; nothing
 /// leaves the machine.
 const BUILT_IN: &str = "receive: { otlp: {} }\nscrape: { self: {}, host: {} }\nlocal_view: {}\n";
 /// Added where a probe is to be expected: its socket is named or already there.
@@ -45,12 +45,12 @@ pub struct Override {
     pub layer: Layer,
     /// As the person knows it: `--http`, `BULKHEAD_HTTP`.
     pub name: String,
-    pub value: Given,
+    pub value: OverrideValue,
 }
 
 /// How it is given.
 #[derive(Clone, Debug)]
-pub enum Given {
+pub enum OverrideValue {
     /// A text for one fixed path.
     At(&'static str, String),
     /// `a.b=c`, the value in YAML.
@@ -77,7 +77,7 @@ impl Loaded {
 }
 
 /// Reads, merges, expands, checks. `Err` holds at least one error, and every one that could be found.
-pub fn load(request: &Request, surroundings: &dyn Surroundings) -> Result<Loaded, Findings> {
+pub fn load(request: &Request, surroundings: &dyn Environment) -> Result<Loaded, Findings> {
     let mut load =
         Loading { sources: Sources::default(), findings: request.notices.clone(), surroundings, partial: false };
     let mut trees = Vec::new();
@@ -100,7 +100,7 @@ pub fn load(request: &Request, surroundings: &dyn Surroundings) -> Result<Loaded
 struct Loading<'a> {
     sources: Sources,
     findings: Vec<Finding>,
-    surroundings: &'a dyn Surroundings,
+    surroundings: &'a dyn Environment,
     /// A text could not be read; what it would have said is not known.
     partial: bool,
 }
@@ -192,17 +192,17 @@ impl Loading<'_> {
 
     fn given(&mut self, given: &Override) -> Option<Node> {
         let text = match &given.value {
-            Given::At(_, text) | Given::Set(text) => text,
+            OverrideValue::At(_, text) | OverrideValue::Set(text) => text,
         };
         let source = self.sources.add(Source::new(given.layer, given.name.clone(), text));
         let width = text.lines().next().map_or(0, |line| line.chars().count());
         let whole = Place { source, line: 1, column: 0, end_line: 1, end_column: width };
         match &given.value {
-            Given::At(path, text) => {
+            OverrideValue::At(path, text) => {
                 self.sources.understand(source);
                 Some(nest(path, Node::plain(text, whole), whole))
             }
-            Given::Set(text) => {
+            OverrideValue::Set(text) => {
                 let Some((path, value)) = text.split_once('=').filter(|(path, _)| well_formed(path)) else {
                     let finding = Finding::error("", Some(whole), format!("{} takes PATH=VALUE", given.name));
                     self.findings.push(finding.help("for example: --set storage.max=16GiB"));
@@ -220,8 +220,8 @@ impl Loading<'_> {
 
     /// What depends on the machine, or on what else is there. Each becomes a value of the lowest layer.
     fn fill_defaults(&mut self, tree: &mut Node) {
-        let doors = tree.entry("receive").and_then(|receive| receive.node.entry("otlp")).map(|otlp| &otlp.node);
-        if let Some(otlp) = doors.filter(|node| matches!(node.value, Value::Map(_))) {
+        let listeners = tree.entry("receive").and_then(|receive| receive.node.entry("otlp")).map(|otlp| &otlp.node);
+        if let Some(otlp) = listeners.filter(|node| matches!(node.value, Value::Map(_))) {
             let named = otlp.entry("grpc").is_some() || otlp.entry("http").is_some();
             for (key, usual) in [("grpc", "127.0.0.1:4317"), ("http", "127.0.0.1:4318")] {
                 self.default(tree, &["receive", "otlp", key], if named { "off" } else { usual }, "default");
@@ -281,7 +281,7 @@ impl Loading<'_> {
                 return Err(Findings::new(self.findings, self.sources));
             }
         };
-        let checked = check::check(config, &tree, &walked.tainted, &self.sources);
+        let checked = check::check(config, &tree, &walked.invalid_paths, &self.sources);
         self.findings.extend(checked.findings);
         let findings = Findings::new(self.findings, self.sources.clone());
         if findings.errors() > 0 {

@@ -1,7 +1,7 @@
 //! Settings of local sources: the probe, log files, the journal, and the host's metrics.
 
 use crate::kubernetes::{AnnotatedPods, Monitors};
-use crate::scrape::{InFiles, Listed};
+use crate::scrape::{FileSdJob, StaticJob};
 use crate::unit::{self, DurationText, PathOrEmptyText, PathText};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -110,16 +110,16 @@ pub struct Journal {
 pub struct Scrape {
     /// The gateway's own metrics, those of `/metrics`, as series with `job="bulkhead"`.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
-    pub own: Option<Every>,
+    pub own: Option<ReadInterval>,
     /// This host's processor, memory, disks, network and pressure under node-exporter's names, with `job="host"`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub host: Option<Every>,
+    pub host: Option<ReadInterval>,
     /// Targets that are listed here, one entry a job.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
-    pub listed: BTreeMap<String, Listed>,
+    pub listed: BTreeMap<String, StaticJob>,
     /// Targets that are listed in files, one entry a job.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub files: BTreeMap<String, InFiles>,
+    pub files: BTreeMap<String, FileSdJob>,
     /// What ServiceMonitors and PodMonitors of the Prometheus operator ask for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servicemonitors: Option<Monitors>,
@@ -131,16 +131,16 @@ pub struct Scrape {
 /// How often something is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Every {
+pub struct ReadInterval {
     /// Time from one reading to the next; the first one is at the start.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
 }
 
-impl Default for Every {
-    fn default() -> Every {
-        Every { interval: Duration::from_secs(15) }
+impl Default for ReadInterval {
+    fn default() -> ReadInterval {
+        ReadInterval { interval: Duration::from_secs(15) }
     }
 }
 
@@ -172,7 +172,7 @@ pub struct Pull {
     pub types: Vec<String>,
     /// Programs outside of Kubernetes, by the name of their service.
     #[serde(rename = "static", skip_serializing_if = "BTreeMap::is_empty")]
-    pub listed: BTreeMap<String, Programs>,
+    pub listed: BTreeMap<String, ProfiledPrograms>,
 }
 
 impl Default for Pull {
@@ -200,7 +200,7 @@ enum ProfileType {
 /// Instances of one program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Programs {
+pub struct ProfiledPrograms {
     /// `HOST:PORT` of each.
     pub targets: Vec<String>,
     /// Labels of their profiles; `service_name` is the program's name where none is given.

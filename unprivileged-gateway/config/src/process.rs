@@ -2,11 +2,11 @@
 //!
 //! An attribute may have any name, so only near misses of `line` and `level` get a warning.
 
-use crate::check::Judge;
+use crate::check::Checker;
 use crate::suggest::nearest;
 use crate::unit::FreeText;
 use crate::{Config, Relabel};
-use model::process::{Action, Chain, Hasher, Over, Pairs, With};
+use model::process::{Action, Hasher, Pairs, Replacement, StagePipeline, StageSignal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,11 +83,11 @@ pub enum Records {
 }
 
 impl Records {
-    fn over(self) -> Over {
+    fn over(self) -> StageSignal {
         match self {
-            Records::Logs => Over::Logs,
-            Records::Traces => Over::Traces,
-            Records::Metrics => Over::Metrics,
+            Records::Logs => StageSignal::Logs,
+            Records::Traces => StageSignal::Traces,
+            Records::Metrics => StageSignal::Metrics,
         }
     }
 }
@@ -133,8 +133,8 @@ impl Stage {
             let mut fields = redact.clone();
             fields.remove(KEY_FILE);
             let with = match fields.remove(WITH) {
-                Some(with) if with == HASH => With::Hash(hasher),
-                with => With::Text(with.unwrap_or_else(|| STARS.to_owned())),
+                Some(with) if with == HASH => Replacement::Hash(hasher),
+                with => Replacement::Text(with.unwrap_or_else(|| STARS.to_owned())),
             };
             Action::Redact(pairs(&fields), with)
         } else if let Some(values) = &self.set {
@@ -149,7 +149,7 @@ impl Stage {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
         let chosen = pairs(&self.chosen);
-        Some(model::process::Stage { name: self.name.clone(), over: self.signal.over(), chosen, action })
+        Some(model::process::Stage { name: self.name.clone(), over: self.signal.over(), selector: chosen, action })
     }
 }
 
@@ -161,7 +161,7 @@ fn share(text: &str) -> Option<f64> {
     number.parse::<f64>().ok().filter(|_| plain).map(|percent| percent / 100.0)
 }
 
-pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
+pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
     let mut names = BTreeSet::new();
     let (mut stages, mut places) = (Vec::new(), Vec::new());
     for (at, stage) in config.process.iter().enumerate() {
@@ -194,7 +194,7 @@ pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
             }
         }
     }
-    for bad in Chain::new(&stages).err().into_iter().flatten() {
+    for bad in StagePipeline::new(&stages).err().into_iter().flatten() {
         let (Some(path), Some(stage)) = (places.get(bad.at), stages.get(bad.at)) else { continue };
         let message = format!("stage `{}`: `{}` {}", stage.name, bad.path, bad.why);
         judge.error(&format!("{path}.{}", bad.path), message, bad.help);
@@ -202,7 +202,7 @@ pub(super) fn check(config: &Config, judge: &mut Judge<'_>) {
 }
 
 /// An attribute that is probably none.
-fn unlikely(path: &str, stage: &Stage, judge: &mut Judge<'_>) {
+fn unlikely(path: &str, stage: &Stage, judge: &mut Checker<'_>) {
     if stage.signal != Records::Logs {
         return;
     }
@@ -222,7 +222,7 @@ fn unlikely(path: &str, stage: &Stage, judge: &mut Judge<'_>) {
     }
 }
 
-fn hashed(path: &str, stage: &Stage, judge: &mut Judge<'_>) {
+fn hashed(path: &str, stage: &Stage, judge: &mut Checker<'_>) {
     let key = format!("{path}.redact");
     match (stage.is_hashed(), stage.key_file()) {
         (true, None) => {

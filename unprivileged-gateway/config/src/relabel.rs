@@ -32,14 +32,14 @@ pub struct Relabel {
     #[schemars(with = "FreeText")]
     pub replacement: String,
     /// What the rule does.
-    pub action: Verb,
+    pub action: RelabelAction,
 }
 
 /// The actions of relabelling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
-pub enum Verb {
+pub enum RelabelAction {
     #[default]
     Replace,
     Keep,
@@ -64,7 +64,7 @@ impl Default for Relabel {
             modulus: 0,
             target_label: rule.target_label,
             replacement: rule.replacement,
-            action: Verb::Replace,
+            action: RelabelAction::Replace,
         }
     }
 }
@@ -80,17 +80,17 @@ impl Relabel {
             target_label: self.target_label.clone(),
             replacement: self.replacement.clone(),
             action: match self.action {
-                Verb::Replace => Action::Replace,
-                Verb::Keep => Action::Keep,
-                Verb::Drop => Action::Drop,
-                Verb::KeepEqual => Action::KeepEqual,
-                Verb::DropEqual => Action::DropEqual,
-                Verb::HashMod => Action::HashMod,
-                Verb::LabelMap => Action::LabelMap,
-                Verb::LabelDrop => Action::LabelDrop,
-                Verb::LabelKeep => Action::LabelKeep,
-                Verb::Lowercase => Action::Lowercase,
-                Verb::Uppercase => Action::Uppercase,
+                RelabelAction::Replace => Action::Replace,
+                RelabelAction::Keep => Action::Keep,
+                RelabelAction::Drop => Action::Drop,
+                RelabelAction::KeepEqual => Action::KeepEqual,
+                RelabelAction::DropEqual => Action::DropEqual,
+                RelabelAction::HashMod => Action::HashMod,
+                RelabelAction::LabelMap => Action::LabelMap,
+                RelabelAction::LabelDrop => Action::LabelDrop,
+                RelabelAction::LabelKeep => Action::LabelKeep,
+                RelabelAction::Lowercase => Action::Lowercase,
+                RelabelAction::Uppercase => Action::Uppercase,
             },
         }
     }

@@ -15,32 +15,32 @@ const CREDENTIAL_KEYS_MAX: usize = 3;
 
 /// What may stand at one place.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Shape {
+pub(super) enum Schema {
     /// Known keys. `one_of`: groups of which exactly one key, or (`false`) at most one, may be given.
     Struct {
         fields: BTreeMap<String, Field>,
         one_of: Vec<(bool, Vec<String>)>,
     },
     /// Free keys, one shape of value.
-    Map(Box<Shape>),
-    List(Box<Shape>),
+    Map(Box<Schema>),
+    List(Box<Schema>),
     Text(Form),
     /// One of these words.
-    Word(Vec<String>),
+    Enum(Vec<String>),
     /// Whole number up to this.
     Integer(u64),
     Bool,
     /// A scalar or a map, such as `auth: none` and `auth: { ... }`.
     Either {
-        scalar: Box<Shape>,
-        map: Box<Shape>,
+        scalar: Box<Schema>,
+        map: Box<Schema>,
     },
 }
 
 /// One known key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Field {
-    pub(super) shape: Shape,
+    pub(super) shape: Schema,
     pub(super) required: bool,
 }
 
@@ -61,35 +61,37 @@ pub(super) enum Form {
     Endpoint,
 }
 
-impl Shape {
+impl Schema {
     /// True if whatever stands here, right or wrong, may be a secret: credentials and maps of them, not whole destinations.
     pub(super) fn is_credential(&self) -> bool {
         match self {
-            Shape::Text(form) => *form == Form::Secret,
-            Shape::Struct { fields, .. } => {
+            Schema::Text(form) => *form == Form::Secret,
+            Schema::Struct { fields, .. } => {
                 let small = fields.len() <= CREDENTIAL_KEYS_MAX || fields.contains_key("client_secret");
                 small && fields.values().any(|field| field.shape.is_credential())
             }
-            Shape::Map(inner) | Shape::List(inner) => matches!(**inner, Shape::Either { .. }) && inner.is_credential(),
-            Shape::Either { scalar, map } => scalar.is_credential() || map.is_credential(),
-            Shape::Word(_) | Shape::Integer(_) | Shape::Bool => false,
+            Schema::Map(inner) | Schema::List(inner) => {
+                matches!(**inner, Schema::Either { .. }) && inner.is_credential()
+            }
+            Schema::Either { scalar, map } => scalar.is_credential() || map.is_credential(),
+            Schema::Enum(_) | Schema::Integer(_) | Schema::Bool => false,
         }
     }
 
     /// What to say was expected.
     pub(super) fn describe(&self) -> String {
         match self {
-            Shape::Struct { fields, .. } => format!("a map with {}", list_of(fields.keys())),
-            Shape::Map(_) => "a map of names to values".to_owned(),
-            Shape::List(_) => "a list".to_owned(),
-            Shape::Text(form) => form.describe().to_owned(),
-            Shape::Word(words) => {
+            Schema::Struct { fields, .. } => format!("a map with {}", list_of(fields.keys())),
+            Schema::Map(_) => "a map of names to values".to_owned(),
+            Schema::List(_) => "a list".to_owned(),
+            Schema::Text(form) => form.describe().to_owned(),
+            Schema::Enum(words) => {
                 let served = words.iter().filter(|word| unsupported::signal_notice(word).is_none());
                 format!("one of {}", list_of(served))
             }
-            Shape::Integer(_) => "a whole number".to_owned(),
-            Shape::Bool => "true or false".to_owned(),
-            Shape::Either { scalar, map } => format!("{}, or {}", scalar.describe(), map.describe()),
+            Schema::Integer(_) => "a whole number".to_owned(),
+            Schema::Bool => "true or false".to_owned(),
+            Schema::Either { scalar, map } => format!("{}, or {}", scalar.describe(), map.describe()),
         }
     }
 }
@@ -117,40 +119,40 @@ impl Form {
 }
 
 /// The shape of a whole configuration; built once.
-pub(super) fn root() -> &'static Shape {
-    static ROOT: LazyLock<Shape> = LazyLock::new(of::<Config>);
+pub(super) fn root() -> &'static Schema {
+    static ROOT: LazyLock<Schema> = LazyLock::new(of::<Config>);
     &ROOT
 }
 
 /// The shape of a part of the configuration that stands by itself.
-pub(super) fn of<T: JsonSchema>() -> Shape {
+pub(super) fn of<T: JsonSchema>() -> Schema {
     let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<T>();
-    shape_of(&schema.to_value()).unwrap_or(Shape::Struct { fields: BTreeMap::new(), one_of: Vec::new() })
+    shape_of(&schema.to_value()).unwrap_or(Schema::Struct { fields: BTreeMap::new(), one_of: Vec::new() })
 }
 
 /// None: a part of JSON schema that is not understood; `the_types_stay_within_the_shapes` keeps that from shipping.
-fn shape_of(schema: &Json) -> Option<Shape> {
+fn shape_of(schema: &Json) -> Option<Schema> {
     if let Some(options) = schema.get("anyOf").and_then(Json::as_array) {
         return either_of(options);
     }
     match type_of(schema)? {
         "object" => match (schema.get("properties"), schema.get("additionalProperties")) {
             (Some(Json::Object(properties)), _) => struct_of(schema, properties),
-            (_, Some(value)) => Some(Shape::Map(Box::new(shape_of(value)?))),
+            (_, Some(value)) => Some(Schema::Map(Box::new(shape_of(value)?))),
             _ => None,
         },
-        "array" => Some(Shape::List(Box::new(shape_of(schema.get("items")?)?))),
+        "array" => Some(Schema::List(Box::new(shape_of(schema.get("items")?)?))),
         "string" => match schema.get("enum").and_then(Json::as_array) {
-            Some(words) => Some(Shape::Word(words.iter().filter_map(Json::as_str).map(str::to_owned).collect())),
-            None => Some(Shape::Text(form_of(schema.get("format").and_then(Json::as_str))?)),
+            Some(words) => Some(Schema::Enum(words.iter().filter_map(Json::as_str).map(str::to_owned).collect())),
+            None => Some(Schema::Text(form_of(schema.get("format").and_then(Json::as_str))?)),
         },
         "integer" => match schema.get("format")?.as_str()? {
-            "uint16" => Some(Shape::Integer(u16::MAX.into())),
-            "uint32" => Some(Shape::Integer(u32::MAX.into())),
+            "uint16" => Some(Schema::Integer(u16::MAX.into())),
+            "uint32" => Some(Schema::Integer(u32::MAX.into())),
             _ => None,
         },
-        "boolean" => Some(Shape::Bool),
+        "boolean" => Some(Schema::Bool),
         _ => None,
     }
 }
@@ -164,16 +166,16 @@ fn type_of(schema: &Json) -> Option<&str> {
     }
 }
 
-fn either_of(options: &[Json]) -> Option<Shape> {
+fn either_of(options: &[Json]) -> Option<Schema> {
     let options: Vec<&Json> = options.iter().filter(|option| type_of(option) != Some("null")).collect();
     match options[..] {
         [only] => shape_of(only),
-        [scalar, map] => Some(Shape::Either { scalar: Box::new(shape_of(scalar)?), map: Box::new(shape_of(map)?) }),
+        [scalar, map] => Some(Schema::Either { scalar: Box::new(shape_of(scalar)?), map: Box::new(shape_of(map)?) }),
         _ => None,
     }
 }
 
-fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Shape> {
+fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Schema> {
     let required = schema.get("required").and_then(Json::as_array);
     let is_required = |key: &str| required.is_some_and(|keys| keys.iter().any(|word| word == key));
     let mut fields = BTreeMap::new();
@@ -193,7 +195,7 @@ fn struct_of(schema: &Json, properties: &Map<String, Json>) -> Option<Shape> {
     let owned = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
     let one_of =
         groups.iter().filter(|(_, keys)| present(keys)).map(|(exactly, keys)| (*exactly, owned(keys))).collect();
-    Some(Shape::Struct { fields, one_of })
+    Some(Schema::Struct { fields, one_of })
 }
 
 fn form_of(format: Option<&str>) -> Option<Form> {
@@ -215,17 +217,17 @@ fn form_of(format: Option<&str>) -> Option<Form> {
 
 /// Every path that is a key of a struct, for `did you mean` across levels; free names are `NAME`.
 pub(super) fn paths() -> Vec<String> {
-    fn collect(shape: &Shape, at: &str, out: &mut Vec<String>) {
+    fn collect(shape: &Schema, at: &str, out: &mut Vec<String>) {
         match shape {
-            Shape::Struct { fields, .. } => {
+            Schema::Struct { fields, .. } => {
                 for (key, field) in fields {
                     let path = if at.is_empty() { key.clone() } else { format!("{at}.{key}") };
                     out.push(path.clone());
                     collect(&field.shape, &path, out);
                 }
             }
-            Shape::Map(inner) => collect(inner, &format!("{at}.NAME"), out),
-            Shape::Either { map, .. } => collect(map, at, out),
+            Schema::Map(inner) => collect(inner, &format!("{at}.NAME"), out),
+            Schema::Either { map, .. } => collect(map, at, out),
             _ => {}
         }
     }
@@ -237,20 +239,22 @@ pub(super) fn paths() -> Vec<String> {
 /// True for a key whose value is, wherever the key is known, one scalar that is no secret.
 pub(super) fn is_harmless_key(key: &str) -> bool {
     static HARMLESS: LazyLock<BTreeMap<String, bool>> = LazyLock::new(|| {
-        fn collect(shape: &Shape, out: &mut BTreeMap<String, bool>) {
+        fn collect(shape: &Schema, out: &mut BTreeMap<String, bool>) {
             match shape {
-                Shape::Struct { fields, .. } => {
+                Schema::Struct { fields, .. } => {
                     for (key, field) in fields {
-                        let scalar =
-                            matches!(field.shape, Shape::Text(_) | Shape::Word(_) | Shape::Integer(_) | Shape::Bool);
-                        let word_or_map = matches!(field.shape, Shape::Either { .. } | Shape::Struct { .. });
+                        let scalar = matches!(
+                            field.shape,
+                            Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool
+                        );
+                        let word_or_map = matches!(field.shape, Schema::Either { .. } | Schema::Struct { .. });
                         let harmless = (scalar || word_or_map) && !field.shape.is_credential();
                         out.entry(key.clone()).and_modify(|all| *all &= harmless).or_insert(harmless);
                         collect(&field.shape, out);
                     }
                 }
-                Shape::Map(inner) | Shape::List(inner) => collect(inner, out),
-                Shape::Either { map, .. } => collect(map, out),
+                Schema::Map(inner) | Schema::List(inner) => collect(inner, out),
+                Schema::Either { map, .. } => collect(map, out),
                 _ => {}
             }
         }

@@ -3,41 +3,46 @@
 use crate::server::Basic;
 use crate::unit::{self, DurationText, PathText, SizeText};
 use crate::{OAuth2, Relabel, Secret};
+use model::quantity::print_duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// Defaults of every kind of scrape job.
+pub const SCRAPE_INTERVAL: Duration = Duration::from_secs(30);
+pub const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Targets that are listed here.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Listed {
+pub struct StaticJob {
     /// `HOST:PORT`; `dns+NAME:PORT` for every address of a name; `dnssrv+NAME` for every host and port of an SRV name.
     pub targets: Vec<String>,
     #[serde(flatten)]
-    pub asked: Asked,
+    pub asked: ScrapeSettings,
 }
 
 /// Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct InFiles {
+pub struct FileSdJob {
     /// YAML or JSON files, read again when they change; the last part may hold one `*`.
     #[schemars(with = "Vec<PathText>")]
     pub paths: Vec<PathBuf>,
     #[serde(flatten)]
-    pub asked: Asked,
+    pub asked: ScrapeSettings,
 }
 
 /// How the targets of a job are asked, whoever lists them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Asked {
+pub struct ScrapeSettings {
     /// Time from one scrape of a target to the next.
     #[serde(default = "interval", with = "unit::duration")]
-    #[schemars(with = "DurationText", extend("default" = "30s"))]
+    #[schemars(with = "DurationText", extend("default" = print_duration(SCRAPE_INTERVAL)))]
     pub interval: Duration,
     /// How long one scrape may take; never longer than the interval.
     #[serde(default = "timeout", with = "unit::duration")]
-    #[schemars(with = "DurationText", extend("default" = "10s"))]
+    #[schemars(with = "DurationText", extend("default" = print_duration(SCRAPE_TIMEOUT)))]
     pub timeout: Duration,
     /// Where a target shows its metrics.
     #[serde(default = "path")]
@@ -94,11 +99,11 @@ pub struct Asked {
 }
 
 fn interval() -> Duration {
-    Duration::from_secs(30)
+    SCRAPE_INTERVAL
 }
 
 fn timeout() -> Duration {
-    Duration::from_secs(10)
+    SCRAPE_TIMEOUT
 }
 
 fn path() -> String {

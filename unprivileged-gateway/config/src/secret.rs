@@ -77,7 +77,7 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// The secret as of now. Reads the file form anew each time; white space around it is not part of the secret.
+    /// The secret as of now. Reads the file form again each time; white space around it is not part of the secret.
     pub fn read(&self) -> Result<Secret, SecretError> {
         match self {
             SecretSource::Inline(secret) => Ok(secret.clone()),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_form_is_read_anew_at_each_use() -> Result<(), Box<dyn std::error::Error>> {
+    fn a_file_form_is_read_again_at_each_use() -> Result<(), Box<dyn std::error::Error>> {
         let folder = tempfile::tempdir()?;
         let path = folder.path().join("token");
         let source = SecretSource::File(path.clone());

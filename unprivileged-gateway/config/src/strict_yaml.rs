@@ -1,6 +1,6 @@
 //! Reads other YAML files as strictly as a configuration, with a line for every mistake.
 //!
-//! The caller adds its own findings by path ([`Paper::refuse`]). Variables are not expanded.
+//! The caller adds its own findings by path ([`StrictYaml::refuse`]). Variables are not expanded.
 
 use crate::finding::{Finding, Findings};
 use crate::schema;
@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
 /// What was read, and where it stands.
-pub struct Paper<T> {
+pub struct StrictYaml<T> {
     pub value: T,
     tree: Node,
     sources: Sources,
@@ -19,16 +19,16 @@ pub struct Paper<T> {
 
 /// What the owner of the form has to say against a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct SemanticError {
     /// Such as `tests.0.expect`.
     pub path: String,
     pub message: String,
     pub help: String,
 }
 
-impl<T: DeserializeOwned + JsonSchema> Paper<T> {
+impl<T: DeserializeOwned + JsonSchema> StrictYaml<T> {
     /// `name`: the file's, for findings. `first`: the key with which such a file begins.
-    pub fn read(name: &str, text: &str, first: &str) -> Result<Paper<T>, Findings> {
+    pub fn read(name: &str, text: &str, first: &str) -> Result<StrictYaml<T>, Findings> {
         let mut sources = Sources::default();
         let source = sources.add(Source::new(Layer::File, name, text));
         let mut findings = Vec::new();
@@ -49,21 +49,21 @@ impl<T: DeserializeOwned + JsonSchema> Paper<T> {
             findings.push(Finding::error("", Some(tree.place), format!("this cannot be read: {error}")));
         }
         match value {
-            Ok(value) if findings.is_empty() => Ok(Paper { value, tree, sources }),
+            Ok(value) if findings.is_empty() => Ok(StrictYaml { value, tree, sources }),
             _ => Err(Findings::new(findings, sources)),
         }
     }
 }
 
-impl<T> Paper<T> {
+impl<T> StrictYaml<T> {
     /// Counts from 1.
     pub fn line(&self, path: &str) -> usize {
         self.tree.nearest(path).map_or(1, |(place, _)| place.line)
     }
 
     /// Each mistake with its line, as the reader itself would say it.
-    pub fn refuse(&self, mistakes: Vec<Mistake>) -> Findings {
-        let finding = |Mistake { path, message, help }: Mistake| {
+    pub fn refuse(&self, mistakes: Vec<SemanticError>) -> Findings {
+        let finding = |SemanticError { path, message, help }: SemanticError| {
             let place = self.tree.nearest(&path).map_or(self.tree.place, |(place, _)| place);
             Finding::error(path, Some(place), message).help(help)
         };

@@ -5,7 +5,7 @@
 
 use crate::finding::Finding;
 use crate::mask::{safe_key, secret_like, word_of};
-use crate::schema::{self, Field, Form, Shape, list_of};
+use crate::schema::{self, Field, Form, Schema, list_of};
 use crate::source::{Place, Sources};
 use crate::suggest::nearest;
 use crate::unsupported;
@@ -18,31 +18,31 @@ use std::collections::{BTreeMap, BTreeSet};
 const QUOTED_MAX: usize = 60;
 
 /// What the walk brought back.
-pub(super) struct Walked {
+pub(super) struct Validated {
     /// Fits the types, always.
     pub(super) json: Json,
-    pub(super) tainted: BTreeSet<String>,
+    pub(super) invalid_paths: BTreeSet<String>,
     pub(super) findings: Vec<Finding>,
 }
 
 /// Walks a tree that is a part by itself; `path` is its name in findings.
-pub(super) fn walk_part(node: &Node, shape: &Shape, path: &str) -> Walked {
-    let mut walk = Walk { partial: false, tainted: BTreeSet::new(), findings: Vec::new() };
+pub(super) fn walk_part(node: &Node, shape: &Schema, path: &str) -> Validated {
+    let mut walk = Walk { partial: false, invalid_paths: BTreeSet::new(), findings: Vec::new() };
     let json = walk.visit(node, shape, path);
-    Walked { json, tainted: walk.tainted, findings: walk.findings }
+    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
 }
 
 /// Walks the whole tree. `partial`: a text could not be read, so what is missing here may stand there.
-pub(super) fn walk(node: &Node, partial: bool) -> Walked {
+pub(super) fn walk(node: &Node, partial: bool) -> Validated {
     let tainted = if partial { BTreeSet::from([String::new()]) } else { BTreeSet::new() };
-    let mut walk = Walk { partial, tainted, findings: Vec::new() };
+    let mut walk = Walk { partial, invalid_paths: tainted, findings: Vec::new() };
     let json = walk.visit(node, schema::root(), "");
-    Walked { json, tainted: walk.tainted, findings: walk.findings }
+    Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
 }
 
 struct Walk {
     partial: bool,
-    tainted: BTreeSet<String>,
+    invalid_paths: BTreeSet<String>,
     findings: Vec<Finding>,
 }
 
@@ -51,23 +51,23 @@ pub(super) fn join(path: &str, key: &str) -> String {
 }
 
 impl Walk {
-    fn visit(&mut self, node: &Node, shape: &Shape, path: &str) -> Json {
+    fn visit(&mut self, node: &Node, shape: &Schema, path: &str) -> Json {
         match (&node.value, shape) {
-            (Value::Unusable, _) => return self.stand_in(shape, path),
-            (Value::Scalar(_), Shape::Either { scalar, .. }) => return self.visit(node, scalar, path),
-            (Value::Map(_), Shape::Either { map, .. }) => return self.visit(node, map, path),
-            (Value::Map(entries), Shape::Struct { fields, one_of }) => {
+            (Value::Unusable, _) => return self.placeholder(shape, path),
+            (Value::Scalar(_), Schema::Either { scalar, .. }) => return self.visit(node, scalar, path),
+            (Value::Map(_), Schema::Either { map, .. }) => return self.visit(node, map, path),
+            (Value::Map(entries), Schema::Struct { fields, one_of }) => {
                 return self.visit_struct(node, entries, fields, one_of, path);
             }
-            (Value::Map(entries), Shape::Map(inner)) => {
+            (Value::Map(entries), Schema::Map(inner)) => {
                 let one = |entry: &Entry| (entry.key.clone(), self.visit(&entry.node, inner, &join(path, &entry.key)));
                 return Json::Object(entries.iter().map(one).collect());
             }
-            (Value::List(items), Shape::List(inner)) => {
+            (Value::List(items), Schema::List(inner)) => {
                 let one = |(at, item): (usize, &Node)| self.visit(item, inner, &join(path, &at.to_string()));
                 return Json::Array(items.iter().enumerate().map(one).collect());
             }
-            (Value::Scalar(scalar), Shape::Text(_) | Shape::Word(_) | Shape::Integer(_) | Shape::Bool) => {
+            (Value::Scalar(scalar), Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool) => {
                 match judge(scalar, shape, &safe_key(path)) {
                     Ok(json) => return json,
                     Err(wrong) => {
@@ -77,7 +77,7 @@ impl Walk {
             }
             _ => self.findings.push(wrong_kind(node, shape, &safe_key(path))),
         }
-        self.stand_in(shape, path)
+        self.placeholder(shape, path)
     }
 
     fn visit_struct(
@@ -98,7 +98,7 @@ impl Walk {
                 None => {
                     let near = nearest(&entry.key, fields.keys().map(String::as_str));
                     // What was meant is as good as written; no more needs to be said about it.
-                    self.tainted.extend(near.map(|word| join(path, word)));
+                    self.invalid_paths.extend(near.map(|word| join(path, word)));
                     self.findings.push(unknown_key(entry, near, fields, path));
                 }
             }
@@ -107,10 +107,10 @@ impl Walk {
             if map.contains_key(key) {
                 continue;
             }
-            if !self.partial && !self.tainted.contains(&join(path, key)) {
+            if !self.partial && !self.invalid_paths.contains(&join(path, key)) {
                 self.findings.push(missing_key(node, key, &field.shape, &safe_key(path)));
             }
-            map.insert(key.clone(), self.stand_in(&field.shape, &join(path, key)));
+            map.insert(key.clone(), self.placeholder(&field.shape, &join(path, key)));
         }
         for (exactly, keys) in one_of {
             self.one_of(node, *exactly, keys, path, &mut map);
@@ -121,13 +121,13 @@ impl Walk {
     fn one_of(&mut self, node: &Node, exactly: bool, keys: &[String], path: &str, map: &mut Map<String, Json>) {
         let given: Vec<&Entry> = keys.iter().filter_map(|key| node.entry(key)).collect();
         if given.is_empty() && exactly {
-            let meant = keys.iter().any(|key| self.tainted.contains(&join(path, key)));
+            let meant = keys.iter().any(|key| self.invalid_paths.contains(&join(path, key)));
             let place = Some(node.place);
             let message = format!("`{}` needs one of {}", safe_key(path), list_of(keys.iter()));
             if !meant && !self.partial {
                 self.findings.push(Finding::error(path, place, message).help(format!("add `{}: PATH`", keys[0])));
             }
-            map.insert(keys[0].clone(), self.stand_in(&Shape::Text(Form::Path), &join(path, &keys[0])));
+            map.insert(keys[0].clone(), self.placeholder(&Schema::Text(Form::Path), &join(path, &keys[0])));
         }
         for extra in given.iter().skip(1) {
             let message = format!("`{}` and `{}` exclude each other", given[0].key, extra.key);
@@ -138,24 +138,24 @@ impl Walk {
     }
 
     /// Something that fits the type, so that the rest can be judged; its path is tainted.
-    fn stand_in(&mut self, shape: &Shape, path: &str) -> Json {
-        self.tainted.insert(path.to_owned());
+    fn placeholder(&mut self, shape: &Schema, path: &str) -> Json {
+        self.invalid_paths.insert(path.to_owned());
         match shape {
-            Shape::Struct { fields, one_of } => {
+            Schema::Struct { fields, one_of } => {
                 let first_of = |(exactly, keys): &(bool, Vec<String>)| exactly.then(|| keys[0].clone());
                 let needed: Vec<String> = one_of.iter().filter_map(first_of).collect();
                 let wanted = |(key, field): &(&String, &Field)| field.required || needed.contains(*key);
                 let one =
-                    |(key, field): (&String, &Field)| (key.clone(), self.stand_in(&field.shape, &join(path, key)));
+                    |(key, field): (&String, &Field)| (key.clone(), self.placeholder(&field.shape, &join(path, key)));
                 Json::Object(fields.iter().filter(wanted).map(one).collect())
             }
-            Shape::Map(_) => Json::Object(Map::new()),
-            Shape::List(_) => Json::Array(Vec::new()),
-            Shape::Word(words) => Json::String(words.first().cloned().unwrap_or_default()),
-            Shape::Integer(_) => Json::from(1),
-            Shape::Bool => Json::Bool(true),
-            Shape::Either { scalar, .. } => self.stand_in(scalar, path),
-            Shape::Text(form) => Json::from(match form {
+            Schema::Map(_) => Json::Object(Map::new()),
+            Schema::List(_) => Json::Array(Vec::new()),
+            Schema::Enum(words) => Json::String(words.first().cloned().unwrap_or_default()),
+            Schema::Integer(_) => Json::from(1),
+            Schema::Bool => Json::Bool(true),
+            Schema::Either { scalar, .. } => self.placeholder(scalar, path),
+            Schema::Text(form) => Json::from(match form {
                 Form::Size => "64MiB",
                 Form::Duration => "1s",
                 Form::Address | Form::AddressOrOff => "127.0.0.1:0",
@@ -167,17 +167,17 @@ impl Walk {
 }
 
 /// One scalar against its shape. The finding has neither path nor place yet.
-fn judge(scalar: &Scalar, shape: &Shape, path: &str) -> Result<Json, Box<Finding>> {
+fn judge(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Finding>> {
     let wrong = |message: String| Finding::error("", None, message);
     let text = scalar.text.as_str();
     let must = |what: &str| wrong(format!("`{path}` must be {what}, not {}", quote(scalar, shape)));
     match shape {
-        Shape::Text(form) => judge_text(scalar, *form, path),
-        Shape::Word(words) if words.iter().any(|word| word == text) => match unsupported::signal_notice(text) {
+        Schema::Text(form) => judge_text(scalar, *form, path),
+        Schema::Enum(words) if words.iter().any(|word| word == text) => match unsupported::signal_notice(text) {
             Some((message, help)) => refused(wrong(message).help(help)),
             None => Ok(Json::from(text)),
         },
-        Shape::Word(words) => {
+        Schema::Enum(words) => {
             let near = nearest(text, words.iter().map(String::as_str));
             // A word that is nowhere near may be a token that was meant for `auth`.
             if near.is_none() && path.ends_with("auth") {
@@ -185,11 +185,11 @@ fn judge(scalar: &Scalar, shape: &Shape, path: &str) -> Result<Json, Box<Finding
             }
             refused(must(&shape.describe()).hint(near.map(|word| format!("did you mean `{word}`?"))))
         }
-        Shape::Integer(max) => match text.parse::<u64>() {
+        Schema::Integer(max) => match text.parse::<u64>() {
             Ok(number) if number <= *max && (text == "0" || !text.starts_with(['0', '+'])) => Ok(Json::from(number)),
             _ => refused(must(&shape.describe())),
         },
-        Shape::Bool => match text {
+        Schema::Bool => match text {
             "true" => Ok(Json::Bool(true)),
             "false" => Ok(Json::Bool(false)),
             other => {
@@ -207,7 +207,7 @@ fn judge(scalar: &Scalar, shape: &Shape, path: &str) -> Result<Json, Box<Finding
 
 fn judge_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Finding>> {
     let text = scalar.text.as_str();
-    let shape = Shape::Text(form);
+    let shape = Schema::Text(form);
     let must =
         || Finding::error("", None, format!("`{path}` must be {}, not {}", form.describe(), quote(scalar, &shape)));
     let quantity = |result: Result<(), NotAQuantity>, near: Option<String>| match result {
@@ -255,7 +255,7 @@ fn refused(finding: Finding) -> Result<Json, Box<Finding>> {
 }
 
 /// The value as a message may show it: never a secret, never what a variable held, never a URL's password.
-fn quote(scalar: &Scalar, shape: &Shape) -> String {
+fn quote(scalar: &Scalar, shape: &Schema) -> String {
     if shape.is_credential() {
         return "this text".to_owned();
     }
@@ -270,12 +270,12 @@ fn quote(scalar: &Scalar, shape: &Shape) -> String {
     format!("`{short}{more}`")
 }
 
-fn wrong_kind(node: &Node, shape: &Shape, path: &str) -> Finding {
+fn wrong_kind(node: &Node, shape: &Schema, path: &str) -> Finding {
     let name = if path.is_empty() { "the configuration".to_owned() } else { format!("`{path}`") };
     if matches!(node.value, Value::Null) {
         let key = path.rsplit('.').next().unwrap_or_default();
         let help = match shape {
-            Shape::Struct { .. } | Shape::Map(_) => {
+            Schema::Struct { .. } | Schema::Map(_) => {
                 format!("write `{key}: {{}}` for its defaults, or remove the line; check the indentation below it")
             }
             _ => format!("write {}, or remove the line", shape.describe()),
@@ -291,12 +291,14 @@ fn wrong_kind(node: &Node, shape: &Shape, path: &str) -> Finding {
     Finding::error(path, Some(node.place), format!("{name} must be {}, not {found}", shape.describe()))
 }
 
-fn missing_key(node: &Node, key: &str, shape: &Shape, path: &str) -> Finding {
+fn missing_key(node: &Node, key: &str, shape: &Schema, path: &str) -> Finding {
     let example = match shape {
-        Shape::Text(Form::Url) if path.starts_with("send.loki.") && key == "url" => "http://HOST:3100/loki/api/v1/push",
-        Shape::Text(Form::Url) => "https://HOST/PATH",
-        Shape::Text(Form::Endpoint) => "HOST:4317",
-        Shape::Text(Form::Path) => "PATH",
+        Schema::Text(Form::Url) if path.starts_with("send.loki.") && key == "url" => {
+            "http://HOST:3100/loki/api/v1/push"
+        }
+        Schema::Text(Form::Url) => "https://HOST/PATH",
+        Schema::Text(Form::Endpoint) => "HOST:4317",
+        Schema::Text(Form::Path) => "PATH",
         _ => "...",
     };
     let message = format!("`{path}` has no `{key}`");
@@ -323,12 +325,12 @@ fn unknown_key(entry: &Entry, near: Option<&str>, fields: &BTreeMap<String, Fiel
 
 /// Marks every secret of a tree in its source, before anything is shown of it: by shape where the key is known, or clearly
 /// meant; elsewhere everything but the values of keys that never hold a secret.
-pub(super) fn hide_secrets(node: &Node, shape: Option<&Shape>, path: &str, sources: &mut Sources) {
+pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, path: &str, sources: &mut Sources) {
     match (&node.value, shape) {
-        (Value::Map(entries), Some(Shape::Struct { fields, .. })) => {
+        (Value::Map(entries), Some(Schema::Struct { fields, .. })) => {
             entries.iter().for_each(|entry| hide_in_struct(entry, fields, path, sources));
         }
-        (Value::Map(entries), Some(Shape::Map(inner))) => {
+        (Value::Map(entries), Some(Schema::Map(inner))) => {
             for entry in entries {
                 if inner.is_credential() {
                     hide_rest_of_key(entry, sources);
@@ -336,18 +338,18 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Shape>, path: &str, sourc
                 hide_secrets(&entry.node, Some(inner), &join(path, "NAME"), sources);
             }
         }
-        (Value::List(items), Some(Shape::List(inner))) => {
+        (Value::List(items), Some(Schema::List(inner))) => {
             items.iter().for_each(|item| hide_secrets(item, Some(inner), path, sources));
         }
-        (Value::Map(_), Some(Shape::Either { map, .. })) => hide_secrets(node, Some(map), path, sources),
-        (Value::Scalar(text), Some(Shape::Either { scalar, map })) => match &**scalar {
-            Shape::Word(words) if nearest(&text.text, words.iter().map(String::as_str)).is_some() => {}
+        (Value::Map(_), Some(Schema::Either { map, .. })) => hide_secrets(node, Some(map), path, sources),
+        (Value::Scalar(text), Some(Schema::Either { scalar, map })) => match &**scalar {
+            Schema::Enum(words) if nearest(&text.text, words.iter().map(String::as_str)).is_some() => {}
             _ if map.is_credential() || scalar.is_credential() => sources.hide(node.place),
             _ => {}
         },
-        (Value::Scalar(scalar), Some(Shape::Text(_) | Shape::Word(_) | Shape::Integer(_) | Shape::Bool)) => {
+        (Value::Scalar(scalar), Some(Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool)) => {
             // A URL may hold a password.
-            if shape.is_some_and(Shape::is_credential) || scalar.text.contains('@') {
+            if shape.is_some_and(Schema::is_credential) || scalar.text.contains('@') {
                 sources.hide(node.place);
             }
         }

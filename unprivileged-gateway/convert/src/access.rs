@@ -1,34 +1,40 @@
 //! Addresses, credentials and certificates, which Alloy, Prometheus and Promtail all write alike.
 
-use crate::conversion::{Desk, Hidden, Part};
-use crate::source::At;
-use crate::value::{Entry, Piece, Text, Value, secretish};
+use crate::conversion::{Conversion, SecretLocation, SourceSection};
+use crate::source::Position;
+use crate::value::{Piece, Setting, Text, Value, looks_secret};
 use crate::yaml_output::{Map, Yaml};
 
 /// The address of a destination. `user:password@` becomes `basic` beside it; see [`put_url`].
-pub(crate) fn put_address(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
-    let Some((user, at)) = put_url(desk, part, name, out, ours) else { return };
-    let password = Entry::new("password".to_owned(), String::new(), at, Value::Null);
-    if let Hidden::File(path) = desk.hidden(part, &password) {
+pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
+    let Some((user, at)) = put_url(conversion, part, name, out, ours) else { return };
+    let password = Setting::new("password".to_owned(), String::new(), at, Value::Null);
+    if let SecretLocation::File(path) = conversion.hidden(part, &password) {
         out.at(&["basic"]).put("user", Yaml::Text(user));
         out.at(&["basic"]).put("password_file", Yaml::Text(path));
     }
 }
 
 /// An address without what a URL may not hold here: credentials, and parameters that are secrets. Returns the user whose password stood in it.
-fn put_url(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map, ours: &str) -> Option<(Text, At)> {
-    let url = desk.text(part, name).filter(|url| !url.is_empty())?;
+fn put_url(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    out: &mut Map,
+    ours: &str,
+) -> Option<(Text, Position)> {
+    let url = conversion.text(part, name).filter(|url| !url.is_empty())?;
     let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
     let (folded, variables) = fold(&url);
     let (scheme, rest) = folded.split_once("://").unwrap_or(("", &folded));
     let (before, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = before.split('/').next().unwrap_or_default();
     let (credentials, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let is_secret = |pair: &&str| secretish(pair.split('=').next().unwrap_or_default());
+    let is_secret = |pair: &&str| looks_secret(pair.split('=').next().unwrap_or_default());
     let (secret, open): (Vec<&str>, Vec<&str>) = query.split('&').partition(is_secret);
     if !secret.is_empty() {
-        let cure = "put it into a header that is read from a file, if the backend takes that";
-        desk.lost(part, at, "its URL holds a secret as a parameter, which was not copied", cure);
+        let fix = "put it into a header that is read from a file, if the backend takes that";
+        conversion.lost(part, at, "its URL holds a secret as a parameter, which was not copied", fix);
     }
     let scheme = if scheme.is_empty() { String::new() } else { format!("{scheme}://") };
     let query = if open.concat().is_empty() { String::new() } else { format!("?{}", open.join("&")) };
@@ -39,9 +45,20 @@ fn put_url(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map, ours: &st
 }
 
 /// An address beside which no credentials can stand.
-pub(crate) fn put_bare_url(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
-    if let Some((_, at)) = put_url(desk, part, name, out, ours) {
-        desk.lost(part, at, format!("credentials in `{name}` were not copied"), "there is no place for them here");
+pub(crate) fn put_bare_url(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    out: &mut Map,
+    ours: &str,
+) {
+    if let Some((_, at)) = put_url(conversion, part, name, out, ours) {
+        conversion.lost(
+            part,
+            at,
+            format!("credentials in `{name}` were not copied"),
+            "there is no place for them here",
+        );
     }
 }
 
@@ -70,53 +87,53 @@ fn unfold(text: &str, variables: &[Piece]) -> Text {
 }
 
 /// `basic`, `bearer` and `oauth2` as all sections of ours write them.
-pub(crate) fn credentials(desk: &mut Desk, part: Part<'_>) -> Map {
+pub(crate) fn credentials(conversion: &mut Conversion, part: SourceSection<'_>) -> Map {
     let mut out = Map::default();
     if let Some(basic) = part.below("basic_auth") {
         let inner = out.at(&["basic"]);
-        desk.put_text(basic, "username", inner, "user");
-        desk.put_secret(basic, "password", inner, "password");
+        conversion.put_text(basic, "username", inner, "user");
+        conversion.put_secret(basic, "password", inner, "password");
     }
-    desk.put_secret(part, "bearer_token", &mut out, "bearer");
+    conversion.put_secret(part, "bearer_token", &mut out, "bearer");
     if let Some(authorization) = part.below("authorization") {
-        let kind = desk.plain(authorization, "type").unwrap_or_else(|| "Bearer".to_owned());
+        let kind = conversion.plain(authorization, "type").unwrap_or_else(|| "Bearer".to_owned());
         if kind.eq_ignore_ascii_case("bearer") {
-            desk.put_secret(authorization, "credentials", &mut out, "bearer");
+            conversion.put_secret(authorization, "credentials", &mut out, "bearer");
         } else {
             authorization.body.tick_all();
-            let cure = "put the whole value of `Authorization` into a file and name it below `headers`";
-            desk.lost(part, authorization.at, "its `authorization` is not of the type Bearer", cure);
+            let fix = "put the whole value of `Authorization` into a file and name it below `headers`";
+            conversion.lost(part, authorization.at, "its `authorization` is not of the type Bearer", fix);
         }
     }
     if let Some(oauth2) = part.below("oauth2") {
-        out.put("oauth2", self::oauth2(desk, oauth2));
+        out.put("oauth2", self::oauth2(conversion, oauth2));
     }
     out
 }
 
 /// Client credentials.
-pub(crate) fn oauth2(desk: &mut Desk, oauth2: Part<'_>) -> Map {
+pub(crate) fn oauth2(conversion: &mut Conversion, oauth2: SourceSection<'_>) -> Map {
     let mut inner = Map::default();
-    desk.put_text(oauth2, "client_id", &mut inner, "client_id");
-    desk.put_secret(oauth2, "client_secret", &mut inner, "client_secret");
-    put_bare_url(desk, oauth2, "token_url", &mut inner, "token_url");
-    let scopes = desk.texts(oauth2, "scopes");
+    conversion.put_text(oauth2, "client_id", &mut inner, "client_id");
+    conversion.put_secret(oauth2, "client_secret", &mut inner, "client_secret");
+    put_bare_url(conversion, oauth2, "token_url", &mut inner, "token_url");
+    let scopes = conversion.texts(oauth2, "scopes");
     if !scopes.is_empty() {
         inner.put("scopes", Yaml::List(scopes.into_iter().map(Yaml::Text).collect()));
     }
-    desk.put_labels(oauth2, "endpoint_params", &mut inner, "endpoint_params");
+    conversion.put_labels(oauth2, "endpoint_params", &mut inner, "endpoint_params");
     inner
 }
 
 /// The token of the collector's `bearertokenauth`.
-pub(crate) fn put_bearer(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
-    desk.put_text(part, "filename", out, "bearer_file");
+pub(crate) fn put_bearer(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    conversion.put_text(part, "filename", out, "bearer_file");
     match out.has("bearer_file") {
         true => _ = part.body.take("token"),
-        false => desk.put_secret(part, "token", out, "bearer"),
+        false => conversion.put_secret(part, "token", out, "bearer"),
     }
     if let Some(entry) = part.body.take("scheme").filter(|entry| entry.value != Value::Text(Text::from("Bearer"))) {
-        desk.lost(
+        conversion.lost(
             part,
             entry.at,
             "`scheme` is not Bearer",
@@ -126,19 +143,19 @@ pub(crate) fn put_bearer(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
 }
 
 /// The files of `tls_config`; `insecure`: the name of our key for "take any certificate", where there is one.
-pub(crate) fn tls(desk: &mut Desk, part: Part<'_>, insecure: Option<&str>) -> Map {
+pub(crate) fn tls(conversion: &mut Conversion, part: SourceSection<'_>, insecure: Option<&str>) -> Map {
     let mut out = Map::default();
     for name in ["ca_file", "cert_file", "key_file", "server_name"] {
-        desk.put_text(part, name, &mut out, name);
+        conversion.put_text(part, name, &mut out, name);
     }
     for (name, file) in [("ca_pem", "ca_file"), ("cert_pem", "cert_file"), ("key_pem", "key_file")] {
         if let Some(entry) =
             part.body.take(name).filter(|entry| !matches!(&entry.value, Value::Text(text) if text.is_empty()))
         {
-            match desk.hidden(part, entry) {
-                Hidden::File(path) => out.put(file, Yaml::Text(path)),
-                Hidden::Variable(_) => {
-                    desk.lost(
+            match conversion.hidden(part, entry) {
+                SecretLocation::File(path) => out.put(file, Yaml::Text(path)),
+                SecretLocation::Variable(_) => {
+                    conversion.lost(
                         part,
                         entry.at,
                         format!("`{name}` is a variable"),
@@ -148,10 +165,10 @@ pub(crate) fn tls(desk: &mut Desk, part: Part<'_>, insecure: Option<&str>) -> Ma
             }
         }
     }
-    if desk.flag(part, "insecure_skip_verify") == Some(true) {
+    if conversion.flag(part, "insecure_skip_verify") == Some(true) {
         match insecure {
             Some(ours) => out.put(ours, Yaml::word(true)),
-            None => desk.lost(
+            None => conversion.lost(
                 part,
                 part.at,
                 "any certificate was accepted",
@@ -159,7 +176,7 @@ pub(crate) fn tls(desk: &mut Desk, part: Part<'_>, insecure: Option<&str>) -> Ma
             ),
         }
     }
-    desk.finish(
+    conversion.finish(
         part,
         &[
             ("min_version", "is 1.2 here, and better where both sides can"),
@@ -171,84 +188,90 @@ pub(crate) fn tls(desk: &mut Desk, part: Part<'_>, insecure: Option<&str>) -> Ma
 }
 
 /// Headers of a destination. `X-Scope-OrgID` is the tenant; every other value may be a secret, and is treated as one.
-pub(crate) fn put_headers(desk: &mut Desk, part: Part<'_>, name: &str, out: &mut Map) {
+pub(crate) fn put_headers(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: &mut Map) {
     let Some(headers) = part.below(name) else { return };
     for header in &headers.body.0 {
-        header.tick();
+        header.mark_used();
         if header.name.eq_ignore_ascii_case("x-scope-orgid") {
             // An OTLP destination has no key for it.
             match out.has("signals") {
-                true => desk.put_text(headers, &header.name, out.at(&["headers"]), &header.name),
-                false => desk.put_text(headers, &header.name, out, "tenant"),
+                true => conversion.put_text(headers, &header.name, out.at(&["headers"]), &header.name),
+                false => conversion.put_text(headers, &header.name, out, "tenant"),
             }
             continue;
         }
-        match desk.hidden(part, header) {
-            Hidden::Variable(text) => out.at(&["headers"]).put(&header.name, Yaml::Text(text)),
-            Hidden::File(path) => out.at(&["headers", &header.name]).put("file", Yaml::Text(path)),
+        match conversion.hidden(part, header) {
+            SecretLocation::Variable(text) => out.at(&["headers"]).put(&header.name, Yaml::Text(text)),
+            SecretLocation::File(path) => out.at(&["headers", &header.name]).put("file", Yaml::Text(path)),
         }
     }
 }
 
 /// What a destination needs beside its address. `out` holds that already.
-pub(crate) fn put_destination(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
-    let found = credentials(desk, part);
+pub(crate) fn put_destination(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file", "oauth2"] {
-        out.put_some(key, found.get(key).cloned());
+        out.put_if_set(key, found.get(key).cloned());
     }
-    put_headers(desk, part, "headers", out);
+    put_headers(conversion, part, "headers", out);
     let clear = matches!(out.get("url"), Some(Yaml::Text(url)) if url.opening().starts_with("http://"));
     match part.below("tls_config") {
         Some(certificates) if clear => certificates.body.tick_all(),
         Some(certificates) => {
-            let inner = tls(desk, certificates, None);
+            let inner = tls(conversion, certificates, None);
             if !inner.is_empty() {
                 out.put("tls", inner);
             }
         }
         None => {}
     }
-    desk.put_duration(part, "remote_timeout", out, "timeout");
+    conversion.put_duration(part, "remote_timeout", out, "timeout");
     let alike = "is what destinations do anyway";
     for name in ["follow_redirects", "enable_http2", "proxy_from_environment"] {
         if let Some(entry) =
             part.body.peek(name).filter(|entry| entry.value == Value::Bool(name != "proxy_from_environment"))
         {
-            entry.tick();
-            desk.report.add(crate::report::Fate::Needless, part.at, part.id, format!("`{name}` {alike}"), "");
+            entry.mark_used();
+            conversion.report.add(
+                crate::report::ItemStatus::NotNeeded,
+                part.at,
+                part.id,
+                format!("`{name}` {alike}"),
+                "",
+            );
         }
     }
 }
 
 /// What scraped targets are shown.
-pub(crate) fn put_targets(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
-    let found = credentials(desk, part);
+pub(crate) fn put_targets(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
+    let found = credentials(conversion, part);
     for key in ["basic", "bearer", "bearer_file"] {
         if let Some(value) = found.get(key) {
             out.at(&["auth"]).put(key, value.clone());
         }
     }
-    out.put_some("oauth2", found.get("oauth2").cloned());
+    out.put_if_set("oauth2", found.get("oauth2").cloned());
     if let Some(certificates) = part.below("tls_config") {
-        let inner = tls(desk, certificates, Some("insecure"));
+        let inner = tls(conversion, certificates, Some("insecure"));
         if !inner.is_empty() {
             out.put("tls", inner);
         }
     }
-    put_bare_url(desk, part, "proxy_url", out, "proxy");
-    desk.put_flag(part, "follow_redirects", out, "follow_redirects");
+    put_bare_url(conversion, part, "proxy_url", out, "proxy");
+    conversion.put_flag(part, "follow_redirects", out, "follow_redirects");
 }
 
 /// Certificates of a listener, as `tls` below it. What is not in files has to be written to some: the listener does not open without.
-pub(crate) fn put_server_tls(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let mut inner = Map::default();
     for name in ["cert", "key", "client_ca"] {
         let key = format!("{name}_file");
-        desk.put_text(part, &key, &mut inner, &key);
+        conversion.put_text(part, &key, &mut inner, &key);
         let is_inline = part.body.take(&format!("{name}_pem")).is_some();
         if !inner.has(&key) && (is_inline || name != "client_ca") {
-            inner.put(&key, desk.new_secret(part, name));
-            desk.lost(
+            inner.put(&key, conversion.new_secret(part, name));
+            conversion.lost(
                 part,
                 part.at,
                 format!("its `{name}` is not in a file"),
@@ -261,6 +284,6 @@ pub(crate) fn put_server_tls(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
         ("max_version", "is not limited"),
         ("cipher_suites", "are those that are sound today"),
     ];
-    desk.finish(part, &moot);
+    conversion.finish(part, &moot);
     out.put("tls", inner);
 }

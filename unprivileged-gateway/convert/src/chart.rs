@@ -3,9 +3,9 @@
 //! Alloy's configuration is one text in the values and becomes a structure in ours. Most pod settings keep their names; storage,
 //! cluster, probe and node are left to our chart. Templates in the text must be rendered first.
 
-use crate::conversion::{Desk, Part, as_text};
-use crate::report::Fate;
-use crate::source::{At, Files, Input, Mistake};
+use crate::conversion::{Conversion, SourceSection, as_text};
+use crate::report::ItemStatus;
+use crate::source::{Files, Input, Position, SyntaxError};
 use crate::value::{Body, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{alloy, yaml_input};
@@ -24,7 +24,7 @@ pub(crate) fn is_values(inputs: &[Input]) -> bool {
 const KEYS: &str = "bulkhead-keys";
 
 /// Adds Alloy's configuration as a text of its own, moved down so that its lines are those of the values.
-pub(crate) fn unfold(inputs: &mut Vec<Input>) {
+pub(crate) fn extract_config(inputs: &mut Vec<Input>) {
     let [values] = inputs.as_slice() else { return };
     let Ok(body) = yaml_input::parse(&values.text, 0, yaml_input::typed) else { return };
     let Some(content) = content(&body) else { return };
@@ -39,55 +39,55 @@ pub(crate) fn unfold(inputs: &mut Vec<Input>) {
 }
 
 /// `alloy.configMap.content`, and where it begins.
-fn content(values: &Body) -> Option<(String, At)> {
+fn content(values: &Body) -> Option<(String, Position)> {
     let entry = values.peek("alloy")?.body()?.peek("configMap")?.body()?.peek("content")?;
     let text = as_text(&entry.value)?.plain()?.to_owned();
     (!text.trim().is_empty()).then_some((text, entry.at))
 }
 
-pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
+pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let first = files.iter().next().map_or("", |input| &input.text);
     let values = yaml_input::parse(first, 0, yaml_input::typed).map_err(|mistake| vec![mistake])?;
-    let start = At::default();
-    let whole = Part { id: "values", at: start, body: &values };
+    let start = Position::default();
+    let whole = SourceSection { id: "values", at: start, body: &values };
     if files.iter().count() != 2 {
         let help = "give one file with `alloy.configMap.content`; a ConfigMap that lies elsewhere is converted with `--from alloy`";
-        return Err(vec![Mistake::new(start, "there is no Alloy configuration in these values", help)]);
+        return Err(vec![SyntaxError::new(start, "there is no Alloy configuration in these values", help)]);
     }
-    let mut desk = alloy::convert(files, 1, Desk::in_chart(SECRET))
+    let mut conversion = alloy::convert(files, 1, Conversion::in_chart(SECRET))
         .map_err(|mistakes| mistakes.into_iter().map(hinted).collect::<Vec<_>>())?;
     let empty = Body::default();
-    let section = |name: &str| whole.below(name).unwrap_or(Part { body: &empty, ..whole });
+    let section = |name: &str| whole.below(name).unwrap_or(SourceSection { body: &empty, ..whole });
     let (alloy, controller) = (section("alloy"), section("controller"));
-    let kind = desk.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
+    let kind = conversion.plain(controller, "type").unwrap_or_else(|| "daemonset".to_owned()).to_ascii_lowercase();
     let collects = kind == "daemonset";
     let (ours, other) = if collects { ("collector", "gateway") } else { ("gateway", "collector") };
     let mut out = Map::default();
-    let config = std::mem::take(&mut desk.out);
+    let config = std::mem::take(&mut conversion.out);
     if collects {
         out.put("config", own_config(config, "logs", "pods", &["profiles", "cpu"]));
     } else {
-        size(&mut desk, controller, &kind, &mut out);
-        service(&mut desk, whole, alloy, &mut out);
+        size(&mut conversion, controller, &kind, &mut out);
+        service(&mut conversion, whole, alloy, &mut out);
         out.put("config", own_config(config, "receive", "otlp", &[]));
     }
-    pods(&mut desk, whole, alloy, controller, collects, &mut out);
-    if desk.has_secrets() {
+    pods(&mut conversion, whole, alloy, controller, collects, &mut out);
+    if conversion.has_secrets() {
         out.put("secrets", Yaml::List(vec![Yaml::text(SECRET)]));
-        let cure =
+        let fix =
             format!("make it of the files below: `kubectl create secret generic {SECRET} --from-file=NAME=PATH ...`");
-        desk.changed(whole, format!("secrets are keys of the Secret `{SECRET}`"), cure);
+        conversion.changed(whole, format!("secrets are keys of the Secret `{SECRET}`"), fix);
     }
-    desk.out.put(ours, out);
-    desk.out.at(&[other]).put("enabled", Yaml::word(false));
-    desk.out.note(other, "the other half of the chart; convert the values of the other release for it");
-    rest(&mut desk, whole, alloy, controller);
-    Ok(desk)
+    conversion.out.put(ours, out);
+    conversion.out.at(&[other]).put("enabled", Yaml::word(false));
+    conversion.out.note(other, "the other half of the chart; convert the values of the other release for it");
+    rest(&mut conversion, whole, alloy, controller);
+    Ok(conversion)
 }
 
-fn hinted(mistake: Mistake) -> Mistake {
+fn hinted(mistake: SyntaxError) -> SyntaxError {
     let help = format!("{}; if this is a template of Helm, render it first", mistake.help);
-    Mistake { help, ..mistake }
+    SyntaxError { help, ..mistake }
 }
 
 /// The chart's own defaults hold where nothing is said, so what the old file did not do is switched off by name.
@@ -107,18 +107,22 @@ fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
 }
 
 /// How many pods, of which kind.
-fn size(desk: &mut Desk, controller: Part<'_>, kind: &str, out: &mut Map) {
+fn size(conversion: &mut Conversion, controller: SourceSection<'_>, kind: &str, out: &mut Map) {
     if kind == "deployment" {
-        let cure = "for a Deployment write `kind: Deployment` and `storage: { type: ephemeral }`";
-        desk.changed(controller, "the gateway is a StatefulSet with a volume for each replica", cure);
+        let fix = "for a Deployment write `kind: Deployment` and `storage: { type: ephemeral }`";
+        conversion.changed(controller, "the gateway is a StatefulSet with a volume for each replica", fix);
     }
-    desk.put_number(controller, "replicas", out, "replicas");
+    conversion.put_number(controller, "replicas", out, "replicas");
     let scaling = controller.below("autoscaling");
     let horizontal = scaling.and_then(|scaling| scaling.below("horizontal"));
-    let enabled =
-        |desk: &mut Desk, part: Option<Part<'_>>| part.and_then(|part| desk.flag(part, "enabled")) == Some(true);
-    let chosen =
-        if enabled(desk, horizontal) { horizontal } else { scaling.filter(|scaling| enabled(desk, Some(*scaling))) };
+    let enabled = |conversion: &mut Conversion, part: Option<SourceSection<'_>>| {
+        part.and_then(|part| conversion.flag(part, "enabled")) == Some(true)
+    };
+    let chosen = if enabled(conversion, horizontal) {
+        horizontal
+    } else {
+        scaling.filter(|scaling| enabled(conversion, Some(*scaling)))
+    };
     let mut auto = Map::default();
     auto.put("enabled", Yaml::word(chosen.is_some()));
     if let Some(chosen) = chosen {
@@ -128,7 +132,7 @@ fn size(desk: &mut Desk, controller: Part<'_>, kind: &str, out: &mut Map) {
             ("targetCPUUtilizationPercentage", "cpu"),
             ("targetMemoryUtilizationPercentage", "memory"),
         ];
-        keys.iter().for_each(|(name, ours)| desk.put_number(chosen, name, &mut auto, ours));
+        keys.iter().for_each(|(name, ours)| conversion.put_number(chosen, name, &mut auto, ours));
         for name in ["scaleUp", "scaleDown"] {
             chosen.below(name).iter().for_each(|inner| inner.body.tick_all());
         }
@@ -136,31 +140,31 @@ fn size(desk: &mut Desk, controller: Part<'_>, kind: &str, out: &mut Map) {
     out.put("autoscaling", auto);
 }
 
-fn service(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, out: &mut Map) {
-    let name = desk.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
+fn service(conversion: &mut Conversion, whole: SourceSection<'_>, alloy: SourceSection<'_>, out: &mut Map) {
+    let name = conversion.plain(whole, "fullnameOverride").filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| "NAME".to_owned());
-    let cure = format!(
+    let fix = format!(
         "once the Service of Alloy's release is gone, write `gateway.service.name: {name}`, the name that producers know"
     );
-    desk.changed(whole, "the Service has the name of the new release, since two releases cannot own one", cure);
+    conversion.changed(whole, "the Service has the name of the new release, since two releases cannot own one", fix);
     if let Some(service) = whole.below("service") {
-        desk.put_text(service, "type", out.at(&["service"]), "type");
+        conversion.put_text(service, "type", out.at(&["service"]), "type");
         copy(service, "annotations", out.at(&["service"]), "annotations");
         service.body.tick_all();
     }
     if let Some(clustering) = alloy.below("clustering") {
-        match desk.flag(clustering, "enabled") {
+        match conversion.flag(clustering, "enabled") {
             Some(true) => {
-                desk.out.put("existingSecret", Yaml::text(KEYS));
-                let cure = format!(
+                conversion.out.put("existingSecret", Yaml::text(KEYS));
+                let fix = format!(
                     "kubectl create secret generic {KEYS} --from-literal=cluster-key=$(openssl rand -hex 32) --from-literal=page-token=$(openssl rand -hex 32)"
                 );
-                desk.report.add(
-                    Fate::Secret,
+                conversion.report.add(
+                    ItemStatus::Secret,
                     clustering.at,
                     alloy.id,
                     format!("the Secret `{KEYS}`, by which replicas know each other"),
-                    cure,
+                    fix,
                 );
             }
             Some(false) => out.at(&["cluster"]).put("enabled", Yaml::word(false)),
@@ -172,7 +176,7 @@ fn service(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, out: &mut Map) {
         let number = port.body.peek("port").and_then(|port| as_text(&port.value));
         port.body.tick_all();
         if !number.is_some_and(|number| matches!(number.plain(), Some("4317" | "4318"))) {
-            desk.lost(
+            conversion.lost(
                 alloy,
                 port.at,
                 "the Service has the ports 4317, 4318 and 12345 only",
@@ -183,7 +187,14 @@ fn service(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, out: &mut Map) {
 }
 
 /// What the pods look like; the keys are alike.
-fn pods(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>, collects: bool, out: &mut Map) {
+fn pods(
+    conversion: &mut Conversion,
+    whole: SourceSection<'_>,
+    alloy: SourceSection<'_>,
+    controller: SourceSection<'_>,
+    collects: bool,
+    out: &mut Map,
+) {
     copy(alloy, "resources", out, "resources");
     copy(alloy, "extraEnv", out, "extraEnv");
     for key in ["nodeSelector", "tolerations", "affinity", "priorityClassName", "podAnnotations", "podLabels"] {
@@ -207,7 +218,7 @@ fn pods(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>,
         let wanted =
             part.body.peek(key).is_some_and(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()));
         if collects && wanted {
-            desk.lost(
+            conversion.lost(
                 part,
                 part.at,
                 "the collector mounts what it needs and nothing else",
@@ -221,7 +232,7 @@ fn pods(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>,
     if let Some(flags) =
         alloy.body.take("extraArgs").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
     {
-        desk.lost(
+        conversion.lost(
             alloy,
             flags.at,
             "flags of the command line are not carried over",
@@ -232,21 +243,26 @@ fn pods(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>,
         alloy.body.take("envFrom").filter(|entry| matches!(&entry.value, Value::List(items) if !items.is_empty()))
     {
         alloy.each("envFrom").for_each(|inner| inner.body.tick_all());
-        desk.lost(alloy, from.at, "variables are not taken from whole objects", "name each one below `extraEnv`");
+        conversion.lost(alloy, from.at, "variables are not taken from whole objects", "name each one below `extraEnv`");
     }
 }
 
 /// Everything else of the values.
-fn rest(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>) {
+fn rest(
+    conversion: &mut Conversion,
+    whole: SourceSection<'_>,
+    alloy: SourceSection<'_>,
+    controller: SourceSection<'_>,
+) {
     if let Some(monitor) = whole.below("serviceMonitor") {
-        if desk.flag(monitor, "enabled") == Some(true) {
-            desk.out.at(&["monitoring"]).put("enabled", Yaml::word(true));
-            copy(monitor, "additionalLabels", desk.out.at(&["monitoring"]), "labels");
+        if conversion.flag(monitor, "enabled") == Some(true) {
+            conversion.out.at(&["monitoring"]).put("enabled", Yaml::word(true));
+            copy(monitor, "additionalLabels", conversion.out.at(&["monitoring"]), "labels");
         }
         monitor.body.tick_all();
     }
-    copy(whole, "extraObjects", &mut desk.out, "extraObjects");
-    for (name, what, cure) in [
+    copy(whole, "extraObjects", &mut conversion.out, "extraObjects");
+    for (name, what, fix) in [
         (
             "ingress",
             "the old Ingress was for the Faro receiver",
@@ -259,8 +275,8 @@ fn rest(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>)
         ),
     ] {
         let Some(part) = whole.below(name) else { continue };
-        if desk.flag(part, "enabled") == Some(true) {
-            desk.lost(whole, part.at, what, cure);
+        if conversion.flag(part, "enabled") == Some(true) {
+            conversion.lost(whole, part.at, what, fix);
         }
         part.body.tick_all();
     }
@@ -275,21 +291,21 @@ fn rest(desk: &mut Desk, whole: Part<'_>, alloy: Part<'_>, controller: Part<'_>)
     for (part, names) in inner {
         for name in names {
             part.each(name).for_each(|inner| inner.body.tick_all());
-            part.body.all(name).for_each(|entry| entry.tick());
+            part.body.all(name).for_each(|entry| entry.mark_used());
         }
         part.body.tick_all();
     }
     for name in ["image", "global", "rbac", "configReloader", "crds", "nameOverride", "namespaceOverride"] {
         whole.body.all(name).for_each(|entry| {
-            entry.tick();
+            entry.mark_used();
             entry.value.body().iter().for_each(|body| body.tick_all());
         });
     }
-    desk.finish(whole, &[]);
+    conversion.finish(whole, &[]);
 }
 
 /// Copies what is there, with its types.
-fn copy(part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+fn copy(part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
     let Some(value) = part.body.take(name).map(|entry| entry.value.clone()) else { return };
     part.each(name).for_each(|inner| inner.body.tick_all());
     let nothing = match &value {

@@ -3,10 +3,10 @@
 //! Settings that were never read are reported as lost. A secret is never copied: its place is taken by a file that the report says to
 //! write, or by the variable it came from.
 
-use crate::report::{Fate, Report};
-use crate::source::At;
+use crate::report::{ItemStatus, Report};
+use crate::source::Position;
 use crate::unit;
-use crate::value::{Body, Entry, Piece, Text, Value};
+use crate::value::{Body, Piece, Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml, can_stand_plain};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,34 +15,34 @@ const SECRETS: &str = "/etc/bulkhead/secrets";
 
 /// A part of the old configuration while it is read.
 #[derive(Clone, Copy)]
-pub(crate) struct Part<'a> {
+pub(crate) struct SourceSection<'a> {
     /// `loki.write.default`, or the way to a place in a YAML file.
     pub(crate) id: &'a str,
-    pub(crate) at: At,
+    pub(crate) at: Position,
     pub(crate) body: &'a Body,
 }
 
-impl<'a> Part<'a> {
+impl<'a> SourceSection<'a> {
     /// The settings below a name, spoken of as the same part.
-    pub(crate) fn below(self, name: &str) -> Option<Part<'a>> {
+    pub(crate) fn below(self, name: &str) -> Option<SourceSection<'a>> {
         let entry = self.body.take(name)?;
-        entry.body().map(|body| Part { at: entry.at, body, ..self })
+        entry.body().map(|body| SourceSection { at: entry.at, body, ..self })
     }
 
     /// Each block of this name, or each map of the list that stands there.
-    pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = Part<'a>> {
+    pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
         self.body.all(name).flat_map(move |entry| {
-            let items: Vec<(At, &Body)> = match &entry.value {
+            let items: Vec<(Position, &Body)> = match &entry.value {
                 Value::Map(body) => vec![(entry.at, body)],
                 Value::List(items) => items.iter().filter_map(|item| Some((item.at, item.value.body()?))).collect(),
                 _ => Vec::new(),
             };
-            items.into_iter().map(move |(at, body)| Part { at, body, ..self })
+            items.into_iter().map(move |(at, body)| SourceSection { at, body, ..self })
         })
     }
 }
 
-impl Entry {
+impl Setting {
     pub(crate) fn body(&self) -> Option<&Body> {
         self.value.body()
     }
@@ -50,7 +50,7 @@ impl Entry {
 
 /// What a part exports that may hold a secret.
 #[derive(Clone, Debug)]
-pub(crate) enum Kept {
+pub(crate) enum ExportedSecret {
     /// `local.file`: its path.
     File(Text),
     /// What else: how a person would name it.
@@ -59,13 +59,13 @@ pub(crate) enum Kept {
 
 /// What is being written.
 #[derive(Default)]
-pub(crate) struct Desk {
+pub(crate) struct Conversion {
     pub(crate) report: Report,
     pub(crate) out: Map,
     /// By the part that exports them.
-    pub(crate) kept: BTreeMap<String, Kept>,
+    pub(crate) kept: BTreeMap<String, ExportedSecret>,
     /// Files that were given out, and for which place of the old file.
-    files: BTreeMap<String, At>,
+    files: BTreeMap<String, Position>,
     /// Names of stages that are taken.
     stages: BTreeSet<String>,
     /// Signals of which a stage keeps a share.
@@ -74,9 +74,9 @@ pub(crate) struct Desk {
     chart: Option<&'static str>,
 }
 
-impl Desk {
-    pub(crate) fn in_chart(secret: &'static str) -> Desk {
-        Desk { chart: Some(secret), ..Desk::default() }
+impl Conversion {
+    pub(crate) fn in_chart(secret: &'static str) -> Conversion {
+        Conversion { chart: Some(secret), ..Conversion::default() }
     }
 
     pub(crate) fn is_in_chart(&self) -> bool {
@@ -102,26 +102,32 @@ impl Desk {
         name
     }
 
-    pub(crate) fn lost(&mut self, part: Part<'_>, at: At, what: impl Into<String>, cure: impl Into<String>) {
-        self.report.add(Fate::Lost, at, part.id, what, cure);
+    pub(crate) fn lost(
+        &mut self,
+        part: SourceSection<'_>,
+        at: Position,
+        what: impl Into<String>,
+        fix: impl Into<String>,
+    ) {
+        self.report.add(ItemStatus::Lost, at, part.id, what, fix);
     }
 
-    pub(crate) fn changed(&mut self, part: Part<'_>, what: impl Into<String>, cure: impl Into<String>) {
-        self.report.add(Fate::Changed, part.at, part.id, what, cure);
+    pub(crate) fn changed(&mut self, part: SourceSection<'_>, what: impl Into<String>, fix: impl Into<String>) {
+        self.report.add(ItemStatus::Changed, part.at, part.id, what, fix);
     }
 
     /// `became`: a path of our configuration.
-    pub(crate) fn kept(&mut self, part: Part<'_>, became: &str) {
-        self.report.add(Fate::Kept, part.at, part.id, format!("is `{became}`"), "");
+    pub(crate) fn kept(&mut self, part: SourceSection<'_>, became: &str) {
+        self.report.add(ItemStatus::Kept, part.at, part.id, format!("is `{became}`"), "");
     }
 
     /// A part whose work is done without being asked for.
-    pub(crate) fn needless(&mut self, part: Part<'_>, why: &str) {
-        self.report.add(Fate::Kept, part.at, part.id, why, "");
+    pub(crate) fn not_needed(&mut self, part: SourceSection<'_>, why: &str) {
+        self.report.add(ItemStatus::Kept, part.at, part.id, why, "");
     }
 
     /// A value that is there and cannot be read.
-    fn unread(&mut self, part: Part<'_>, entry: &Entry) {
+    fn unreadable(&mut self, part: SourceSection<'_>, entry: &Setting) {
         let why = match &entry.value {
             Value::Opaque(why) => format!("comes from {why}, which is computed when Alloy runs"),
             Value::Reference(path) => format!("is taken from `{}`", path.join(".")),
@@ -130,17 +136,17 @@ impl Desk {
         self.lost(part, entry.at, format!("`{}` {why}", entry.name), "write the value into gateway.yaml by hand");
     }
 
-    pub(crate) fn text(&mut self, part: Part<'_>, name: &str) -> Option<Text> {
+    pub(crate) fn text(&mut self, part: SourceSection<'_>, name: &str) -> Option<Text> {
         part.body.take(name).and_then(|entry| self.read(part, entry))
     }
 
     /// The text of an entry that is at hand.
-    pub(crate) fn read(&mut self, part: Part<'_>, entry: &Entry) -> Option<Text> {
-        entry.tick();
+    pub(crate) fn read(&mut self, part: SourceSection<'_>, entry: &Setting) -> Option<Text> {
+        entry.mark_used();
         let text = as_text(&entry.value);
         if text.as_ref().is_none_or(|text| text.plain().is_none() && !can_stand_plain(text)) {
             if entry.value != Value::Null {
-                self.unread(part, entry);
+                self.unreadable(part, entry);
             }
             return None;
         }
@@ -148,7 +154,7 @@ impl Desk {
     }
 
     /// A text without variables.
-    pub(crate) fn plain(&mut self, part: Part<'_>, name: &str) -> Option<String> {
+    pub(crate) fn plain(&mut self, part: SourceSection<'_>, name: &str) -> Option<String> {
         let text = self.text(part, name)?;
         if text.plain().is_none() {
             let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
@@ -157,34 +163,41 @@ impl Desk {
         text.plain().map(str::to_owned)
     }
 
-    pub(crate) fn put_text(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_text(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         if let Some(text) = self.text(part, name).filter(|text| !text.is_empty()) {
             out.put(ours, Yaml::Text(text));
         }
     }
 
-    pub(crate) fn put_flag(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
-        out.put_some(ours, self.flag(part, name).map(Yaml::word));
+    pub(crate) fn put_flag(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
+        out.put_if_set(ours, self.flag(part, name).map(Yaml::word));
     }
 
-    pub(crate) fn flag(&mut self, part: Part<'_>, name: &str) -> Option<bool> {
+    pub(crate) fn flag(&mut self, part: SourceSection<'_>, name: &str) -> Option<bool> {
         let entry = part.body.take(name)?;
         let flag = as_text(&entry.value).and_then(|text| crate::yaml_input::flag(text.plain()?));
         if flag.is_none() {
-            self.unread(part, entry);
+            self.unreadable(part, entry);
         }
         flag
     }
 
-    pub(crate) fn put_duration(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_duration(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         self.put_unit(part, name, out, ours, unit::duration);
     }
 
-    pub(crate) fn put_size(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_size(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         self.put_unit(part, name, out, ours, unit::size);
     }
 
-    fn put_unit(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str, read: fn(&str) -> Option<String>) {
+    fn put_unit(
+        &mut self,
+        part: SourceSection<'_>,
+        name: &str,
+        out: &mut Map,
+        ours: &str,
+        read: fn(&str) -> Option<String>,
+    ) {
         let Some(text) = self.text(part, name) else { return };
         match text.plain().map(read) {
             None => out.put(ours, Yaml::Text(text)),
@@ -197,7 +210,7 @@ impl Desk {
     }
 
     /// A whole number; 0 stands for "no limit" on both sides.
-    pub(crate) fn put_number(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_number(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let Some(text) = self.text(part, name) else { return };
         match text.plain().map(str::parse::<u64>) {
             Some(Ok(number)) => out.put(ours, Yaml::word(number)),
@@ -209,25 +222,25 @@ impl Desk {
         }
     }
 
-    pub(crate) fn texts(&mut self, part: Part<'_>, name: &str) -> Vec<Text> {
+    pub(crate) fn texts(&mut self, part: SourceSection<'_>, name: &str) -> Vec<Text> {
         let Some(entry) = part.body.take(name) else { return Vec::new() };
         let items = match &entry.value {
             Value::List(items) => items.iter().map(|item| as_text(&item.value)).collect::<Option<Vec<_>>>(),
             value => as_text(value).map(|text| vec![text]),
         };
         items.unwrap_or_else(|| {
-            self.unread(part, entry);
+            self.unreadable(part, entry);
             Vec::new()
         })
     }
 
     /// A map of names to texts. A value that may be a secret is left out.
-    pub(crate) fn put_labels(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_labels(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let Some(entry) = part.body.take(name) else { return };
-        let Some(body) = entry.body() else { return self.unread(part, entry) };
+        let Some(body) = entry.body() else { return self.unreadable(part, entry) };
         for label in &body.0 {
-            if crate::value::secretish(&label.name) {
-                label.tick();
+            if crate::value::looks_secret(&label.name) {
+                label.mark_used();
                 self.lost(
                     part,
                     label.at,
@@ -242,15 +255,15 @@ impl Desk {
     }
 
     /// A secret `name`, or the path in `NAME_file`, becomes `ours` from a variable, or `OURS_file`.
-    pub(crate) fn put_secret(&mut self, part: Part<'_>, name: &str, out: &mut Map, ours: &str) {
+    pub(crate) fn put_secret(&mut self, part: SourceSection<'_>, name: &str, out: &mut Map, ours: &str) {
         let file = format!("{ours}_file");
         if let Some(path) = self.text(part, &format!("{name}_file")).filter(|path| !path.is_empty()) {
             out.put(&file, Yaml::Text(path));
         }
         let Some(entry) = part.body.take(name).filter(|entry| entry.value != Value::Null) else { return };
         match self.hidden(part, entry) {
-            Hidden::Variable(text) => out.put(ours, Yaml::Text(text)),
-            Hidden::File(path) => out.put(&file, Yaml::Text(path)),
+            SecretLocation::Variable(text) => out.put(ours, Yaml::Text(text)),
+            SecretLocation::File(path) => out.put(&file, Yaml::Text(path)),
         }
     }
 
@@ -262,28 +275,28 @@ impl Desk {
     }
 
     /// The file with the key by which values are hashed; one for all stages.
-    pub(crate) fn hash_key(&mut self, part: Part<'_>) -> String {
+    pub(crate) fn hash_key(&mut self, part: SourceSection<'_>) -> String {
         let path = self.secret_path("process-key");
         if self.files.insert("process-key".to_owned(), part.at).is_none() {
-            let cure = "write one secret there, the same on every gateway: `openssl rand -hex 32`";
-            self.report.add(Fate::Secret, part.at, part.id, format!("`{path}`"), cure);
+            let fix = "write one secret there, the same on every gateway: `openssl rand -hex 32`";
+            self.report.add(ItemStatus::Secret, part.at, part.id, format!("`{path}`"), fix);
         }
         path
     }
 
     /// Where a secret is to be found from now on.
-    pub(crate) fn hidden(&mut self, part: Part<'_>, entry: &Entry) -> Hidden {
+    pub(crate) fn hidden(&mut self, part: SourceSection<'_>, entry: &Setting) -> SecretLocation {
         let from_environment = |text: &Text| {
             !text.0.is_empty() && text.0.iter().all(|piece| matches!(piece, Piece::Variable { default: None, .. }))
         };
         let mut source = format!("write the value of `{}` there", entry.name);
         match &entry.value {
-            Value::Text(text) if from_environment(text) => return Hidden::Variable(text.clone()),
+            Value::Text(text) if from_environment(text) => return SecretLocation::Variable(text.clone()),
             Value::Reference(path) => {
                 let owner = (1..path.len()).rev().find_map(|end| self.kept.get(&path[..end].join(".")));
                 match owner {
-                    Some(Kept::File(path)) => return Hidden::File(path.clone()),
-                    Some(Kept::Elsewhere(where_from)) => {
+                    Some(ExportedSecret::File(path)) => return SecretLocation::File(path.clone()),
+                    Some(ExportedSecret::Elsewhere(where_from)) => {
                         source = format!("write there what is in {where_from}, or mount it")
                     }
                     None => source = format!("write there what `{}` held", path.join(".")),
@@ -296,24 +309,26 @@ impl Desk {
         let mut names = std::iter::once(stem.clone()).chain(numbers.map(|n| format!("{stem}-{n}")));
         let name = names.find(|name| *self.files.entry(name.clone()).or_insert(entry.at) == entry.at).unwrap_or(stem);
         let path = self.secret_path(&name);
-        self.report.add(Fate::Secret, entry.at, part.id, format!("`{path}`"), source);
-        Hidden::File(Text::from(path))
+        self.report.add(ItemStatus::Secret, entry.at, part.id, format!("`{path}`"), source);
+        SecretLocation::File(Text::from(path))
     }
 
     /// A file that the operator has to write, for a secret that cannot be carried over.
-    pub(crate) fn new_secret(&mut self, part: Part<'_>, name: &str) -> Yaml {
-        let entry = Entry::new(name.to_owned(), String::new(), part.at, Value::Null);
-        let (Hidden::File(path) | Hidden::Variable(path)) = self.hidden(part, &entry);
+    pub(crate) fn new_secret(&mut self, part: SourceSection<'_>, name: &str) -> Yaml {
+        let entry = Setting::new(name.to_owned(), String::new(), part.at, Value::Null);
+        let (SecretLocation::File(path) | SecretLocation::Variable(path)) = self.hidden(part, &entry);
         Yaml::Text(path)
     }
 
     /// Everything that nobody asked for is a loss, but what is in `moot` (name, why it needs no counterpart).
-    pub(crate) fn finish(&mut self, part: Part<'_>, moot: &[(&str, &str)]) {
+    pub(crate) fn finish(&mut self, part: SourceSection<'_>, moot: &[(&str, &str)]) {
         let is_below =
             |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
-        for (path, at) in part.body.leftovers() {
+        for (path, at) in part.body.unused_settings() {
             match moot.iter().find(|(name, _)| is_below(&path, name)) {
-                Some((_, why)) => self.report.add(Fate::Needless, part.at, part.id, format!("`{path}` {why}"), ""),
+                Some((_, why)) => {
+                    self.report.add(ItemStatus::NotNeeded, part.at, part.id, format!("`{path}` {why}"), "")
+                }
                 None => self.lost(part, at, format!("`{path}` has no counterpart"), ""),
             }
         }
@@ -322,7 +337,7 @@ impl Desk {
 }
 
 /// Where a secret lies after the move.
-pub(crate) enum Hidden {
+pub(crate) enum SecretLocation {
     Variable(Text),
     File(Text),
 }

@@ -1,6 +1,6 @@
 //! Sections that follow from the others, and what sending from a log on the disk makes needless.
 
-use crate::conversion::Desk;
+use crate::conversion::Conversion;
 use crate::value::{Piece, Text};
 use crate::yaml_output::{Map, Yaml};
 
@@ -32,28 +32,31 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
 ];
 
 /// Adds what the carried-over sections need beside them, and puts all in the usual order.
-pub(crate) fn sections(desk: &mut Desk) {
-    let has = |desk: &Desk, section: &str, keys: &[&str]| match desk.out.get(section) {
+pub(crate) fn sections(conversion: &mut Conversion) {
+    let has = |conversion: &Conversion, section: &str, keys: &[&str]| match conversion.out.get(section) {
         Some(Yaml::Map(map)) => keys.iter().any(|key| map.has(key)),
         _ => false,
     };
-    let of_node = has(desk, "logs", &["pods", "files"]) || has(desk, "profiles", &["cpu"]);
-    let of_cluster = has(desk, "scrape", &["servicemonitors", "annotated_pods"]) || has(desk, "profiles", &["pull"]);
-    if of_node && !desk.is_in_chart() {
-        desk.out.put("probe", Map::default());
-        desk.out.note("probe", "the privileged process beside the gateway: it reads the logs and stacks of this node");
+    let of_node = has(conversion, "logs", &["pods", "files"]) || has(conversion, "profiles", &["cpu"]);
+    let of_cluster =
+        has(conversion, "scrape", &["servicemonitors", "annotated_pods"]) || has(conversion, "profiles", &["pull"]);
+    if of_node && !conversion.is_in_chart() {
+        conversion.out.put("probe", Map::default());
+        conversion
+            .out
+            .note("probe", "the privileged process beside the gateway: it reads the logs and stacks of this node");
     }
-    if has(desk, "logs", &["pods"]) || has(desk, "profiles", &["cpu"]) || of_cluster {
-        let is_in_chart = desk.is_in_chart();
-        let kubernetes = desk.out.at(&["kubernetes"]);
+    if has(conversion, "logs", &["pods"]) || has(conversion, "profiles", &["cpu"]) || of_cluster {
+        let is_in_chart = conversion.is_in_chart();
+        let kubernetes = conversion.out.at(&["kubernetes"]);
         if of_node && !of_cluster && !is_in_chart {
             let node = Text(vec![Piece::Variable { name: "K8S_NODE_NAME".into(), default: Some(String::new()) }]);
             kubernetes.put("node", Yaml::Text(node));
         }
     }
-    if !desk.out.has("http") && !desk.out.is_empty() && !desk.is_in_chart() {
-        desk.out.at(&["http"]).put("auth", Yaml::word("none"));
-        desk.out.note(
+    if !conversion.out.has("http") && !conversion.out.is_empty() && !conversion.is_in_chart() {
+        conversion.out.at(&["http"]).put("auth", Yaml::word("none"));
+        conversion.out.note(
             "http",
             "as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token",
         );
@@ -74,5 +77,5 @@ pub(crate) fn sections(desk: &mut Desk) {
         "cluster",
         "local_view",
     ];
-    desk.out.order(&ORDER);
+    conversion.out.order(&ORDER);
 }

@@ -33,7 +33,7 @@ pub use yaml_input::{NO_BREAK_SPACE, no_break_space};
 
 /// Whose files these are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum SourceFormat {
     /// Grafana Alloy; several files are one configuration, as in its folder. Values of its chart and the other kinds are recognised.
     Alloy,
     /// Values of Grafana's chart `alloy`; the result are values of ours.
@@ -59,12 +59,12 @@ pub struct Converted {
 pub const INPUT_BYTES_MAX: usize = 4 << 20;
 
 /// Errors: texts that are not what `from` says, each with its line.
-pub fn convert(from: Whose, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     convert_in(Path::new(""), from, inputs)
 }
 
 /// The same for files whose names count from `folder`.
-pub fn convert_in(folder: &Path, from: Whose, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
+pub fn convert_in(folder: &Path, from: SourceFormat, mut inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     if inputs.iter().map(|input| input.text.len()).sum::<usize>() > INPUT_BYTES_MAX {
         let mib = INPUT_BYTES_MAX >> 20;
         return Err(Unreadable(format!(
@@ -72,38 +72,54 @@ pub fn convert_in(folder: &Path, from: Whose, mut inputs: Vec<Input>) -> Result<
         )));
     }
     let names = inputs.iter().map(|input| input.name.as_str()).collect::<Vec<_>>().join(", ");
-    let first =
-        inputs.first().and_then(|input| yaml_input::parse(&input.text, 0, yaml_input::bare).ok()).unwrap_or_default();
-    if let Some(mistake) = wrapped::mistake(&first) {
-        return Err(Unreadable(Files::new(inputs).show(&mistake)));
+    for input in inputs.iter_mut().filter(|input| !input.text.contains('\n')) {
+        // With carriage returns alone, a comment in the first line would hide the whole file.
+        input.text = input.text.replace('\r', "\n");
     }
-    let from = if from == Whose::Alloy { kind_of(&inputs, &first) } else { from };
-    if from == Whose::AlloyChart {
-        chart::unfold(&mut inputs);
+    let first = match first_as_yaml(&inputs, from) {
+        Ok(first) => first,
+        Err(mistake) => return Err(Unreadable(Files::new(inputs).show(&mistake))),
+    };
+    let from = if from == SourceFormat::Alloy { kind_of(&inputs, &first) } else { from };
+    if from == SourceFormat::AlloyChart {
+        chart::extract_config(&mut inputs);
     }
     let files = Files::new(inputs);
     let result = match from {
-        Whose::Alloy => alloy::convert(&files, 0, conversion::Desk::default()),
-        Whose::AlloyChart => chart::convert(&files),
-        Whose::Prometheus => prometheus::convert(&files, folder),
-        Whose::Promtail => promtail::convert(&files),
-        Whose::Otelcol => otelcol::convert(&files),
+        SourceFormat::Alloy => alloy::convert(&files, 0, conversion::Conversion::default()),
+        SourceFormat::AlloyChart => chart::convert(&files),
+        SourceFormat::Prometheus => prometheus::convert(&files, folder),
+        SourceFormat::Promtail => promtail::convert(&files),
+        SourceFormat::Otelcol => otelcol::convert(&files),
     };
-    let desk = result.map_err(|mistakes| Unreadable(mistakes.iter().map(|mistake| files.show(mistake)).collect()))?;
+    let conversion =
+        result.map_err(|mistakes| Unreadable(mistakes.iter().map(|mistake| files.show(mistake)).collect()))?;
     let mut yaml = format!("# Converted from {}\n", names.replace(char::is_control, " "));
-    desk.out.write(0, &mut yaml);
+    conversion.out.write(0, &mut yaml);
     let title = format!("What became of {names}");
-    Ok(Converted { yaml, report: desk.report.markdown(&files, &title), losses: desk.report.losses(&files) })
+    Ok(Converted { yaml, report: conversion.report.markdown(&files, &title), losses: conversion.report.losses(&files) })
+}
+
+/// Empty if it is no YAML. Errors: it only contains a configuration, or it is broken YAML that would be read as Alloy's syntax.
+fn first_as_yaml(inputs: &[Input], from: SourceFormat) -> Result<value::Body, source::SyntaxError> {
+    let Some(Input { name, text }) = inputs.first() else { return Ok(Default::default()) };
+    let seems_yaml =
+        (name.ends_with(".yaml") || name.ends_with(".yml")) && text.lines().any(|line| line.ends_with(':'));
+    match yaml_input::parse(text, 0, yaml_input::bare) {
+        Ok(body) => wrapped::mistake(&body).map_or(Ok(body), Err),
+        Err(mistake) if from == SourceFormat::Alloy && seems_yaml => Err(mistake),
+        Err(_) => Ok(Default::default()),
+    }
 }
 
 /// The kind of files for which none was named, by the keys of the first.
-fn kind_of(inputs: &[Input], first: &value::Body) -> Whose {
+fn kind_of(inputs: &[Input], first: &value::Body) -> SourceFormat {
     let has = |keys: &[&str]| keys.iter().any(|key| first.peek(key).is_some());
     match () {
-        () if chart::is_values(inputs) => Whose::AlloyChart,
-        () if has(&["receivers", "exporters"]) => Whose::Otelcol,
-        () if has(&["clients", "client", "positions"]) => Whose::Promtail,
-        () if has(&["scrape_configs", "remote_write"]) => Whose::Prometheus,
-        () => Whose::Alloy,
+        () if chart::is_values(inputs) => SourceFormat::AlloyChart,
+        () if has(&["receivers", "exporters"]) => SourceFormat::Otelcol,
+        () if has(&["clients", "client", "positions"]) => SourceFormat::Promtail,
+        () if has(&["scrape_configs", "remote_write"]) => SourceFormat::Prometheus,
+        () => SourceFormat::Alloy,
     }
 }

@@ -1,9 +1,9 @@
 //! Logs that this machine's files and journal hold, as Alloy and Promtail name them.
 
-use crate::conversion::{Desk, Part, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
 use crate::pods::{Purpose, pick};
 use crate::relabel::Rule;
-use crate::value::{Entry, Text, Value};
+use crate::value::{Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
 /// Where containers write their logs, in the folder's old name and its new one.
@@ -18,37 +18,53 @@ pub(crate) enum Found {
 }
 
 /// Files that a target names: `__path__`, and their labels. `stem` names the set where nothing better does.
-pub(crate) fn files(desk: &mut Desk, part: Part<'_>, target: Part<'_>, rules: &[Part<'_>], stem: &str) -> Found {
-    let pattern = desk.plain(target, "__path__");
+pub(crate) fn files(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    target: SourceSection<'_>,
+    rules: &[SourceSection<'_>],
+    stem: &str,
+) -> Found {
+    let pattern = conversion.plain(target, "__path__");
     let mut labels = Map::default();
     for label in target.body.0.iter().filter(|label| !label.name.starts_with("__")) {
-        if let Some(text) = desk.read(target, label) {
+        if let Some(text) = conversion.read(target, label) {
             labels.put(&label.name, Yaml::Text(text));
         }
     }
     if let Some(exclude) = target.body.peek("__path_exclude__") {
-        let cure = "narrow the probe's pattern, or drop by `filename` in `process`";
-        desk.lost(part, exclude.at, "the files of `__path_exclude__` are read too", cure);
+        let fix = "narrow the probe's pattern, or drop by `filename` in `process`";
+        conversion.lost(part, exclude.at, "the files of `__path_exclude__` are read too", fix);
     }
     if let Some(tenant) = target.body.peek("__tenant_id__") {
-        desk.lost(part, tenant.at, "its lines go to the tenant of the destination", "run one gateway for each tenant");
+        conversion.lost(
+            part,
+            tenant.at,
+            "its lines go to the tenant of the destination",
+            "run one gateway for each tenant",
+        );
     }
     target.body.tick_all();
     let Some(pattern) = pattern else {
-        desk.lost(part, target.at, "a target has no `__path__`", "name its files below `logs.files`");
+        conversion.lost(part, target.at, "a target has no `__path__`", "name its files below `logs.files`");
         return Found::Nothing;
     };
     for rule in rules {
         rule.body.tick_all();
-        desk.lost(*rule, rule.at, "labels of files are not changed by rules", "write the labels below `logs.files`");
+        conversion.lost(
+            *rule,
+            rule.at,
+            "labels of files are not changed by rules",
+            "write the labels below `logs.files`",
+        );
     }
     if let Some(below) = POD_LOGS.iter().find_map(|folder| pattern.strip_prefix(folder)) {
         if below.replace("log", "").contains(|c| !"*/._".contains(c)) {
             let what = format!("`{pattern}` names some containers, and the logs of all are read");
-            desk.lost(part, target.at, what, "drop the others by `namespace`, `pod` or `container` in `process`");
+            conversion.lost(part, target.at, what, "drop the others by `namespace`, `pod` or `container` in `process`");
         }
         for (name, _) in labels.entries() {
-            desk.lost(
+            conversion.lost(
                 part,
                 target.at,
                 format!("the label `{name}` is not set on logs of pods"),
@@ -61,57 +77,63 @@ pub(crate) fn files(desk: &mut Desk, part: Part<'_>, target: Part<'_>, rules: &[
         Some(Yaml::Text(job)) => job.plain().map(slug),
         _ => None,
     };
-    let set = desk.out.at(&["logs", "files"]).free(&job.unwrap_or_else(|| stem.to_owned()));
+    let set = conversion.out.at(&["logs", "files"]).free(&job.unwrap_or_else(|| stem.to_owned()));
     if pattern.contains("**") || pattern.contains('{') {
-        let cure = "give the probe one pattern a folder; it knows `*`, `?` and `[a-z]`";
-        desk.lost(part, target.at, format!("the pattern `{pattern}` is not understood by the probe"), cure);
+        let fix = "give the probe one pattern a folder; it knows `*`, `?` and `[a-z]`";
+        conversion.lost(part, target.at, format!("the pattern `{pattern}` is not understood by the probe"), fix);
     } else {
-        let cure = format!("start the probe with `--files '{set}={pattern}'`");
-        desk.report.add(
-            crate::report::Fate::Changed,
+        let fix = format!("start the probe with `--files '{set}={pattern}'`");
+        conversion.report.add(
+            crate::report::ItemStatus::Changed,
             target.at,
             part.id,
             format!("`{pattern}` is read by the probe"),
-            cure,
+            fix,
         );
     }
-    let encoding = desk.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
-    let all = desk.out.at(&["logs", "files"]);
-    all.at(&[&set]).put_some("encoding", encoding.map(Yaml::Text));
+    let encoding =
+        conversion.text(part, "encoding").filter(|name| !matches!(name.plain(), Some("" | "nop" | "utf-8-raw")));
+    let all = conversion.out.at(&["logs", "files"]);
+    all.at(&[&set]).put_if_set("encoding", encoding.map(Yaml::Text));
     if !labels.is_empty() {
         all.at(&[&set]).put("labels", labels);
     }
     all.note(&set, part.id);
-    desk.kept(part, &format!("logs.files.{set}"));
+    conversion.kept(part, &format!("logs.files.{set}"));
     Found::Files(set)
 }
 
 /// Logs of pods, which the probe finds by itself.
-pub(crate) fn pods(desk: &mut Desk, part: Part<'_>) {
-    desk.out.at(&["logs", "pods"]);
-    desk.out.at(&["logs"]).note("pods", part.id);
-    desk.kept(part, "logs.pods");
+pub(crate) fn pods(conversion: &mut Conversion, part: SourceSection<'_>) {
+    conversion.out.at(&["logs", "pods"]);
+    conversion.out.at(&["logs"]).note("pods", part.id);
+    conversion.kept(part, "logs.pods");
 }
 
 /// The same, where rules say which pods and labels.
-pub(crate) fn picked_pods(desk: &mut Desk, part: Part<'_>, found: Part<'_>, rules: &[Part<'_>]) {
-    pick(desk, found, rules, Purpose::Logs);
-    pods(desk, part);
+pub(crate) fn picked_pods(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    found: SourceSection<'_>,
+    rules: &[SourceSection<'_>],
+) {
+    pick(conversion, found, rules, Purpose::Logs);
+    pods(conversion, part);
 }
 
 /// Labels of journal entries that are set anyway, and the fields they come from.
 const JOURNAL: [(&str, &str); 3] =
     [("unit", "__journal__systemd_unit"), ("hostname", "__journal__hostname"), ("level", "__journal_priority_keyword")];
 
-pub(crate) fn journal(desk: &mut Desk, part: Part<'_>, rules: &[Part<'_>]) {
+pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rules: &[SourceSection<'_>]) {
     let mut out = Map::default();
-    desk.put_text(part, "path", &mut out, "directory");
-    if let Some(matches) = desk.plain(part, "matches").filter(|matches| !matches.is_empty()) {
+    conversion.put_text(part, "path", &mut out, "directory");
+    if let Some(matches) = conversion.plain(part, "matches").filter(|matches| !matches.is_empty()) {
         let units: Option<Vec<&str>> =
             matches.split_whitespace().map(|one| one.strip_prefix("_SYSTEMD_UNIT=")).collect();
         match units {
             Some(units) => out.put("units", Yaml::List(units.into_iter().map(Yaml::text).collect())),
-            None => desk.lost(
+            None => conversion.lost(
                 part,
                 part.at,
                 "`matches` selects by more than the unit",
@@ -119,26 +141,26 @@ pub(crate) fn journal(desk: &mut Desk, part: Part<'_>, rules: &[Part<'_>]) {
             ),
         }
     }
-    let cure = "its lines have `job=\"systemd-journal\"`, `unit`, `hostname` and `level`";
+    let fix = "its lines have `job=\"systemd-journal\"`, `unit`, `hostname` and `level`";
     for rule in rules {
         rule.body.tick_all();
         let known = |rule: Rule| JOURNAL.iter().any(|(to, from)| rule.target == *to && rule.copies(&[from]));
         if !Rule::read(rule.body).is_some_and(known) {
-            desk.lost(*rule, rule.at, "a label of the journal is not set", cure);
+            conversion.lost(*rule, rule.at, "a label of the journal is not set", fix);
         }
     }
     if let Some(labels) = part.below("labels") {
         for label in &labels.body.0 {
-            label.tick();
+            label.mark_used();
             if label.name != "job" || label.value != Value::Text(Text::from("systemd-journal")) {
-                desk.lost(part, label.at, format!("the label `{}` is not set", label.name), cure);
+                conversion.lost(part, label.at, format!("the label `{}` is not set", label.name), fix);
             }
         }
     }
     let moot = [("max_age", "is not needed: the first start begins with the newest 1,000 entries")];
     for name in ["format_as_json", "json"] {
-        if desk.flag(part, name) == Some(true) {
-            desk.lost(
+        if conversion.flag(part, name) == Some(true) {
+            conversion.lost(
                 part,
                 part.at,
                 format!("`{name}`: the line is the message alone"),
@@ -146,16 +168,16 @@ pub(crate) fn journal(desk: &mut Desk, part: Part<'_>, rules: &[Part<'_>]) {
             );
         }
     }
-    desk.finish(part, &moot);
-    put_journal(desk, part, out);
+    conversion.finish(part, &moot);
+    put_journal(conversion, part, out);
 }
 
 /// `logs.journal` exists once: a second source adds its units. True: this is the first.
-pub(crate) fn put_journal(desk: &mut Desk, part: Part<'_>, mut out: Map) -> bool {
-    let before = desk.out.at(&["logs"]).get("journal").cloned();
+pub(crate) fn put_journal(conversion: &mut Conversion, part: SourceSection<'_>, mut out: Map) -> bool {
+    let before = conversion.out.at(&["logs"]).get("journal").cloned();
     if let Some(Yaml::Map(before)) = &before {
         if before.get("directory") != out.get("directory") {
-            desk.lost(
+            conversion.lost(
                 part,
                 part.at,
                 "one journal is read, and an earlier source names another",
@@ -171,20 +193,29 @@ pub(crate) fn put_journal(desk: &mut Desk, part: Part<'_>, mut out: Map) -> bool
             out.put("units", Yaml::List([first.clone(), more].concat()));
         }
     }
-    let logs = desk.out.at(&["logs"]);
+    let logs = conversion.out.at(&["logs"]);
     logs.put("journal", out);
     logs.note("journal", part.id);
-    desk.kept(part, "logs.journal");
+    conversion.kept(part, "logs.journal");
     before.is_none()
 }
 
 /// Reports the stages among these that unwrap a container's records, which is done for logs of pods only.
-pub(crate) fn not_unwrapped<'a>(desk: &mut Desk, part: Part<'_>, stages: impl IntoIterator<Item = &'a Entry>) {
+pub(crate) fn not_unwrapped<'a>(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    stages: impl IntoIterator<Item = &'a Setting>,
+) {
     for entry in stages {
         let kind @ ("cri" | "docker") = entry.name.trim_start_matches("stage.") else { continue };
         let what =
             format!("the stage `{kind}`: lines of plain files arrive as they are written, with the time of reading");
-        desk.lost(part, entry.at, what, "let the containers log to the journal, or unwrap when you query: `| json`");
+        conversion.lost(
+            part,
+            entry.at,
+            what,
+            "let the containers log to the journal, or unwrap when you query: `| json`",
+        );
     }
 }
 
@@ -222,24 +253,29 @@ const OWN: [&str; 14] = [
 ];
 
 /// `external_labels` of a Loki destination, but those that would hide what the streams say themselves.
-pub(crate) fn external_labels(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let Some(labels) = part.below("external_labels") else {
-        return desk.put_labels(part, "external_labels", out, "external_labels");
+        return conversion.put_labels(part, "external_labels", out, "external_labels");
     };
     for label in labels.body.0.iter().filter(|label| OWN.contains(&label.name.as_str())) {
-        let cure = "give it another name; here an external label replaces one that a stream has";
-        desk.lost(part, label.at, format!("the external label `{}` was for streams without one", label.name), cure);
+        let fix = "give it another name; here an external label replaces one that a stream has";
+        conversion.lost(
+            part,
+            label.at,
+            format!("the external label `{}` was for streams without one", label.name),
+            fix,
+        );
     }
     let others = labels.body.0.iter().filter(|label| !OWN.contains(&label.name.as_str())).cloned().collect();
-    let others = crate::value::Entry::new(
+    let others = crate::value::Setting::new(
         "external_labels".into(),
         String::new(),
         labels.at,
         Value::Map(crate::value::Body(others)),
     );
     labels.body.tick_all();
-    desk.put_labels(
-        Part { body: &crate::value::Body(vec![others]), ..part },
+    conversion.put_labels(
+        SourceSection { body: &crate::value::Body(vec![others]), ..part },
         "external_labels",
         out,
         "external_labels",

@@ -3,11 +3,11 @@
 //! Its pipelines name who takes part: a receiver or exporter that none of them names does nothing, and is left out. Pipelines of one signal that end at different
 //! exporters become one, which is said.
 
-use crate::conversion::{Desk, Part, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
 use crate::process::{Action, otel, put};
-use crate::report::Fate;
-use crate::source::{At, Files, Mistake};
+use crate::report::ItemStatus;
+use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, log_sources, otlp, prometheus, yaml_input};
@@ -18,18 +18,18 @@ const SIGNALS: [&str; 3] = ["logs", "traces", "metrics"];
 /// Exporters that send nothing.
 const LOCAL: [&str; 3] = ["debug", "logging", "nop"];
 
-pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
-    let mut desk = Desk::default();
+pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
+    let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
         let body = yaml_input::parse(&input.text, at, yaml_input::of_otelcol).map_err(|mistake| vec![mistake])?;
-        whole(&mut desk, Part { id: "collector", at: At { file: at, byte: 0 }, body: &body });
+        whole(&mut conversion, SourceSection { id: "collector", at: Position { file: at, byte: 0 }, body: &body });
     }
-    crate::derived_sections::sections(&mut desk);
-    Ok(desk)
+    crate::derived_sections::sections(&mut conversion);
+    Ok(conversion)
 }
 
 /// For each signal its pipelines: name, place, exporters.
-type Ends = BTreeMap<String, Vec<(String, At, BTreeSet<String>)>>;
+type Ends = BTreeMap<String, Vec<(String, Position, BTreeSet<String>)>>;
 
 /// For each signal the processors that become stages, in the order of each pipeline.
 type Orders = BTreeMap<String, BTreeSet<Vec<String>>>;
@@ -37,7 +37,7 @@ type Orders = BTreeMap<String, BTreeSet<Vec<String>>>;
 /// Who takes part, and in which signals.
 type Used = BTreeMap<String, BTreeSet<String>>;
 
-fn whole(desk: &mut Desk, part: Part<'_>) {
+fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     let mut used: [Used; 3] = Default::default();
     let (mut ends, mut orders) = (Ends::new(), Orders::new());
     let service = part.below("service");
@@ -47,7 +47,7 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
             let Some(inner) = pipelines.below(&pipeline.name) else { continue };
             for (at, list) in ["receivers", "processors", "exporters"].into_iter().enumerate() {
                 let order: Vec<String> =
-                    desk.texts(inner, list).iter().filter_map(Text::plain).map(str::to_owned).collect();
+                    conversion.texts(inner, list).iter().filter_map(Text::plain).map(str::to_owned).collect();
                 if list == "processors" {
                     let stages = order.iter().filter(|name| otel::is_known(kind(name))).cloned().collect();
                     orders.entry(signal.clone()).or_default().insert(stages);
@@ -66,34 +66,38 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
     for (list, used) in ["receivers", "processors", "exporters"].into_iter().zip(&used) {
         let Some(all) = part.below(list) else { continue };
         for entry in &all.body.0 {
-            entry.tick();
+            entry.mark_used();
             let (empty, id) = (Body::default(), format!("{list}.{}", entry.name));
-            let one = Part { id: &id, at: entry.at, body: entry.body().unwrap_or(&empty) };
+            let one = SourceSection { id: &id, at: entry.at, body: entry.body().unwrap_or(&empty) };
             let Some(signals) = used.get(&entry.name) else {
                 one.body.tick_all();
-                desk.report.add(Fate::Idle, entry.at, &id, "no pipeline names it", "");
+                conversion.report.add(ItemStatus::Unconnected, entry.at, &id, "no pipeline names it", "");
                 continue;
             };
             match list {
-                "receivers" => receiver(desk, one, &entry.name, part),
-                "processors" => processor(desk, one, &entry.name),
-                _ => exporter(desk, one, &entry.name, signals, part),
+                "receivers" => receiver(conversion, one, &entry.name, part),
+                "processors" => processor(conversion, one, &entry.name),
+                _ => exporter(conversion, one, &entry.name, signals, part),
             }
         }
     }
     if let Some(all) = part.below("processors") {
-        stages(desk, all, &orders);
+        stages(conversion, all, &orders);
     }
-    strays(desk, part, &ends);
+    strays(conversion, part, &ends);
     for (name, signals) in used[0].iter().filter(|(name, _)| kind(name) == "otlp") {
         let sent = ends.iter().filter(|(_, pipelines)| pipelines.iter().any(|(.., exporters)| !exporters.is_empty()));
         for (signal, pipelines) in sent.filter(|(signal, _)| !signals.contains(*signal)) {
-            otlp::newly_taken(desk, Part { id: &format!("receivers.{name}"), at: pipelines[0].1, ..part }, signal);
+            otlp::newly_taken(
+                conversion,
+                SourceSection { id: &format!("receivers.{name}"), at: pipelines[0].1, ..part },
+                signal,
+            );
         }
     }
     if let Some(connectors) = part.below("connectors") {
         connectors.body.tick_all();
-        desk.lost(
+        conversion.lost(
             part,
             connectors.at,
             "connectors have no counterpart",
@@ -102,7 +106,7 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
     }
     part.below("extensions").iter().for_each(|extensions| extensions.body.tick_all());
     if let Some(service) = service {
-        desk.finish(
+        conversion.finish(
             service,
             &[
                 ("extensions", "is `http` for health, and the credentials of destinations"),
@@ -110,25 +114,25 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
             ],
         );
     }
-    desk.finish(part, &[]);
+    conversion.finish(part, &[]);
 }
 
 /// Processors whose work is done by `process`, where all records of a signal pass the same ones.
-fn stages(desk: &mut Desk, all: Part<'_>, orders: &Orders) {
+fn stages(conversion: &mut Conversion, all: SourceSection<'_>, orders: &Orders) {
     for (signal, orders) in orders {
         let is_same = orders.len() == 1;
         for name in orders.iter().flatten().collect::<Vec<_>>() {
             let Some(one) = all.below(name) else { continue };
             let id = format!("processors.{name}");
-            let one = Part { id: &id, ..one };
+            let one = SourceSection { id: &id, ..one };
             if is_same {
                 let stem = slug(name.split_once('/').map_or(name, |(_, name)| name));
-                otel::processor(desk, one, kind(name), &stem, signal, &Vec::new());
+                otel::processor(conversion, one, kind(name), &stem, signal, &Vec::new());
             } else {
                 one.body.tick_all();
                 let what =
                     format!("only some pipelines of {signal} name it, and here all {signal} pass the same stages");
-                desk.lost(one, one.at, what, "write a stage of `process` with a `where` that tells them apart");
+                conversion.lost(one, one.at, what, "write a stage of `process` with a `where` that tells them apart");
             }
         }
     }
@@ -139,7 +143,7 @@ fn kind(name: &str) -> &str {
     name.split('/').next().unwrap_or_default()
 }
 
-fn strays(desk: &mut Desk, part: Part<'_>, ends: &Ends) {
+fn strays(conversion: &mut Conversion, part: SourceSection<'_>, ends: &Ends) {
     for (signal, pipelines) in ends {
         let all: BTreeSet<&String> = pipelines.iter().flat_map(|(.., names)| names).collect();
         for (name, at, names) in pipelines.iter().filter(|(.., names)| names.len() < all.len()) {
@@ -148,8 +152,8 @@ fn strays(desk: &mut Desk, part: Part<'_>, ends: &Ends) {
                 all.iter().filter(|end| !names.contains(**end)).take(5).map(|end| format!("`{end}`")).collect();
             let what =
                 format!("its {signal} will also go to {}: every destination gets all {signal}", strays.join(", "));
-            desk.lost(
-                Part { id: &id, ..part },
+            conversion.lost(
+                SourceSection { id: &id, ..part },
                 *at,
                 what,
                 "where that must not be, run a second gateway for one of the two",
@@ -158,54 +162,54 @@ fn strays(desk: &mut Desk, part: Part<'_>, ends: &Ends) {
     }
 }
 
-fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
+fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, root: SourceSection<'_>) {
     let find = |auth: &Value| {
         let Value::Text(name) = &auth.body()?.peek("authenticator")?.value else { return None };
         let entry = root.body.below("extensions")?.peek(name.plain()?)?;
-        Some((kind(&entry.name), Part { id: &entry.name, at: entry.at, body: entry.body()? }))
+        Some((kind(&entry.name), SourceSection { id: &entry.name, at: entry.at, body: entry.body()? }))
     };
     match kind(name) {
         "otlp" => match part.below("protocols") {
-            Some(doors) => otlp::receiver(desk, part, doors, "127.0.0.1", &find),
-            None => desk.lost(part, part.at, "it opens no door", "add `grpc` or `http` below `receive.otlp`"),
+            Some(listeners) => otlp::receiver(conversion, part, listeners, "127.0.0.1", &find),
+            None => conversion.lost(part, part.at, "it opens no listener", "add `grpc` or `http` below `receive.otlp`"),
         },
         "prometheus" => {
             let mut common = Map::default();
             common.put("interval", Yaml::word("1m"));
             if let Some(config) = part.below("config") {
                 if let Some(global) = config.below("global") {
-                    desk.put_duration(global, "scrape_interval", &mut common, "interval");
+                    conversion.put_duration(global, "scrape_interval", &mut common, "interval");
                 }
-                prometheus::jobs(desk, config, &common);
+                prometheus::jobs(conversion, config, &common);
             }
         }
         "hostmetrics" => {
             let mut out = Map::default();
-            desk.put_duration(part, "collection_interval", &mut out, "interval");
+            conversion.put_duration(part, "collection_interval", &mut out, "interval");
             part.body.tick_all();
-            crate::scrape_job::section(desk, part, "host", out);
-            desk.changed(
+            crate::scrape_job::section(conversion, part, "host", out);
+            conversion.changed(
                 part,
                 "metrics of the host have node-exporter's names",
                 "change queries for `system_...` accordingly",
             );
         }
         "filelog" => {
-            for pattern in desk.texts(part, "include") {
-                let target = Body(vec![crate::value::Entry::new(
+            for pattern in conversion.texts(part, "include") {
+                let target = Body(vec![crate::value::Setting::new(
                     "__path__".into(),
                     String::new(),
                     part.at,
                     Value::Text(pattern),
                 )]);
-                let target = Part { body: &target, ..part };
-                if matches!(log_sources::files(desk, part, target, &[], &slug(name)), log_sources::Found::Pods) {
-                    log_sources::pods(desk, part);
+                let target = SourceSection { body: &target, ..part };
+                if matches!(log_sources::files(conversion, part, target, &[], &slug(name)), log_sources::Found::Pods) {
+                    log_sources::pods(conversion, part);
                 }
             }
             if let Some(operators) = part.body.take("operators") {
                 part.each("operators").for_each(|inner| inner.body.tick_all());
-                desk.lost(
+                conversion.lost(
                     part,
                     operators.at,
                     "its operators: lines are not changed on their way",
@@ -218,12 +222,12 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
                 ("include_file_name", "is `filename`"),
                 ("storage", "needs no setting"),
             ];
-            desk.finish(part, &moot);
+            conversion.finish(part, &moot);
         }
-        "journald" => journal(desk, part),
+        "journald" => journal(conversion, part),
         other => {
             part.body.tick_all();
-            desk.lost(
+            conversion.lost(
                 part,
                 part.at,
                 format!("the receiver `{other}` has no counterpart"),
@@ -233,12 +237,12 @@ fn receiver(desk: &mut Desk, part: Part<'_>, name: &str, root: Part<'_>) {
     }
 }
 
-fn journal(desk: &mut Desk, part: Part<'_>) {
+fn journal(conversion: &mut Conversion, part: SourceSection<'_>) {
     let mut out = Map::default();
-    desk.put_text(part, "directory", &mut out, "directory");
-    out.put("units", Yaml::List(desk.texts(part, "units").into_iter().map(Yaml::Text).collect()));
-    let is_first = log_sources::put_journal(desk, part, out);
-    let below = match desk.plain(part, "priority").as_deref().unwrap_or("info") {
+    conversion.put_text(part, "directory", &mut out, "directory");
+    out.put("units", Yaml::List(conversion.texts(part, "units").into_iter().map(Yaml::Text).collect()));
+    let is_first = log_sources::put_journal(conversion, part, out);
+    let below = match conversion.plain(part, "priority").as_deref().unwrap_or("info") {
         "debug" | "7" => Some(""),
         "info" | "6" => Some("debug"),
         "warning" | "4" => Some("debug|info"),
@@ -251,7 +255,7 @@ fn journal(desk: &mut Desk, part: Part<'_>) {
         Some(levels) => {
             let test = |field: &str, regex: &str| vec![(field.to_owned(), regex.to_owned())];
             put(
-                desk,
+                conversion,
                 part,
                 "journal-priority",
                 "logs",
@@ -259,7 +263,7 @@ fn journal(desk: &mut Desk, part: Part<'_>) {
                 &Action::Drop(test("level", levels)),
             );
         }
-        None => desk.lost(
+        None => conversion.lost(
             part,
             part.at,
             "its `priority` is not applied",
@@ -267,28 +271,28 @@ fn journal(desk: &mut Desk, part: Part<'_>) {
         ),
     }
     let moot = [("start_at", "is the newest 1,000 entries"), ("storage", "needs no setting"), ("all", "is always so")];
-    desk.finish(part, &moot);
+    conversion.finish(part, &moot);
 }
 
-fn processor(desk: &mut Desk, part: Part<'_>, name: &str) {
+fn processor(conversion: &mut Conversion, part: SourceSection<'_>, name: &str) {
     if otel::is_known(kind(name)) {
         return;
     }
     part.body.tick_all();
     match kind(name) {
-        "batch" => desk.needless(part, "needs no counterpart: what waits is sent as one"),
+        "batch" => conversion.not_needed(part, "needs no counterpart: what waits is sent as one"),
         "memory_limiter" => {
-            desk.changed(
+            conversion.changed(
                 part,
                 "memory does not grow with what waits, which lies on the disk",
                 "`memory.budget` limits what is held at once",
             );
         }
         "k8sattributes" => {
-            desk.out.at(&["kubernetes"]);
-            desk.kept(part, "kubernetes");
+            conversion.out.at(&["kubernetes"]);
+            conversion.kept(part, "kubernetes");
         }
-        other => desk.lost(
+        other => conversion.lost(
             part,
             part.at,
             format!("the processor `{other}` has no counterpart"),
@@ -297,26 +301,32 @@ fn processor(desk: &mut Desk, part: Part<'_>, name: &str) {
     }
 }
 
-fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<String>, root: Part<'_>) {
+fn exporter(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    name: &str,
+    signals: &BTreeSet<String>,
+    root: SourceSection<'_>,
+) {
     let mut out = Map::default();
     let to = match kind(name) {
         "otlp" | "otlp_grpc" | "otlphttp" | "otlp_http" => {
             let signals = SIGNALS.into_iter().filter(|signal| signals.contains(*signal)).map(Yaml::word);
             out.put("signals", Yaml::List(signals.collect()));
-            otlp::client(desk, part, part, kind(name).ends_with("http"), &mut out);
+            otlp::client(conversion, part, part, kind(name).ends_with("http"), &mut out);
             "otlp"
         }
         "prometheusremotewrite" | "prometheus_remote_write" | "loki" => {
-            access::put_address(desk, part, "endpoint", &mut out, "url");
+            access::put_address(conversion, part, "endpoint", &mut out, "url");
             match kind(name) {
-                "loki" => log_sources::external_labels(desk, part, &mut out),
-                _ => desk.put_labels(part, "external_labels", &mut out, "external_labels"),
+                "loki" => log_sources::external_labels(conversion, part, &mut out),
+                _ => conversion.put_labels(part, "external_labels", &mut out, "external_labels"),
             }
-            access::put_headers(desk, part, "headers", &mut out);
-            desk.put_duration(part, "timeout", &mut out, "timeout");
+            access::put_headers(conversion, part, "headers", &mut out);
+            conversion.put_duration(part, "timeout", &mut out, "timeout");
             if let Some(tls) = part.below("tls") {
                 tls.body.take("insecure");
-                let tls = access::tls(desk, tls, None);
+                let tls = access::tls(conversion, tls, None);
                 if !tls.is_empty() {
                     out.put("tls", tls);
                 }
@@ -325,12 +335,12 @@ fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<Stri
         }
         local if LOCAL.contains(&local) => {
             part.body.tick_all();
-            desk.out.at(&["local_view"]);
-            return desk.kept(part, "local_view");
+            conversion.out.at(&["local_view"]);
+            return conversion.kept(part, "local_view");
         }
         other => {
             part.body.tick_all();
-            return desk.lost(
+            return conversion.lost(
                 part,
                 part.at,
                 format!("the exporter `{other}` has no counterpart"),
@@ -339,22 +349,22 @@ fn exporter(desk: &mut Desk, part: Part<'_>, name: &str, signals: &BTreeSet<Stri
         }
     };
     if let Some(auth) = part.below("auth") {
-        credentials(desk, auth, root, &mut out);
+        credentials(conversion, auth, root, &mut out);
     }
     let more = [("remote_write_queue", "needs no setting"), ("target_info", "is always sent")];
-    desk.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
-    let all = desk.out.at(&["send", to]);
+    conversion.finish(part, &SENDING.iter().chain(&more).copied().collect::<Vec<_>>());
+    let all = conversion.out.at(&["send", to]);
     let name = all.free(&slug(name.split_once('/').map_or(name, |(_, name)| name)));
     all.put(&name, out);
     all.note(&name, part.id);
-    desk.kept(part, &format!("send.{to}.{name}"));
+    conversion.kept(part, &format!("send.{to}.{name}"));
 }
 
 /// The extension that `auth.authenticator` names.
-fn credentials(desk: &mut Desk, auth: Part<'_>, root: Part<'_>, out: &mut Map) {
-    let Some(name) = desk.plain(auth, "authenticator") else { return };
+fn credentials(conversion: &mut Conversion, auth: SourceSection<'_>, root: SourceSection<'_>, out: &mut Map) {
+    let Some(name) = conversion.plain(auth, "authenticator") else { return };
     let Some(extension) = root.below("extensions").and_then(|all| all.below(&name)) else {
-        return desk.lost(
+        return conversion.lost(
             auth,
             auth.at,
             format!("the extension `{name}` is not there"),
@@ -362,23 +372,23 @@ fn credentials(desk: &mut Desk, auth: Part<'_>, root: Part<'_>, out: &mut Map) {
         );
     };
     let id = format!("extensions.{name}");
-    let extension = Part { id: &id, ..extension };
+    let extension = SourceSection { id: &id, ..extension };
     match kind(&name) {
         "basicauth" => {
             if let Some(client) = extension.below("client_auth") {
-                desk.put_text(client, "username", out.at(&["basic"]), "user");
-                desk.put_secret(client, "password", out.at(&["basic"]), "password");
+                conversion.put_text(client, "username", out.at(&["basic"]), "user");
+                conversion.put_secret(client, "password", out.at(&["basic"]), "password");
             }
         }
         "bearertokenauth" => {
-            access::put_bearer(desk, extension, out);
-            desk.finish(extension, &[]);
+            access::put_bearer(conversion, extension, out);
+            conversion.finish(extension, &[]);
         }
         "oauth2client" => {
-            out.put("oauth2", access::oauth2(desk, extension));
-            desk.finish(extension, &[("timeout", "needs no setting"), ("expiry_buffer", "needs no setting")]);
+            out.put("oauth2", access::oauth2(conversion, extension));
+            conversion.finish(extension, &[("timeout", "needs no setting"), ("expiry_buffer", "needs no setting")]);
         }
-        other => desk.lost(
+        other => conversion.lost(
             auth,
             auth.at,
             format!("credentials of the kind `{other}` are not carried over"),

@@ -2,7 +2,7 @@
 //!
 //! A rule that matches the gateway's own behaviour in sources, target and expression is not needed; any other is reported.
 
-use crate::conversion::{Desk, Part};
+use crate::conversion::{Conversion, SourceSection};
 use crate::relabel::Rule;
 use crate::value::{Text, Value};
 
@@ -16,7 +16,7 @@ pub(crate) enum Purpose {
 
 /// What the rules said beyond what is done anyway.
 #[derive(Debug, Default)]
-pub(crate) struct Picked {
+pub(crate) struct PodSelection {
     /// Only pods with the usual annotation.
     pub(crate) annotated: bool,
     /// Applications that are left out.
@@ -26,27 +26,33 @@ pub(crate) struct Picked {
 const META: &str = "__meta_kubernetes_";
 
 /// Reads the part that finds pods, and every rule; what has no counterpart is reported.
-pub(crate) fn pick(desk: &mut Desk, found: Part<'_>, rules: &[Part<'_>], purpose: Purpose) -> Picked {
-    discovery(desk, found, purpose);
-    let mut picked = Picked::default();
+pub(crate) fn pick(
+    conversion: &mut Conversion,
+    found: SourceSection<'_>,
+    rules: &[SourceSection<'_>],
+    purpose: Purpose,
+) -> PodSelection {
+    discovery(conversion, found, purpose);
+    let mut picked = PodSelection::default();
     for part in rules {
         part.body.tick_all();
         let known = Rule::read(part.body).is_some_and(|rule| is_known(&rule, purpose, &mut picked));
         if !known {
-            let (what, cure) = describe(Rule::read(part.body).as_ref(), purpose);
-            desk.lost(*part, part.at, what, cure);
+            let (what, fix) = describe(Rule::read(part.body).as_ref(), purpose);
+            conversion.lost(*part, part.at, what, fix);
         }
     }
     picked
 }
 
-fn discovery(desk: &mut Desk, part: Part<'_>, purpose: Purpose) {
+fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purpose) {
     let _role = part.body.take("role");
     if let Some(namespaces) = part.below("namespaces")
-        && (!desk.texts(namespaces, "names").is_empty() || desk.flag(namespaces, "own_namespace") == Some(true))
+        && (!conversion.texts(namespaces, "names").is_empty()
+            || conversion.flag(namespaces, "own_namespace") == Some(true))
     {
-        let cure = "pods of all namespaces are taken; leave out what you do not want where it is made";
-        desk.lost(part, namespaces.at, "it was limited to some namespaces", cure);
+        let fix = "pods of all namespaces are taken; leave out what you do not want where it is made";
+        conversion.lost(part, namespaces.at, "it was limited to some namespaces", fix);
     }
     for selector in part.each("selectors") {
         let words = |name: &str| match selector.body.take(name).map(|entry| &entry.value) {
@@ -59,19 +65,18 @@ fn discovery(desk: &mut Desk, part: Part<'_>, purpose: Purpose) {
             matches!(field.0.first(), Some(crate::value::Piece::Words(words)) if words.starts_with("spec.nodeName="));
         // A probe sees its own node and no other.
         if !label.is_empty() || !(field.is_empty() || of_node && purpose != Purpose::Scrape) {
-            let cure =
-                "pods are not selected by labels or fields here; leave out what you do not want where it is made";
-            desk.lost(part, selector.at, "it was limited by a selector", cure);
+            let fix = "pods are not selected by labels or fields here; leave out what you do not want where it is made";
+            conversion.lost(part, selector.at, "it was limited by a selector", fix);
         }
     }
     let moot = [
         ("attach_metadata", "is not needed: nodes are named anyway"),
         ("kubeconfig_file", "is `kubernetes.kubeconfig`, if one is needed"),
     ];
-    desk.finish(part, &moot);
+    conversion.finish(part, &moot);
 }
 
-fn is_known(rule: &Rule, purpose: Purpose, picked: &mut Picked) -> bool {
+fn is_known(rule: &Rule, purpose: Purpose, picked: &mut PodSelection) -> bool {
     let sources: Vec<&str> = rule.sources.iter().map(|name| name.strip_prefix(META).unwrap_or(name)).collect();
     match rule.action.as_str() {
         "replace" => names(rule, &sources, purpose),
@@ -174,7 +179,7 @@ fn describe(rule: Option<&Rule>, purpose: Purpose) -> (String, String) {
         "labelmap" => "labels of the pod are not copied".to_owned(),
         action => format!("a rule selects by `{}` ({action})", rule.sources.join("`, `")),
     };
-    let cure = match purpose {
+    let fix = match purpose {
         Purpose::Scrape => monitor,
         _ if rule.action == "replace" && rule.sources.is_empty() => {
             "add it to `external_labels` of the destination".to_owned()
@@ -182,5 +187,5 @@ fn describe(rule: Option<&Rule>, purpose: Purpose) -> (String, String) {
         Purpose::Logs => "query by `namespace`, `pod`, `container`, `app` or `job` instead".to_owned(),
         Purpose::Profiles => "query by `service_name`, `namespace`, `pod` or `container` instead".to_owned(),
     };
-    (what, cure)
+    (what, fix)
 }

@@ -3,9 +3,9 @@
 //! Jobs and remote writes are alike on both sides, word by word. What is not: the samples themselves, which Prometheus stores and this gateway passes on, and
 //! rules, which something with a store has to judge.
 
-use crate::conversion::{Desk, Part, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
 use crate::pods::{Purpose, pick};
-use crate::source::{At, Files, Mistake};
+use crate::source::{Files, Position, SyntaxError};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, relabel, scrape_job, yaml_input};
@@ -14,15 +14,15 @@ use std::path::Path;
 /// Prometheus' interval where none is given.
 const INTERVAL: &str = "1m";
 
-pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Desk, Vec<Mistake>> {
-    let mut desk = Desk::default();
+pub(crate) fn convert(files: &Files, folder: &Path) -> Result<Conversion, Vec<SyntaxError>> {
+    let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
         let mut body = yaml_input::parse(&input.text, at, yaml_input::bare).map_err(|mistake| vec![mistake])?;
         resolve(&mut body, folder.join(&input.name).parent().unwrap_or(folder));
-        whole(&mut desk, Part { id: "prometheus.yml", at: At { file: at, byte: 0 }, body: &body });
+        whole(&mut conversion, SourceSection { id: "prometheus.yml", at: Position { file: at, byte: 0 }, body: &body });
     }
-    crate::derived_sections::sections(&mut desk);
-    Ok(desk)
+    crate::derived_sections::sections(&mut conversion);
+    Ok(conversion)
 }
 
 /// What Prometheus does when it loads its file: paths count from the file's `folder`, and external labels may hold variables.
@@ -51,35 +51,35 @@ fn resolve(body: &mut Body, folder: &Path) {
     }
 }
 
-fn whole(desk: &mut Desk, part: Part<'_>) {
+fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
     let empty = Body::default();
-    let global = part.below("global").unwrap_or(Part { body: &empty, ..part });
+    let global = part.below("global").unwrap_or(SourceSection { body: &empty, ..part });
     let mut common = Map::default();
     common.put("interval", Yaml::word(INTERVAL));
-    desk.put_duration(global, "scrape_interval", &mut common, "interval");
-    desk.put_duration(global, "scrape_timeout", &mut common, "timeout");
+    conversion.put_duration(global, "scrape_interval", &mut common, "interval");
+    conversion.put_duration(global, "scrape_timeout", &mut common, "timeout");
     let mut external = Map::default();
-    desk.put_labels(global, "external_labels", &mut external, "external_labels");
-    jobs(desk, part, &common);
+    conversion.put_labels(global, "external_labels", &mut external, "external_labels");
+    jobs(conversion, part, &common);
     for (at, remote) in part.each("remote_write").enumerate() {
-        remote_write(desk, remote, at, &external);
+        remote_write(conversion, remote, at, &external);
     }
     if part.body.peek("remote_write").is_none() {
-        let cure =
+        let fix =
             "add the Prometheus that keeps them as `send.remote_write`; it needs `--web.enable-remote-write-receiver`";
-        desk.lost(part, part.at, "samples were kept by Prometheus itself; here they are passed on", cure);
+        conversion.lost(part, part.at, "samples were kept by Prometheus itself; here they are passed on", fix);
     }
-    for (name, what, cure) in [
+    for (name, what, fix) in [
         ("rule_files", "rules are not judged here", "leave them with the Prometheus or Mimir that keeps the samples"),
         ("alerting", "alerts are not sent from here", "leave it with the Prometheus or Mimir that keeps the samples"),
         ("remote_read", "nothing is read from elsewhere", "ask that backend itself"),
     ] {
         if let Some(entry) = part.body.take(name) {
             part.each(name).for_each(|inner| inner.body.tick_all());
-            desk.lost(part, entry.at, what, cure);
+            conversion.lost(part, entry.at, what, fix);
         }
     }
-    desk.finish(
+    conversion.finish(
         global,
         &[
             ("evaluation_interval", "is for rules"),
@@ -87,64 +87,69 @@ fn whole(desk: &mut Desk, part: Part<'_>) {
             ("query_log_file", "is for queries"),
         ],
     );
-    desk.finish(part, &[("storage", "is not needed: nothing is kept for queries"), ("tracing", "is on the page")]);
+    conversion
+        .finish(part, &[("storage", "is not needed: nothing is kept for queries"), ("tracing", "is on the page")]);
 }
 
 /// Ways to find targets that are known.
 const FOUND: [&str; 4] = ["static_configs", "file_sd_configs", "dns_sd_configs", "kubernetes_sd_configs"];
 
 /// Jobs below `scrape_configs`, wherever that stands.
-pub(crate) fn jobs(desk: &mut Desk, part: Part<'_>, common: &Map) {
+pub(crate) fn jobs(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) {
     for config in part.each("scrape_configs") {
-        let name = desk.plain(config, "job_name").unwrap_or_else(|| "default".to_owned());
+        let name = conversion.plain(config, "job_name").unwrap_or_else(|| "default".to_owned());
         let id = format!("job {name}");
-        one_job(desk, Part { id: &id, ..config }, &name, common);
+        one_job(conversion, SourceSection { id: &id, ..config }, &name, common);
     }
     if let Some(files) = part.body.take("scrape_config_files") {
-        desk.lost(part, files.at, "jobs in other files are not read", "convert those files too");
+        conversion.lost(part, files.at, "jobs in other files are not read", "convert those files too");
     }
 }
 
-fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
-    let settings = scrape_job::settings(desk, part, common);
-    let relabel: Vec<Part<'_>> = part.each("relabel_configs").collect();
-    let metric: Vec<Part<'_>> = part.each("metric_relabel_configs").collect();
-    let finish = |desk: &mut Desk, out: &mut Map, labels: Map| {
+fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, common: &Map) {
+    let settings = scrape_job::settings(conversion, part, common);
+    let relabel: Vec<SourceSection<'_>> = part.each("relabel_configs").collect();
+    let metric: Vec<SourceSection<'_>> = part.each("metric_relabel_configs").collect();
+    let finish = |conversion: &mut Conversion, out: &mut Map, labels: Map| {
         let mut all = Map::default();
         all.put("job", Yaml::text(name));
         all.add(&labels);
         out.put("labels", all);
-        scrape_job::rules(desk, &relabel, out, "relabel");
-        scrape_job::rules(desk, &metric, out, "metric_relabel");
+        scrape_job::rules(conversion, &relabel, out, "relabel");
+        scrape_job::rules(conversion, &metric, out, "metric_relabel");
     };
     for group in part.each("static_configs") {
-        let targets = desk.texts(group, "targets");
+        let targets = conversion.texts(group, "targets");
         let (mut given, mut labels, mut settings) = (Map::default(), Map::default(), settings.clone());
-        desk.put_labels(group, "labels", &mut given, "labels");
+        conversion.put_labels(group, "labels", &mut given, "labels");
         for (name, value) in given.at(&["labels"]).entries() {
             scrape_job::target_label(
-                desk,
+                conversion,
                 group,
                 (name, value.clone()),
                 !relabel.is_empty(),
                 (&mut settings, &mut labels),
             );
         }
-        write(desk, part, "static", name, ("targets", targets), &settings, |desk, out| finish(desk, out, labels));
+        write(conversion, part, "static", name, ("targets", targets), &settings, |conversion, out| {
+            finish(conversion, out, labels)
+        });
     }
     for found in part.each("file_sd_configs") {
-        let paths = desk.texts(found, "files");
-        desk.finish(found, &[("refresh_interval", "is 5 s")]);
-        write(desk, part, "files", name, ("paths", paths), &settings, |desk, out| finish(desk, out, Map::default()));
+        let paths = conversion.texts(found, "files");
+        conversion.finish(found, &[("refresh_interval", "is 5 s")]);
+        write(conversion, part, "files", name, ("paths", paths), &settings, |conversion, out| {
+            finish(conversion, out, Map::default())
+        });
     }
     for found in part.each("dns_sd_configs") {
-        let targets = by_name(desk, found);
-        write(desk, part, "static", name, ("targets", targets), &settings, |desk, out| {
-            finish(desk, out, Map::default())
+        let targets = by_name(conversion, found);
+        write(conversion, part, "static", name, ("targets", targets), &settings, |conversion, out| {
+            finish(conversion, out, Map::default())
         });
     }
     for found in part.each("kubernetes_sd_configs") {
-        kubernetes(desk, part, found, &relabel, &metric, &settings);
+        kubernetes(conversion, part, found, &relabel, &metric, &settings);
     }
     let others: Vec<_> = part
         .body
@@ -153,22 +158,22 @@ fn one_job(desk: &mut Desk, part: Part<'_>, name: &str, common: &Map) {
         .filter(|entry| entry.name.ends_with("_sd_configs") && !FOUND.contains(&entry.name.as_str()))
         .collect();
     for entry in others {
-        entry.tick();
+        entry.mark_used();
         part.each(&entry.name).for_each(|inner| inner.body.tick_all());
-        let cure = "let a program write the targets to a file, and name that below `scrape.files`";
-        desk.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), cure);
+        let fix = "let a program write the targets to a file, and name that below `scrape.files`";
+        conversion.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), fix);
     }
-    desk.finish(part, &scrape_job::MOOT);
+    conversion.finish(part, &scrape_job::MOOT);
 }
 
 fn write(
-    desk: &mut Desk,
-    part: Part<'_>,
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
     kind: &str,
     name: &str,
     found: (&str, Vec<Text>),
     settings: &Map,
-    finish: impl FnOnce(&mut Desk, &mut Map),
+    finish: impl FnOnce(&mut Conversion, &mut Map),
 ) {
     if found.1.is_empty() {
         return;
@@ -176,41 +181,46 @@ fn write(
     let mut out = Map::default();
     out.put(found.0, Yaml::List(found.1.into_iter().map(Yaml::Text).collect()));
     out.add(settings);
-    finish(desk, &mut out);
-    let jobs = desk.out.at(&["scrape", kind]);
+    finish(conversion, &mut out);
+    let jobs = conversion.out.at(&["scrape", kind]);
     let name = jobs.free(&slug(name));
     jobs.put(&name, out);
-    desk.kept(part, &format!("scrape.{kind}.{name}"));
+    conversion.kept(part, &format!("scrape.{kind}.{name}"));
 }
 
 /// Names that are looked up, as targets of ours.
-pub(crate) fn by_name(desk: &mut Desk, part: Part<'_>) -> Vec<Text> {
-    let kind = desk.plain(part, "type").unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
-    let port = desk.text(part, "port");
+pub(crate) fn by_name(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<Text> {
+    let kind = conversion.plain(part, "type").unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
+    let port = conversion.text(part, "port");
     let mut targets = Vec::new();
-    for name in desk.texts(part, "names") {
+    for name in conversion.texts(part, "names") {
         match (kind.as_str(), &port) {
             ("SRV", _) => targets.push(Text::from("dnssrv+").join(name)),
             ("A" | "AAAA", Some(port)) => {
                 targets.push(Text::from("dns+").join(name).join(Text::from(":")).join(port.clone()))
             }
-            _ => desk.lost(part, part.at, format!("names of the type {kind} are not looked up"), "list the targets"),
+            _ => conversion.lost(
+                part,
+                part.at,
+                format!("names of the type {kind} are not looked up"),
+                "list the targets",
+            ),
         }
     }
-    desk.finish(part, &[("refresh_interval", "is 30 s")]);
+    conversion.finish(part, &[("refresh_interval", "is 30 s")]);
     targets
 }
 
 fn kubernetes(
-    desk: &mut Desk,
-    part: Part<'_>,
-    found: Part<'_>,
-    relabel: &[Part<'_>],
-    metric: &[Part<'_>],
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    found: SourceSection<'_>,
+    relabel: &[SourceSection<'_>],
+    metric: &[SourceSection<'_>],
     settings: &Map,
 ) {
-    let role = desk.plain(found, "role").unwrap_or_default();
-    let asks = |rule: &&Part<'_>| {
+    let role = conversion.plain(found, "role").unwrap_or_default();
+    let asks = |rule: &&SourceSection<'_>| {
         let rule = relabel::Rule::read(rule.body);
         rule.is_some_and(|rule| {
             rule.action == "keep" && rule.sources == ["__meta_kubernetes_pod_annotation_prometheus_io_scrape"]
@@ -219,19 +229,19 @@ fn kubernetes(
     if role != "pod" || !relabel.iter().any(|rule| asks(&rule)) {
         found.body.tick_all();
         relabel.iter().chain(metric).for_each(|rule| rule.body.tick_all());
-        let cure = "write a ServiceMonitor or PodMonitor for them; its relabelling is the same";
-        return desk.lost(
+        let fix = "write a ServiceMonitor or PodMonitor for them; its relabelling is the same";
+        return conversion.lost(
             part,
             found.at,
             format!("targets of the role `{role}` are found through monitors and annotations only"),
-            cure,
+            fix,
         );
     }
-    let picked = pick(desk, found, relabel, Purpose::Scrape);
-    scrape_job::not_for_annotated(desk, part, settings);
+    let picked = pick(conversion, found, relabel, Purpose::Scrape);
+    scrape_job::not_for_annotated(conversion, part, settings);
     for rule in metric {
         rule.body.tick_all();
-        desk.lost(
+        conversion.lost(
             part,
             rule.at,
             "series of annotated pods are not changed by rules of their own",
@@ -239,38 +249,38 @@ fn kubernetes(
         );
     }
     let mut out = Map::default();
-    out.put_some("interval", settings.get("interval").cloned());
+    out.put_if_set("interval", settings.get("interval").cloned());
     out.put("exclude_apps", Yaml::List(picked.excluded.into_iter().map(Yaml::text).collect()));
-    desk.out.at(&["scrape"]).put("annotated_pods", out);
-    desk.kept(part, "scrape.annotated_pods");
-    desk.changed(
+    conversion.out.at(&["scrape"]).put("annotated_pods", out);
+    conversion.kept(part, "scrape.annotated_pods");
+    conversion.changed(
         part,
         "its series have `job=\"prometheus.scrape.annotated_pods\"`",
         "look whether queries name the old `job`",
     );
 }
 
-fn remote_write(desk: &mut Desk, part: Part<'_>, at: usize, external: &Map) {
-    let name = desk
+fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, at: usize, external: &Map) {
+    let name = conversion
         .plain(part, "name")
         .filter(|name| !name.is_empty())
         .unwrap_or_else(|| if at == 0 { "default".into() } else { format!("default-{}", at + 1) });
     let id = format!("remote_write {name}");
-    let part = Part { id: &id, ..part };
+    let part = SourceSection { id: &id, ..part };
     let mut out = Map::default();
-    access::put_address(desk, part, "url", &mut out, "url");
-    if desk.plain(part, "protobuf_message").is_some_and(|message| message.contains("v2")) {
+    access::put_address(conversion, part, "url", &mut out, "url");
+    if conversion.plain(part, "protobuf_message").is_some_and(|message| message.contains("v2")) {
         out.put("protocol", Yaml::word(2));
     }
-    let native = desk.flag(part, "send_native_histograms").unwrap_or(false);
+    let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
     out.add(external);
-    access::put_destination(desk, part, &mut out);
-    let rules: Vec<Part<'_>> = part.each("write_relabel_configs").collect();
-    scrape_job::rules(desk, &rules, &mut out, "write_relabel");
-    desk.finish(part, &crate::derived_sections::SENDING);
-    let all = desk.out.at(&["send", "remote_write"]);
+    access::put_destination(conversion, part, &mut out);
+    let rules: Vec<SourceSection<'_>> = part.each("write_relabel_configs").collect();
+    scrape_job::rules(conversion, &rules, &mut out, "write_relabel");
+    conversion.finish(part, &crate::derived_sections::SENDING);
+    let all = conversion.out.at(&["send", "remote_write"]);
     let name = all.free(&slug(&name));
     all.put(&name, out);
-    desk.kept(part, &format!("send.remote_write.{name}"));
+    conversion.kept(part, &format!("send.remote_write.{name}"));
 }

@@ -3,24 +3,24 @@
 //! It reads files, the journal and logs of pods, which the probe and the gateway do here, and sends them to Loki. Its stages become those of `process`, which
 //! all logs pass: where a job is not the only one, its stages get a condition that only its lines fulfil.
 
-use crate::conversion::{Desk, Part, slug};
-use crate::process::lines::{Belt, stage};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::process::lines::{StageContext, stage};
 use crate::process::{Tests, exactly};
-use crate::source::{At, Files, Mistake};
+use crate::source::{Files, Position, SyntaxError};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, log_sources, yaml_input};
 
-pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
-    let mut desk = Desk::default();
+pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
+    let mut conversion = Conversion::default();
     for (at, input) in files.iter().enumerate() {
         let body = yaml_input::parse(&input.text, at, yaml_input::of_promtail).map_err(|mistake| vec![mistake])?;
-        let part = Part { id: "promtail", at: At { file: at, byte: 0 }, body: &body };
-        part.each("clients").chain(part.each("client")).for_each(|client| send(&mut desk, client));
-        let jobs: Vec<Part<'_>> = part.each("scrape_configs").collect();
+        let part = SourceSection { id: "promtail", at: Position { file: at, byte: 0 }, body: &body };
+        part.each("clients").chain(part.each("client")).for_each(|client| send(&mut conversion, client));
+        let jobs: Vec<SourceSection<'_>> = part.each("scrape_configs").collect();
         // Every set of files has to be there before it is known what tells one from the others.
-        let found: Vec<Found> = jobs.iter().map(|config| job(&mut desk, *config)).collect();
-        jobs.iter().zip(&found).for_each(|(config, found)| pipeline(&mut desk, *config, found, jobs.len() == 1));
+        let found: Vec<Found> = jobs.iter().map(|config| job(&mut conversion, *config)).collect();
+        jobs.iter().zip(&found).for_each(|(config, found)| pipeline(&mut conversion, *config, found, jobs.len() == 1));
         let moot = [
             ("server", "is `http`: port 12345"),
             ("positions", "is not read: files begin anew"),
@@ -30,33 +30,33 @@ pub(crate) fn convert(files: &Files) -> Result<Desk, Vec<Mistake>> {
             ("global", "needs no setting"),
             ("tracing", "is on the page"),
         ];
-        desk.finish(part, &moot);
+        conversion.finish(part, &moot);
     }
-    crate::derived_sections::sections(&mut desk);
-    Ok(desk)
+    crate::derived_sections::sections(&mut conversion);
+    Ok(conversion)
 }
 
-fn send(desk: &mut Desk, part: Part<'_>) {
-    let name = desk.plain(part, "name").filter(|name| !name.is_empty()).unwrap_or_else(|| "default".to_owned());
+fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
+    let name = conversion.plain(part, "name").filter(|name| !name.is_empty()).unwrap_or_else(|| "default".to_owned());
     let id = format!("client {name}");
-    let part = Part { id: &id, ..part };
+    let part = SourceSection { id: &id, ..part };
     let mut out = Map::default();
-    access::put_address(desk, part, "url", &mut out, "url");
-    desk.put_text(part, "tenant_id", &mut out, "tenant");
-    log_sources::external_labels(desk, part, &mut out);
-    desk.put_duration(part, "timeout", &mut out, "timeout");
-    access::put_destination(desk, part, &mut out);
+    access::put_address(conversion, part, "url", &mut out, "url");
+    conversion.put_text(part, "tenant_id", &mut out, "tenant");
+    log_sources::external_labels(conversion, part, &mut out);
+    conversion.put_duration(part, "timeout", &mut out, "timeout");
+    access::put_destination(conversion, part, &mut out);
     let moot = [
         ("batchwait", "needs no setting"),
         ("batchsize", "needs no setting"),
         ("backoff_config", "is for ever: what waits lies on the disk"),
         ("drop_rate_limited_batches", "is not done: what waits lies on the disk"),
     ];
-    desk.finish(part, &moot);
-    let all = desk.out.at(&["send", "loki"]);
+    conversion.finish(part, &moot);
+    let all = conversion.out.at(&["send", "loki"]);
     let name = all.free(&slug(&name));
     all.put(&name, out);
-    desk.kept(part, &format!("send.loki.{name}"));
+    conversion.kept(part, &format!("send.loki.{name}"));
 }
 
 /// What a job turned out to read.
@@ -69,18 +69,18 @@ struct Found {
     sets: Vec<String>,
 }
 
-fn job(desk: &mut Desk, part: Part<'_>) -> Found {
-    let name = desk.plain(part, "job_name").unwrap_or_else(|| "default".to_owned());
+fn job(conversion: &mut Conversion, part: SourceSection<'_>) -> Found {
+    let name = conversion.plain(part, "job_name").unwrap_or_else(|| "default".to_owned());
     let id = format!("job {name}");
-    let part = Part { id: &id, ..part };
-    let rules: Vec<Part<'_>> = part.each("relabel_configs").collect();
+    let part = SourceSection { id: &id, ..part };
+    let rules: Vec<SourceSection<'_>> = part.each("relabel_configs").collect();
     let mut found = Found { name: name.clone(), ..Found::default() };
     for group in part.each("static_configs") {
         group.body.take("targets");
         let Some(target) = group.below("labels") else { continue };
-        match log_sources::files(desk, part, target, &rules, &slug(&name)) {
+        match log_sources::files(conversion, part, target, &rules, &slug(&name)) {
             log_sources::Found::Pods => {
-                log_sources::pods(desk, part);
+                log_sources::pods(conversion, part);
                 found.pods = true;
             }
             log_sources::Found::Files(set) => found.sets.push(set),
@@ -88,11 +88,11 @@ fn job(desk: &mut Desk, part: Part<'_>) -> Found {
         }
     }
     for pods in part.each("kubernetes_sd_configs") {
-        log_sources::picked_pods(desk, part, pods, &rules);
+        log_sources::picked_pods(conversion, part, pods, &rules);
         found.pods = true;
     }
     if let Some(journal) = part.below("journal") {
-        log_sources::journal(desk, journal, &rules);
+        log_sources::journal(conversion, journal, &rules);
         found.journal = true;
     }
     let _pods = part.body.take("pod_path");
@@ -100,40 +100,46 @@ fn job(desk: &mut Desk, part: Part<'_>) -> Found {
 }
 
 /// The stages of a job, with what tells its lines from those of others.
-fn pipeline(desk: &mut Desk, part: Part<'_>, found: &Found, is_only: bool) {
+fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found, is_only: bool) {
     let id = format!("job {}", found.name);
-    let part = Part { id: &id, ..part };
-    let chosen = if is_only { Ok(Tests::new()) } else { mark(desk, found) };
-    let mut belt = Belt { stem: slug(&found.name), chosen: chosen.clone().unwrap_or_default(), ..Belt::default() };
+    let part = SourceSection { id: &id, ..part };
+    let chosen = if is_only { Ok(Tests::new()) } else { mark(conversion, found) };
+    let mut pipeline =
+        StageContext { stem: slug(&found.name), chosen: chosen.clone().unwrap_or_default(), ..StageContext::default() };
     for inner in part.each("pipeline_stages") {
-        log_sources::not_unwrapped(desk, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
+        log_sources::not_unwrapped(conversion, part, inner.body.0.iter().filter(|_| !found.sets.is_empty()));
         for entry in &inner.body.0 {
             match (entry.name.as_str(), &entry.value, &chosen) {
                 ("static_labels", Value::Map(labels), _) if !found.sets.is_empty() && !found.pods && !found.journal => {
-                    entry.tick();
-                    let labels = Part { at: entry.at, body: labels, ..part };
-                    found.sets.iter().for_each(|set| of_files(desk, labels, set));
+                    entry.mark_used();
+                    let labels = SourceSection { at: entry.at, body: labels, ..part };
+                    found.sets.iter().for_each(|set| of_files(conversion, labels, set));
                 }
                 (kind, _, Err(why)) if !matches!(kind, "cri" | "docker") => {
-                    entry.tick();
+                    entry.mark_used();
                     entry.value.body().iter().for_each(|body| body.tick_all());
-                    desk.lost(part, entry.at, format!("the stage `{kind}`: {why}"), log_sources::instead_of(kind));
+                    conversion.lost(
+                        part,
+                        entry.at,
+                        format!("the stage `{kind}`: {why}"),
+                        log_sources::instead_of(kind),
+                    );
                 }
-                (kind, ..) => stage(desk, part, kind, entry, &mut belt),
+                (kind, ..) => stage(conversion, part, kind, entry, &mut pipeline),
             }
         }
     }
-    desk.finish(part, &[("file_watch_config", "needs no setting")]);
+    conversion.finish(part, &[("file_watch_config", "needs no setting")]);
 }
 
-fn mark(desk: &mut Desk, found: &Found) -> Result<Tests, String> {
+fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
     let unclear = || Err("its lines cannot be told from those of other jobs".to_owned());
     match (&found.sets[..], found.pods, found.journal) {
         // Only lines of containers come from an output.
         ([], true, false) => Ok(vec![("stream".to_owned(), "stdout|stderr".to_owned())]),
         (sets @ [_, ..], false, false) => {
             let mut jobs = Vec::new();
-            let files = desk.out.at(&["logs", "files"]).clone();
+            let files = conversion.out.at(&["logs", "files"]).clone();
             for (set, settings) in files.entries() {
                 let labels = match settings {
                     Yaml::Map(settings) => settings.get("labels"),
@@ -160,10 +166,10 @@ fn mark(desk: &mut Desk, found: &Found) -> Result<Tests, String> {
 }
 
 /// Labels with a fixed value for a set of files.
-fn of_files(desk: &mut Desk, labels: Part<'_>, set: &str) {
+fn of_files(conversion: &mut Conversion, labels: SourceSection<'_>, set: &str) {
     for label in &labels.body.0 {
-        if let Some(text) = desk.read(labels, label) {
-            desk.out.at(&["logs", "files", set, "labels"]).put(&label.name, Yaml::Text(text));
+        if let Some(text) = conversion.read(labels, label) {
+            conversion.out.at(&["logs", "files", set, "labels"]).put(&label.name, Yaml::Text(text));
         }
     }
 }

@@ -1,28 +1,28 @@
 //! Relabelling rules: the same keys on both sides.
 
-use crate::conversion::{Desk, Part};
+use crate::conversion::{Conversion, SourceSection};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
 /// One rule as a line of `relabel`, `metric_relabel` or `write_relabel`. None: something in it cannot be written down, and was said.
-pub(crate) fn rule(desk: &mut Desk, part: Part<'_>) -> Option<Yaml> {
+pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Yaml> {
     let mut out = Map::default();
-    let losses = desk.report.losses_said;
-    let sources = desk.texts(part, "source_labels");
+    let losses = conversion.report.losses_said;
+    let sources = conversion.texts(part, "source_labels");
     if !sources.is_empty() {
         out.put("source_labels", Yaml::List(sources.into_iter().map(Yaml::Text).collect()));
     }
     for key in ["separator", "regex", "target_label", "replacement"] {
-        if let Some(text) = desk.text(part, key) {
+        if let Some(text) = conversion.text(part, key) {
             out.put(key, Yaml::Text(text));
         }
     }
-    desk.put_number(part, "modulus", &mut out, "modulus");
-    if let Some(action) = desk.plain(part, "action") {
+    conversion.put_number(part, "modulus", &mut out, "modulus");
+    if let Some(action) = conversion.plain(part, "action") {
         out.put("action", Yaml::text(action.to_ascii_lowercase()));
     }
-    desk.finish(part, &[]);
-    (desk.report.losses_said == losses).then_some(out.into())
+    conversion.finish(part, &[]);
+    (conversion.report.losses_said == losses).then_some(out.into())
 }
 
 /// A rule with its defaults filled in, to be recognised. None: parts of it are computed.

@@ -2,31 +2,31 @@
 //!
 //! Losses come first, each with its line and what to do. Nothing that may be secret is ever quoted.
 
-use crate::source::{At, Files};
+use crate::source::{Files, Position};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fate {
+pub(crate) enum ItemStatus {
     Lost,
     /// A file that has to be written before the start.
     Secret,
     Changed,
     /// A setting that nothing here needs.
-    Needless,
-    Idle,
+    NotNeeded,
+    Unconnected,
     Kept,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Item {
-    pub(crate) fate: Fate,
-    pub(crate) at: At,
+    pub(crate) fate: ItemStatus,
+    pub(crate) at: Position,
     /// `loki.write.default`.
     pub(crate) part: String,
     pub(crate) what: String,
     /// What to do; may be empty.
-    pub(crate) cure: String,
+    pub(crate) fix: String,
 }
 
 #[derive(Debug, Default)]
@@ -37,40 +37,51 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn add(&mut self, fate: Fate, at: At, part: &str, what: impl Into<String>, cure: impl Into<String>) {
-        self.losses_said += usize::from(fate == Fate::Lost);
-        self.items.insert(Item { fate, at, part: part.to_owned(), what: what.into(), cure: cure.into() });
+    pub(crate) fn add(
+        &mut self,
+        fate: ItemStatus,
+        at: Position,
+        part: &str,
+        what: impl Into<String>,
+        cure: impl Into<String>,
+    ) {
+        self.losses_said += usize::from(fate == ItemStatus::Lost);
+        self.items.insert(Item { fate, at, part: part.to_owned(), what: what.into(), fix: cure.into() });
     }
 
-    pub(crate) fn of(&self, fate: Fate) -> impl Iterator<Item = &Item> {
+    pub(crate) fn of(&self, fate: ItemStatus) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |item| item.fate == fate)
     }
 
     /// One line a loss, for a terminal.
     pub(crate) fn losses(&self, files: &Files) -> Vec<String> {
         let line = |item: &Item| {
-            let cure = if item.cure.is_empty() { String::new() } else { format!(" ({})", item.cure) };
-            clean(&format!("{}: {}: {}{cure}", files.place(item.at), item.part, item.what))
+            let fix = if item.fix.is_empty() { String::new() } else { format!(" ({})", item.fix) };
+            clean(&format!("{}: {}: {}{fix}", files.place(item.at), item.part, item.what))
         };
-        self.of(Fate::Lost).map(line).collect()
+        self.of(ItemStatus::Lost).map(line).collect()
     }
 
     pub(crate) fn markdown(&self, files: &Files, title: &str) -> String {
         let sections = [
-            (Fate::Lost, "Lost", "Nothing here does this. Read each before you move."),
+            (ItemStatus::Lost, "Lost", "Nothing here does this. Read each before you move."),
             (
-                Fate::Secret,
+                ItemStatus::Secret,
                 "Files to write",
                 "No secret was copied. Write each of these before the start, readable by the gateway alone.",
             ),
-            (Fate::Changed, "Changed", "It works, but not in every way as before."),
+            (ItemStatus::Changed, "Changed", "It works, but not in every way as before."),
             (
-                Fate::Needless,
+                ItemStatus::NotNeeded,
                 "Not needed",
                 "These settings have no counterpart, because nothing is worse without them.",
             ),
-            (Fate::Idle, "Not connected", "Nothing led here, or nothing led away, so it did nothing. It was left out."),
-            (Fate::Kept, "Kept", ""),
+            (
+                ItemStatus::Unconnected,
+                "Not connected",
+                "Nothing led here, or nothing led away, so it did nothing. It was left out.",
+            ),
+            (ItemStatus::Kept, "Kept", ""),
         ];
         let mut out = format!("# {title}\n\n");
         let counts: Vec<String> = sections
@@ -90,7 +101,7 @@ impl Report {
             for item in items {
                 let _ = write!(out, "- `{}` ({}): {}", clean(&item.part), files.place(item.at), clean(&item.what));
                 let _ =
-                    if item.cure.is_empty() { writeln!(out) } else { writeln!(out, "\n  *Do:* {}", clean(&item.cure)) };
+                    if item.fix.is_empty() { writeln!(out) } else { writeln!(out, "\n  *Do:* {}", clean(&item.fix)) };
             }
         }
         out

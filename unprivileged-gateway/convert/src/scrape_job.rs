@@ -1,7 +1,7 @@
 //! What every scrape job says, whatever finds its targets.
 
-use crate::conversion::{Desk, Part};
-use crate::value::secretish;
+use crate::conversion::{Conversion, SourceSection};
+use crate::value::looks_secret;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, relabel};
 
@@ -20,30 +20,30 @@ pub(crate) const MOOT: [(&str, &str); 10] = [
 ];
 
 /// Settings that every job has, whatever finds its targets; `common` is what holds unless the job says otherwise.
-pub(crate) fn settings(desk: &mut Desk, part: Part<'_>, common: &Map) -> Map {
+pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) -> Map {
     let mut out = common.clone();
-    desk.put_duration(part, "scrape_interval", &mut out, "interval");
-    desk.put_duration(part, "scrape_timeout", &mut out, "timeout");
+    conversion.put_duration(part, "scrape_interval", &mut out, "interval");
+    conversion.put_duration(part, "scrape_timeout", &mut out, "timeout");
     let length = |key| if let Some(Yaml::Word(time)) = out.get(key) { crate::unit::nanoseconds(time) } else { None };
     if length("timeout").zip(length("interval")).is_some_and(|(timeout, interval)| timeout > interval) {
-        out.put_some("timeout", out.get("interval").cloned());
+        out.put_if_set("timeout", out.get("interval").cloned());
     }
-    desk.put_text(part, "metrics_path", &mut out, "path");
-    desk.put_text(part, "scheme", &mut out, "scheme");
-    desk.put_flag(part, "honor_labels", &mut out, "honor_labels");
-    desk.put_flag(part, "honor_timestamps", &mut out, "honor_timestamps");
-    desk.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
+    conversion.put_text(part, "metrics_path", &mut out, "path");
+    conversion.put_text(part, "scheme", &mut out, "scheme");
+    conversion.put_flag(part, "honor_labels", &mut out, "honor_labels");
+    conversion.put_flag(part, "honor_timestamps", &mut out, "honor_timestamps");
+    conversion.put_flag(part, "track_timestamps_staleness", &mut out, "track_timestamps_staleness");
     let native = ["scrape_native_histograms", "enable_protobuf_negotiation"]
-        .map(|name| part.body.peek(name).and_then(|_| desk.flag(part, name)));
+        .map(|name| part.body.peek(name).and_then(|_| conversion.flag(part, name)));
     // Without it the old side took classic buckets only.
     if native.contains(&Some(false)) && !native.contains(&Some(true)) {
         out.put("native_histograms", Yaml::word(false));
     }
     if let Some(params) = part.below("params") {
         for param in &params.body.0 {
-            if secretish(&param.name) {
-                param.tick();
-                desk.lost(
+            if looks_secret(&param.name) {
+                param.mark_used();
+                conversion.lost(
                     part,
                     param.at,
                     format!("the parameter `{}` may be a secret and was not copied", param.name),
@@ -51,22 +51,22 @@ pub(crate) fn settings(desk: &mut Desk, part: Part<'_>, common: &Map) -> Map {
                 );
                 continue;
             }
-            let values = desk.texts(params, &param.name);
+            let values = conversion.texts(params, &param.name);
             out.at(&["params"]).put(&param.name, Yaml::List(values.into_iter().map(Yaml::Text).collect()));
         }
     }
-    access::put_targets(desk, part, &mut out);
+    access::put_targets(conversion, part, &mut out);
     let mut limits = Map::default();
-    desk.put_size(part, "body_size_limit", &mut limits, "body");
+    conversion.put_size(part, "body_size_limit", &mut limits, "body");
     let counts = [
         ("sample_limit", "samples"),
         ("target_limit", "targets"),
         ("label_limit", "labels"),
         ("native_histogram_bucket_limit", "buckets"),
     ];
-    counts.iter().for_each(|(name, ours)| desk.put_number(part, name, &mut limits, ours));
+    counts.iter().for_each(|(name, ours)| conversion.put_number(part, name, &mut limits, ours));
     for (name, ours) in [("label_name_length_limit", "label_name"), ("label_value_length_limit", "label_value")] {
-        desk.put_size(part, name, &mut limits, ours);
+        conversion.put_size(part, name, &mut limits, ours);
     }
     if !limits.is_empty() {
         out.put("limits", limits);
@@ -75,24 +75,24 @@ pub(crate) fn settings(desk: &mut Desk, part: Part<'_>, common: &Map) -> Map {
 }
 
 /// Rules for targets or series, below `key`.
-pub(crate) fn rules(desk: &mut Desk, rules: &[Part<'_>], out: &mut Map, key: &str) {
-    let rules: Vec<Yaml> = rules.iter().filter_map(|rule| relabel::rule(desk, *rule)).collect();
+pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], out: &mut Map, key: &str) {
+    let rules: Vec<Yaml> = rules.iter().filter_map(|rule| relabel::rule(conversion, *rule)).collect();
     if !rules.is_empty() {
         out.extend(key, rules);
     }
 }
 
 /// One of the sections that exist once; a second part that wants another interval is told.
-pub(crate) fn section(desk: &mut Desk, part: Part<'_>, name: &str, out: Map) {
-    let scrape = desk.out.at(&["scrape"]);
+pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: Map) {
+    let scrape = conversion.out.at(&["scrape"]);
     let other = scrape.get(name).is_some_and(|before| *before != Yaml::Map(out.clone()));
     if !scrape.has(name) {
         scrape.put(name, out);
     }
     scrape.note(name, part.id);
-    desk.kept(part, &format!("scrape.{name}"));
+    conversion.kept(part, &format!("scrape.{name}"));
     if other {
-        desk.changed(
+        conversion.changed(
             part,
             format!("`scrape.{name}` exists once, with the settings of the first part"),
             "look whether its interval fits",
@@ -101,19 +101,19 @@ pub(crate) fn section(desk: &mut Desk, part: Part<'_>, name: &str, out: Map) {
 }
 
 /// Reports the settings of a job that annotated pods cannot have.
-pub(crate) fn not_for_annotated(desk: &mut Desk, part: Part<'_>, common: &Map) {
+pub(crate) fn not_for_annotated(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) {
     for key in ["timeout", "path", "scheme", "auth", "oauth2", "tls", "params", "limits", "honor_labels"] {
         if common.has(key) && common.get(key) != Some(&Yaml::Word("10s".into())) {
-            let cure = "nothing is shown to pods that name themselves; write a PodMonitor for those that need it";
-            desk.lost(part, part.at, format!("`{key}` cannot be set for annotated pods"), cure);
+            let fix = "nothing is shown to pods that name themselves; write a PodMonitor for those that need it";
+            conversion.lost(part, part.at, format!("`{key}` cannot be set for annotated pods"), fix);
         }
     }
 }
 
 /// Puts a label of a listed target where it belongs: some of those with two underscores are settings of its job.
 pub(crate) fn target_label(
-    desk: &mut Desk,
-    part: Part<'_>,
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
     (name, value): (&str, Yaml),
     has_rules: bool,
     (settings, labels): (&mut Map, &mut Map),
@@ -123,9 +123,14 @@ pub(crate) fn target_label(
         ("__scheme__", _) => settings.put("scheme", value),
         ("__scrape_interval__", _) => settings.put("interval", value),
         ("__scrape_timeout__", _) => settings.put("timeout", value),
-        (_, Some(param)) if !secretish(name) => settings.at(&["params"]).put(param, Yaml::List(vec![value])),
+        (_, Some(param)) if !looks_secret(name) => settings.at(&["params"]).put(param, Yaml::List(vec![value])),
         _ if !name.starts_with("__") => labels.put(name, value),
         (_, None) if !has_rules => {}
-        _ => desk.lost(part, part.at, format!("`{name}` is not set"), "give the label another name, in the rules too"),
+        _ => conversion.lost(
+            part,
+            part.at,
+            format!("`{name}` is not set"),
+            "give the label another name, in the rules too",
+        ),
     }
 }

@@ -1,8 +1,8 @@
 //! The texts that are converted, and places in them.
 //!
-//! An [`At`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
+//! An [`Position`] is stored with every value and printed as `file:line`. Strings in a shown line are masked, since any may be a password.
 
-use crate::value::secretish;
+use crate::value::looks_secret;
 use std::fmt;
 
 /// One file, as it was read.
@@ -15,7 +15,7 @@ pub struct Input {
 
 /// A place: which file, and the byte in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct At {
+pub(crate) struct Position {
     pub(crate) file: usize,
     pub(crate) byte: usize,
 }
@@ -41,7 +41,7 @@ impl Files {
     }
 
     /// Line and column from 1, and the line's text.
-    fn line(&self, at: At) -> Option<(&str, usize, usize, &str)> {
+    fn line(&self, at: Position) -> Option<(&str, usize, usize, &str)> {
         let (input, starts) = self.all.get(at.file)?;
         let line = starts.partition_point(|start| *start <= at.byte).max(1);
         let start = *starts.get(line - 1)?;
@@ -51,12 +51,12 @@ impl Files {
     }
 
     /// `gateway.alloy:12`.
-    pub(crate) fn place(&self, at: At) -> String {
+    pub(crate) fn place(&self, at: Position) -> String {
         self.line(at).map(|(name, line, ..)| format!("{name}:{line}")).unwrap_or_default()
     }
 
     /// A mistake with its line, the place marked below it.
-    pub(crate) fn show(&self, mistake: &Mistake) -> String {
+    pub(crate) fn show(&self, mistake: &SyntaxError) -> String {
         let Some((name, line, column, text)) = self.line(mistake.at) else { return mistake.message.clone() };
         let (shown, mark) = blackened(text, column - 1);
         let (number, pad) = (line.to_string(), " ".repeat(line.to_string().len()));
@@ -105,7 +105,7 @@ fn blackened(line: &str, column: usize) -> (String, usize) {
         });
         count += 1;
         // A value that lacks its quotes is one all the same.
-        if !inside && matches!(c, '=' | ':') && secretish(&line[..line.len().min(byte_of(line, at))]) {
+        if !inside && matches!(c, '=' | ':') && looks_secret(&line[..line.len().min(byte_of(line, at))]) {
             shown.push_str(" (secret)");
             break;
         }
@@ -119,15 +119,15 @@ fn byte_of(line: &str, at: usize) -> usize {
 
 /// Why a text cannot be read. Nothing after the place was looked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mistake {
-    pub(crate) at: At,
+pub(crate) struct SyntaxError {
+    pub(crate) at: Position,
     pub(crate) message: String,
     pub(crate) help: String,
 }
 
-impl Mistake {
-    pub(crate) fn new(at: At, message: impl Into<String>, help: impl Into<String>) -> Mistake {
-        Mistake { at, message: message.into(), help: help.into() }
+impl SyntaxError {
+    pub(crate) fn new(at: Position, message: impl Into<String>, help: impl Into<String>) -> SyntaxError {
+        SyntaxError { at, message: message.into(), help: help.into() }
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(blackened(r#"a = "open"#, 4), ("a = \"\u{2026}".to_owned(), 4));
         assert_eq!(blackened("password = hunter2", 11).0, "password = (secret)");
         let files = Files::new(vec![Input { name: "a.alloy".into(), text: "x = 1\ny = ]\n".into() }]);
-        let shown = files.show(&Mistake::new(At { file: 0, byte: 10 }, "a value is missing", "write one"));
+        let shown = files.show(&SyntaxError::new(Position { file: 0, byte: 10 }, "a value is missing", "write one"));
         assert_eq!(shown, "error: a value is missing\n  --> a.alloy:2:5\n2 | y = ]\n  |     ^\n  = help: write one\n");
     }
 }

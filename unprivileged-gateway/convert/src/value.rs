@@ -3,13 +3,13 @@
 //! Each entry records whether it was read, so unread ones can be reported. A value that only the running program could compute is
 //! [`Value::Opaque`], with the reason.
 
-use crate::source::At;
+use crate::source::Position;
 use std::cell::Cell;
 
 /// A value and where it stands.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
-    pub(crate) at: At,
+    pub(crate) at: Position,
     pub(crate) value: Value,
 }
 
@@ -113,31 +113,31 @@ impl From<String> for Text {
 
 /// Settings below one name, in the order of the file; a name may come several times.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Body(pub(crate) Vec<Entry>);
+pub(crate) struct Body(pub(crate) Vec<Setting>);
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct Setting {
     pub(crate) name: String,
     /// The text between a block's name and its brace.
     pub(crate) label: String,
-    pub(crate) at: At,
+    pub(crate) at: Position,
     pub(crate) value: Value,
-    dealt_with: Cell<bool>,
+    used: Cell<bool>,
 }
 
-impl Entry {
-    pub(crate) fn new(name: String, label: String, at: At, value: Value) -> Entry {
-        Entry { name, label, at, value, dealt_with: Cell::new(false) }
+impl Setting {
+    pub(crate) fn new(name: String, label: String, at: Position, value: Value) -> Setting {
+        Setting { name, label, at, value, used: Cell::new(false) }
     }
 
-    pub(crate) fn tick(&self) {
-        self.dealt_with.set(true);
+    pub(crate) fn mark_used(&self) {
+        self.used.set(true);
     }
 }
 
 impl Body {
     /// The entry of this name; it counts as dealt with.
-    pub(crate) fn take(&self, name: &str) -> Option<&Entry> {
+    pub(crate) fn take(&self, name: &str) -> Option<&Setting> {
         self.all(name).next()
     }
 
@@ -150,27 +150,27 @@ impl Body {
     }
 
     /// Every entry of this name.
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &Entry> {
-        self.0.iter().filter(move |entry| entry.name == name).inspect(|entry| entry.tick())
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &Setting> {
+        self.0.iter().filter(move |entry| entry.name == name).inspect(|entry| entry.mark_used())
     }
 
     /// Looks without ticking off.
-    pub(crate) fn peek(&self, name: &str) -> Option<&Entry> {
+    pub(crate) fn peek(&self, name: &str) -> Option<&Setting> {
         self.0.iter().find(|entry| entry.name == name)
     }
 
     /// What nobody asked for, deepest names first written with their parents: `client.tls.min_version`.
-    pub(crate) fn leftovers(&self) -> Vec<(String, At)> {
+    pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
         self.collect("", &mut found);
         found
     }
 
-    fn collect(&self, parent: &str, found: &mut Vec<(String, At)>) {
+    fn collect(&self, parent: &str, found: &mut Vec<(String, Position)>) {
         for entry in &self.0 {
             let path = if parent.is_empty() { entry.name.clone() } else { format!("{parent}.{}", entry.name) };
             match &entry.value {
-                _ if !entry.dealt_with.get() => found.push((path, entry.at)),
+                _ if !entry.used.get() => found.push((path, entry.at)),
                 Value::Map(body) => body.collect(&path, found),
                 Value::List(items) => {
                     items.iter().filter_map(|item| item.value.body()).for_each(|body| body.collect(&path, found))
@@ -183,7 +183,7 @@ impl Body {
     /// Nothing below here needs to be spoken of.
     pub(crate) fn tick_all(&self) {
         for entry in &self.0 {
-            entry.tick();
+            entry.mark_used();
             match &entry.value {
                 Value::Map(body) => body.tick_all(),
                 Value::List(items) => items.iter().filter_map(|item| item.value.body()).for_each(Body::tick_all),
@@ -198,7 +198,7 @@ const SECRET_WORDS: [&str; 10] =
     ["password", "passwd", "secret", "token", "credential", "bearer", "apikey", "api_key", "api-key", "authorization"];
 
 /// True for a name whose value should not be copied. File forms hold a path, which is fine.
-pub(crate) fn secretish(name: &str) -> bool {
+pub(crate) fn looks_secret(name: &str) -> bool {
     let name = name.trim().to_ascii_lowercase();
     !name.ends_with("file") && SECRET_WORDS.iter().any(|word| name.contains(word))
 }

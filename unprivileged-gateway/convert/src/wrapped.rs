@@ -1,13 +1,13 @@
 //! Recognises files that only contain a configuration, and says how to take it out. Converted as they are, they would give an empty result.
 
-use crate::source::Mistake;
-use crate::value::{Body, Entry};
+use crate::source::SyntaxError;
+use crate::value::{Body, Setting};
 
 /// None: it may be a configuration itself.
-pub(crate) fn mistake(file: &Body) -> Option<Mistake> {
-    let extract = |entry: &Entry, path: &str| {
+pub(crate) fn mistake(file: &Body) -> Option<SyntaxError> {
+    let extract = |entry: &Setting, path: &str| {
         let help = format!("take it out with `yq -r '.{path}' FILE`, and convert that");
-        Mistake::new(entry.at, format!("the configuration lies below `{path}`"), help)
+        SyntaxError::new(entry.at, format!("the configuration lies below `{path}`"), help)
     };
     if let Some(entry) = file.peek("apiVersion").and_then(|_| find(file, "data")?.value.body()?.0.first()) {
         return Some(extract(entry, &format!("data.\"{}\"", entry.name)));
@@ -18,14 +18,14 @@ pub(crate) fn mistake(file: &Body) -> Option<Mistake> {
     }
     if let Some(entry) = file.peek("mode").and(file.peek("config").or(file.peek("presets"))) {
         let help = "the chart adds presets and defaults: convert the configuration in the ConfigMap that `helm template` prints";
-        return Some(Mistake::new(entry.at, "these are values of the collector's chart", help));
+        return Some(SyntaxError::new(entry.at, "these are values of the collector's chart", help));
     }
     let entry = ["metrics.configs", "logs.configs", "traces.configs"].into_iter().find_map(|path| find(file, path))?;
     let help = "turn it into Alloy's with `alloy convert --source-format=static`, and convert that";
-    Some(Mistake::new(entry.at, "this is a file of Grafana Agent in static mode", help))
+    Some(SyntaxError::new(entry.at, "this is a file of Grafana Agent in static mode", help))
 }
 
-fn find<'a>(body: &'a Body, path: &str) -> Option<&'a Entry> {
+fn find<'a>(body: &'a Body, path: &str) -> Option<&'a Setting> {
     match path.split_once('.') {
         Some((first, rest)) => find(body.peek(first)?.value.body()?, rest),
         None => body.peek(path),

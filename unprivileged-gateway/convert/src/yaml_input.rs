@@ -3,8 +3,8 @@
 //! The same form that Alloy's text becomes, so that what both languages say alike is understood by the same code. Scalars stay text; whoever needs a number
 //! reads one. Limitation: after a syntax error nothing more of the file is read.
 
-use crate::source::{At, Mistake};
-use crate::value::{Body, Entry, Node, Text, Value};
+use crate::source::{Position, SyntaxError};
+use crate::value::{Body, Node, Setting, Text, Value};
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use std::collections::BTreeSet;
 
@@ -41,9 +41,9 @@ pub(crate) fn flag(text: &str) -> Option<bool> {
 }
 
 /// Reads a document. `scalar` finds the variables of that program in a text.
-pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Mistake> {
+pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, SyntaxError> {
     if let Some(byte) = no_break_space(text) {
-        return Err(Mistake::new(At { file, byte }, NO_BREAK_SPACE.0, NO_BREAK_SPACE.1));
+        return Err(SyntaxError::new(Position { file, byte }, NO_BREAK_SPACE.0, NO_BREAK_SPACE.1));
     }
     let mut options = Options::default();
     options.set_emit_comments(false);
@@ -51,7 +51,7 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Mis
     options.block_nesting_limit = DEPTH_MAX;
     // The parser counts characters; places are bytes.
     let bytes: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();
-    let at = |index: usize| At { file, byte: bytes.get(index).copied().unwrap_or(text.len()) };
+    let at = |index: usize| Position { file, byte: bytes.get(index).copied().unwrap_or(text.len()) };
     let mut reader = Reader { scalar, open: Vec::new(), anchors: Vec::new(), root: None, values: 0 };
     for event in Parser::new_from_str_with_options(text, options) {
         match event {
@@ -59,7 +59,7 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Mis
             Ok((event, span)) => reader.take(event, at(span.start.index()))?,
             Err(error) => {
                 let message = format!("this is not valid YAML: {}", error.info());
-                return Err(Mistake::new(
+                return Err(SyntaxError::new(
                     at(error.marker().index()),
                     message,
                     "check quotes, brackets and indentation here and above",
@@ -70,13 +70,13 @@ pub(crate) fn parse(text: &str, file: usize, scalar: Scalar) -> Result<Body, Mis
     match reader.root.map(|node| (node.at, node.value)) {
         None | Some((_, Value::Null)) => Ok(Body::default()),
         Some((_, Value::Map(body))) => Ok(body),
-        Some((at, _)) => Err(Mistake::new(at, "this is no map of settings", "is it the right file?")),
+        Some((at, _)) => Err(SyntaxError::new(at, "this is no map of settings", "is it the right file?")),
     }
 }
 
 enum Open {
-    Map(At, Vec<Entry>, Option<(String, At)>, usize),
-    List(At, Vec<Node>, usize),
+    Map(Position, Vec<Setting>, Option<(String, Position)>, usize),
+    List(Position, Vec<Node>, usize),
 }
 
 struct Reader {
@@ -88,7 +88,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn take(&mut self, event: Event<'_>, at: At) -> Result<(), Mistake> {
+    fn take(&mut self, event: Event<'_>, at: Position) -> Result<(), SyntaxError> {
         match event {
             Event::Scalar(text, style, anchor, _) => {
                 let is_null = style == ScalarStyle::Plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
@@ -117,7 +117,7 @@ impl Reader {
             },
             Event::Alias(anchor) => {
                 let Some(node) = self.anchors.iter().rev().find(|(id, _)| *id == anchor).map(|(_, node)| node) else {
-                    return Err(Mistake::new(
+                    return Err(SyntaxError::new(
                         at,
                         "this alias stands inside the value it refers to",
                         "write the value out",
@@ -135,10 +135,10 @@ impl Reader {
         }
     }
 
-    fn finish(&mut self, node: Node, anchor: usize) -> Result<(), Mistake> {
+    fn finish(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
         self.values += 1;
         if self.values > VALUES_MAX {
-            return Err(Mistake::new(
+            return Err(SyntaxError::new(
                 node.at,
                 format!("there are more than {VALUES_MAX} values"),
                 "is it the right file?",
@@ -153,10 +153,10 @@ impl Reader {
             None => self.root = Some(node),
             Some(Open::List(_, items, _)) => items.push(node),
             Some(Open::Map(_, entries, key, _)) => match key.take() {
-                Some((name, at)) => entries.push(Entry::new(name, String::new(), at, node.value)),
+                Some((name, at)) => entries.push(Setting::new(name, String::new(), at, node.value)),
                 None => match &node.value {
                     Value::Text(name) => *key = Some((name.plain().unwrap_or_default().to_owned(), node.at)),
-                    _ => return Err(Mistake::new(node.at, "a key must be a plain word", "write `key: value`")),
+                    _ => return Err(SyntaxError::new(node.at, "a key must be a plain word", "write `key: value`")),
                 },
             },
         }
@@ -165,8 +165,8 @@ impl Reader {
 }
 
 /// Resolves `<<: *other` and `<<: [*a, *b]`: their keys count where the map, or an earlier one of them, has none of that name.
-fn with_merged(entries: Vec<Entry>) -> Body {
-    let (merges, mut own): (Vec<Entry>, Vec<Entry>) = entries.into_iter().partition(|entry| entry.name == "<<");
+fn with_merged(entries: Vec<Setting>) -> Body {
+    let (merges, mut own): (Vec<Setting>, Vec<Setting>) = entries.into_iter().partition(|entry| entry.name == "<<");
     let mut names: BTreeSet<String> = own.iter().map(|entry| entry.name.clone()).collect();
     for merge in merges {
         let maps: Option<Vec<&Body>> = match &merge.value {

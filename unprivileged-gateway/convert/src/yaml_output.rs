@@ -89,7 +89,7 @@ impl Map {
         self.slot(key).value = value.into();
     }
 
-    pub(crate) fn put_some(&mut self, key: &str, value: Option<Yaml>) {
+    pub(crate) fn put_if_set(&mut self, key: &str, value: Option<Yaml>) {
         if let Some(value) = value {
             self.put(key, value);
         }

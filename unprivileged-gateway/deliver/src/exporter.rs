@@ -3,16 +3,16 @@
 //! The protocols differ in how records are packed and how a push is divided; what follows from an answer is the same for all.
 
 use crate::dispatch::Load;
-use crate::loki::{LokiOut, StreamRates};
-use crate::otlp::OtlpOut;
-use crate::pyroscope::PyroscopeOut;
-use crate::response::Answer;
-use crate::transform::{Push, Reader, Round, Walk};
+use crate::loki::{LokiExporter, StreamRates};
+use crate::otlp::OtlpExporter;
+use crate::pyroscope::PyroscopeExporter;
+use crate::response::SendResult;
+use crate::transform::{EncodePosition, Push, PushBatch, RecipientFilter};
 use bytes::Bytes;
 use model::divide;
 use model::loki::Encoder;
 use model::loki::pushed::Pushed;
-use model::otlp::Request;
+use model::otlp::RequestKind;
 use model::signal::Signal;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,8 +26,8 @@ const WIDTH: usize = 4;
 /// A profile is a push of its own, so there are more of them.
 const PROFILES_WIDTH: usize = 8;
 
-/// A protocol. Cheap to clone the sending half of it: [`Out::sender`].
-pub struct Out {
+/// A protocol. Cheap to clone the sending half of it: [`Exporter::sender`].
+pub struct Exporter {
     encoding: Encoding,
     sender: Sender,
 }
@@ -41,22 +41,25 @@ enum Encoding {
 /// What sends a request.
 #[derive(Clone)]
 pub(super) enum Sender {
-    Loki(Arc<LokiOut>),
-    Otlp(Arc<OtlpOut>),
-    Pyroscope(Arc<PyroscopeOut>),
+    Loki(Arc<LokiExporter>),
+    Otlp(Arc<OtlpExporter>),
+    Pyroscope(Arc<PyroscopeExporter>),
 }
 
-impl Out {
-    pub(super) fn loki(out: LokiOut, encoder: Encoder) -> Out {
-        Out { encoding: Encoding::Loki(Box::new(encoder), StreamRates::default()), sender: Sender::Loki(Arc::new(out)) }
+impl Exporter {
+    pub(super) fn loki(out: LokiExporter, encoder: Encoder) -> Exporter {
+        Exporter {
+            encoding: Encoding::Loki(Box::new(encoder), StreamRates::default()),
+            sender: Sender::Loki(Arc::new(out)),
+        }
     }
 
-    pub(super) fn otlp(out: OtlpOut) -> Out {
-        Out { encoding: Encoding::Otlp, sender: Sender::Otlp(Arc::new(out)) }
+    pub(super) fn otlp(out: OtlpExporter) -> Exporter {
+        Exporter { encoding: Encoding::Otlp, sender: Sender::Otlp(Arc::new(out)) }
     }
 
-    pub(super) fn pyroscope(out: PyroscopeOut) -> Out {
-        Out { encoding: Encoding::Pyroscope, sender: Sender::Pyroscope(Arc::new(out)) }
+    pub(super) fn pyroscope(out: PyroscopeExporter) -> Exporter {
+        Exporter { encoding: Encoding::Pyroscope, sender: Sender::Pyroscope(Arc::new(out)) }
     }
 
     /// What a refused request is called in quarantine.
@@ -83,11 +86,11 @@ impl Out {
     /// The next round of a part, without the streams in `held`. None: there is no more of it.
     pub(super) fn round(
         &mut self,
-        reader: Reader<'_>,
+        reader: RecipientFilter<'_>,
         frames: &[Frame],
-        walk: &mut Walk,
+        walk: &mut EncodePosition,
         held: &BTreeSet<String>,
-    ) -> Option<Round> {
+    ) -> Option<PushBatch> {
         match (&mut self.encoding, &self.sender) {
             (Encoding::Loki(encoder, rates), _) => reader.loki(encoder, rates, frames, walk, held),
             (Encoding::Pyroscope, Sender::Pyroscope(to)) => reader.pyroscope(to.packer(), frames, walk),
@@ -115,14 +118,14 @@ impl Out {
     }
 
     /// One request.
-    pub(super) async fn send(&self, body: Bytes) -> Answer {
+    pub(super) async fn send(&self, body: Bytes) -> SendResult {
         self.sender.send(body).await.0
     }
 }
 
 impl Sender {
     /// One request. Returns the answer, and the bytes that were sent.
-    pub(super) async fn send(&self, body: Bytes) -> (Answer, u64) {
+    pub(super) async fn send(&self, body: Bytes) -> (SendResult, u64) {
         let bytes = body.len() as u64;
         match self {
             Sender::Loki(loki) => (loki.send(body).await, bytes),
@@ -136,7 +139,7 @@ impl Sender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Loki,
-    Otlp(Request),
+    Otlp(RequestKind),
     Whole,
 }
 
@@ -144,7 +147,7 @@ pub(super) enum Form {
 #[derive(Debug)]
 pub(super) struct Cargo {
     pub(super) push: Push,
-    /// The batch of the belt that waits for it.
+    /// The batch that waits for it.
     pub(super) batch: u64,
     /// Frames that its records came in.
     pub(super) seqs: Range<u64>,
@@ -160,14 +163,14 @@ impl Cargo {
     pub(super) fn new(push: Push, batch: u64, seqs: Range<u64>, signal: Signal, format: &str) -> Cargo {
         let form = match (format, signal) {
             ("loki", _) => Form::Loki,
-            ("otlp", Signal::Traces) => Form::Otlp(Request::Traces),
-            ("otlp", Signal::Metrics) => Form::Otlp(Request::Metrics),
-            ("otlp", _) => Form::Otlp(Request::Logs),
+            ("otlp", Signal::Traces) => Form::Otlp(RequestKind::Traces),
+            ("otlp", Signal::Metrics) => Form::Otlp(RequestKind::Metrics),
+            ("otlp", _) => Form::Otlp(RequestKind::Logs),
             _ => Form::Whole,
         };
         // Receivers of metrics take the samples of a series in their order only.
         let streams = match form {
-            Form::Otlp(Request::Metrics) => vec![0],
+            Form::Otlp(RequestKind::Metrics) => vec![0],
             _ => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
         };
         Cargo { push, batch, seqs, form, is_late: false, parts: Arc::new(AtomicU32::new(1)), streams }

@@ -6,11 +6,11 @@
 
 use crate::dispatch::Load;
 use crate::exporter::Cargo;
-use crate::response::Answer;
-use crate::run::{Done, Runner};
-use crate::transform::{Part, Walk};
+use crate::response::SendResult;
+use crate::run::{DestinationLoop, Done};
+use crate::transform::{EncodePosition, Part};
 use futures_util::stream::FuturesUnordered;
-use model::chunk::join::Joiner;
+use model::chunk::join::LineAssembler;
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
@@ -39,7 +39,7 @@ pub(super) struct Limited {
     skipped: VecDeque<Skipped>,
     /// Where the streams were left out first and are read again, and where lines began that were open there.
     from: Option<(u64, u64)>,
-    joiner: Option<Joiner>,
+    joiner: Option<LineAssembler>,
     /// The batch that is being encoded has entries of these streams.
     is_met: bool,
     is_in_flight: bool,
@@ -90,7 +90,7 @@ impl Limited {
     }
 }
 
-impl Runner {
+impl DestinationLoop {
     /// Entries that were refused because of a limit of their stream.
     pub(super) fn limit(&mut self, cargo: Cargo, rate: Option<u64>, text: &str) {
         let now = Instant::now();
@@ -167,7 +167,7 @@ impl Runner {
         let frames: Vec<_> = read.frames.into_iter().filter(|frame| frame.seq < end).collect();
         let begin = frames.partition_point(|frame| frame.seq < first);
         let mut joiner = known.unwrap_or_else(|| {
-            let mut joiner = self.it.joiner.fresh();
+            let mut joiner = self.it.joiner.new_empty();
             self.reader().skim(&mut joiner, &frames[..begin]);
             joiner
         });
@@ -178,7 +178,7 @@ impl Runner {
             self.limited[at].joiner = None;
             return;
         }
-        let mut walk = Walk::new(Part { frames: begin..frames.len(), streams: Some(streams) }, joiner);
+        let mut walk = EncodePosition::new(Part { frames: begin..frames.len(), streams: Some(streams) }, joiner);
         let mut pushes = Vec::new();
         while let Some(round) = self.round(&frames, &mut walk, &BTreeSet::new()) {
             pushes.extend(round.pushes);
@@ -186,7 +186,7 @@ impl Runner {
         joiner = walk.into_joiner();
         for push in pushes {
             let seqs = frames[push.frames.start].seq..frames[push.frames.end - 1].seq + 1;
-            self.belt.hold(batch);
+            self.tracker.hold(batch);
             let format = self.it.out.format();
             let cargo = Cargo::new(push, batch, seqs, self.it.signal, format);
             self.limited[at].queue.push_back(cargo);
@@ -195,32 +195,32 @@ impl Runner {
         let limited = &mut self.limited[at];
         (limited.from, limited.joiner) = (Some((next, next)), Some(joiner));
         while let Some(done) = limited.skipped.pop_front_if(|skipped| skipped.end <= next) {
-            self.belt.finish(done.batch, Default::default());
+            self.tracker.finish(done.batch, Default::default());
         }
     }
 
-    pub(super) fn answered_limited(&mut self, number: u64, cargo: Cargo, answer: Answer) {
+    pub(super) fn answered_limited(&mut self, number: u64, cargo: Cargo, answer: SendResult) {
         let (now, patience) = (Instant::now(), self.it.stream_patience);
         let Some(limited) = self.limited.iter_mut().find(|limited| limited.number == number) else { return };
         limited.is_in_flight = false;
         let is_too_late = now.duration_since(limited.waits_since()) >= patience;
         match answer {
-            Answer::RetryStreams { text, .. } if is_too_late => {
+            SendResult::RetryStreams { text, .. } if is_too_late => {
                 limited.due = now;
                 self.reject(cargo, STREAM_LIMITED, &text);
             }
-            Answer::RetryStreams { after, ref text, .. } => {
+            SendResult::RetryStreams { after, ref text, .. } => {
                 limited.due = now + limited.backoff.next(fastrand::f64(), after).min(LONGEST);
                 self.it.ledger.failed(text.clone(), limited.due.duration_since(now));
                 self.accepted(cargo, answer);
             }
-            Answer::Retry { after, text, .. } => {
+            SendResult::Retry { after, text, .. } => {
                 let pause = limited.backoff.next(fastrand::f64(), after).min(LONGEST);
                 limited.due = now + pause;
                 limited.queue.push_front(cargo);
                 self.it.ledger.failed(text, pause);
             }
-            Answer::TooLarge { text } | Answer::Refused { text, .. } => {
+            SendResult::TooLarge { text } | SendResult::Refused { text, .. } => {
                 match cargo.halves().filter(|_| !cargo.is_single()) {
                     Some([first, second]) => {
                         limited.queue.push_front(second);

@@ -3,7 +3,7 @@
 //! Loki's answer tells what became of the last stream of a push: of the others, entries that break a limit of their stream are dropped in
 //! silence. So a stream that may be limited, or whose entries may be too old for it, goes out alone ([`StreamRates`]).
 
-use crate::response::{Answer, retry_after};
+use crate::response::{SendResult, retry_after};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use model::chunk::FileLabels;
@@ -31,7 +31,7 @@ const OLD_PROVEN_FOR: Duration = Duration::from_secs(60);
 const STREAMS_MAX: usize = 20_000;
 
 /// One Loki.
-pub struct LokiOut {
+pub struct LokiExporter {
     client: HttpClient,
 }
 
@@ -80,8 +80,8 @@ impl StreamRates {
     }
 }
 
-impl LokiOut {
-    pub fn new(name: &str, config: &config::Loki) -> Result<LokiOut, SetupError> {
+impl LokiExporter {
+    pub fn new(name: &str, config: &config::Loki) -> Result<LokiExporter, SetupError> {
         let destination = format!("loki/{name}");
         let mut headers = HeaderMap::new();
         headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
@@ -94,27 +94,29 @@ impl LokiOut {
             headers.insert(HeaderName::from_static("x-scope-orgid"), value);
         }
         let client = HttpClient::new(&destination, &config.url, headers, &config.common)?;
-        Ok(LokiOut { client })
+        Ok(LokiExporter { client })
     }
 
-    pub async fn send(&self, body: Bytes) -> Answer {
+    pub async fn send(&self, body: Bytes) -> SendResult {
         let reply = match self.client.post(body).await {
             Ok(reply) => reply,
-            Err(text) => return Answer::Retry { status: -1, after: None, text },
+            Err(text) => return SendResult::Retry { status: -1, after: None, text },
         };
         let text = format!("HTTP {}: {}", reply.status, one_line(&reply.body));
         let (status, after) = (i32::from(reply.status), retry_after(&reply.headers));
         let said = String::from_utf8_lossy(&reply.body).into_owned();
-        match push_response::judge(reply.status, &said) {
-            push_response::Verdict::Stored => Answer::Stored { rejected: 0, text },
-            push_response::Verdict::Blocked { .. } => Answer::Discarded { text },
-            push_response::Verdict::PartlyStored { .. } => Answer::PartlyStored { said, text },
-            push_response::Verdict::Retry { streams, .. } if streams.is_empty() => {
-                Answer::Retry { status, after, text }
+        match push_response::classify_response(reply.status, &said) {
+            push_response::PushResponse::Stored => SendResult::Stored { rejected: 0, text },
+            push_response::PushResponse::Blocked { .. } => SendResult::Discarded { text },
+            push_response::PushResponse::PartlyStored { .. } => SendResult::PartlyStored { said, text },
+            push_response::PushResponse::Retry { streams, .. } if streams.is_empty() => {
+                SendResult::Retry { status, after, text }
             }
-            push_response::Verdict::Retry { streams, .. } => Answer::RetryStreams { streams, after, said, text },
-            push_response::Verdict::Split { .. } => Answer::TooLarge { text },
-            push_response::Verdict::Refused { .. } => Answer::Refused { status, reason: "refused", text },
+            push_response::PushResponse::Retry { streams, .. } => {
+                SendResult::RetryStreams { streams, after, said, text }
+            }
+            push_response::PushResponse::Split { .. } => SendResult::TooLarge { text },
+            push_response::PushResponse::Refused { .. } => SendResult::Refused { status, reason: "refused", text },
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The WAL holds requests unchanged, and concatenated requests are a valid request, so a batch is a list of slices.
 
 use crate::raw_codec::RawCodec;
-use crate::response::{Answer, judge_otlp_grpc, judge_otlp_http, partial_success};
+use crate::response::{SendResult, classify_otlp_grpc, classify_otlp_http, partial_success};
 use bytes::Bytes;
 use config::destination::url_of;
 use config::{Compression, Protocol};
@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use model::signal::Signal;
 use net::client_tls::client_config;
 use net::http::{HttpClient, SetupError, chain, client_tls, tickets};
-use net::oauth2::Tickets;
+use net::oauth2::TokenSource;
 use std::io::Write;
 use std::str::FromStr;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub const REQUEST_BYTES: usize = 3 << 20;
 const ANSWER_MAX: usize = 64 << 10;
 
 /// One OTLP backend for one signal.
-pub struct OtlpOut {
+pub struct OtlpExporter {
     transport: Transport,
     compression: Compression,
     request_bytes: usize,
@@ -38,13 +38,13 @@ enum Transport {
         client: Box<tonic::client::Grpc<Channel>>,
         path: PathAndQuery,
         common: Box<config::Common>,
-        tickets: Option<Box<Tickets>>,
+        tickets: Option<Box<TokenSource>>,
     },
     Http(Box<HttpClient>),
 }
 
-impl OtlpOut {
-    pub fn new(name: &str, config: &config::OtlpOut, signal: Signal) -> Result<OtlpOut, SetupError> {
+impl OtlpExporter {
+    pub fn new(name: &str, config: &config::OtlpDestination, signal: Signal) -> Result<OtlpExporter, SetupError> {
         let other = |why: String| SetupError::Other { destination: format!("otlp/{name}"), why };
         let url = url_of(config);
         let transport = match config.protocol {
@@ -89,7 +89,7 @@ impl OtlpOut {
             }
         };
         let request_bytes = usize::try_from(config.limits.request).unwrap_or(usize::MAX);
-        Ok(OtlpOut { transport, compression: config.compression, request_bytes })
+        Ok(OtlpExporter { transport, compression: config.compression, request_bytes })
     }
 
     /// Largest request that this backend takes, as configured.
@@ -98,7 +98,7 @@ impl OtlpOut {
     }
 
     /// Sends one request. Returns the answer and the bytes put on the wire (before TLS).
-    pub async fn send(&self, request: Bytes) -> (Answer, u64) {
+    pub async fn send(&self, request: Bytes) -> (SendResult, u64) {
         let raw = request.len() as u64;
         match &self.transport {
             Transport::Grpc { client, path, common, tickets } => {
@@ -110,7 +110,7 @@ impl OtlpOut {
                     Ok(body) => body,
                     Err(e) => {
                         return (
-                            Answer::Retry {
+                            SendResult::Retry {
                                 status: -1,
                                 after: None,
                                 text: format!("compressing the request failed: {e}"),
@@ -121,8 +121,8 @@ impl OtlpOut {
                 };
                 let bytes = body.len() as u64;
                 match client.post(body).await {
-                    Ok(r) => (judge_otlp_http(r.status, &r.headers, &r.body), bytes),
-                    Err(text) => (Answer::Retry { status: -1, after: None, text }, bytes),
+                    Ok(r) => (classify_otlp_http(r.status, &r.headers, &r.body), bytes),
+                    Err(text) => (SendResult::Retry { status: -1, after: None, text }, bytes),
                 }
             }
         }
@@ -166,17 +166,17 @@ async fn grpc(
     client: &mut tonic::client::Grpc<Channel>,
     path: PathAndQuery,
     common: &config::Common,
-    tickets: Option<&Tickets>,
+    tickets: Option<&TokenSource>,
     request: Bytes,
-) -> Answer {
+) -> SendResult {
     let mut request = tonic::Request::new(vec![request]);
     if let Err(text) = metadata(common, request.metadata_mut()) {
-        return Answer::Retry { status: -1, after: None, text };
+        return SendResult::Retry { status: -1, after: None, text };
     }
     let token = match tickets {
         Some(tickets) => match tickets.token().await {
             Ok(token) => Some(token),
-            Err(text) => return Answer::Retry { status: -1, after: None, text },
+            Err(text) => return SendResult::Retry { status: -1, after: None, text },
         },
         None => None,
     };
@@ -184,20 +184,20 @@ async fn grpc(
     match header {
         Some(Ok(value)) => drop(request.metadata_mut().insert("authorization", value)),
         Some(Err(_)) => {
-            return Answer::Retry { status: -1, after: None, text: "the token is not visible ASCII".into() };
+            return SendResult::Retry { status: -1, after: None, text: "the token is not visible ASCII".into() };
         }
         None => {}
     }
     if let Err(e) = client.ready().await {
-        return Answer::Retry { status: -1, after: None, text: chain(&e) };
+        return SendResult::Retry { status: -1, after: None, text: chain(&e) };
     }
     match client.unary(request, path, RawCodec).await {
         Ok(response) => partial_success(&response.into_inner()),
         Err(status) => {
             if let (tonic::Code::Unauthenticated, Some(tickets), Some(token)) = (status.code(), tickets, &token) {
-                tickets.refused(token).await;
+                tickets.invalidate(token).await;
             }
-            judge_otlp_grpc(&status)
+            classify_otlp_grpc(&status)
         }
     }
 }

@@ -6,7 +6,7 @@
 //! Limitation: Pyroscope does not look at the id: a profile that comes twice counts twice. At least once is what is promised.
 
 use crate::pyroscope_ingest;
-use crate::response::{Answer, is_away, retry_after};
+use crate::response::{SendResult, is_away, retry_after};
 use bytes::Bytes;
 use config::destination::push_url;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -24,7 +24,7 @@ const GZIP_BYTES_MIN: usize = 18;
 const PRIVATE_KEPT: [&str; 2] = ["__name__", "__delta__"];
 
 /// One Pyroscope.
-pub struct PyroscopeOut {
+pub struct PyroscopeExporter {
     client: HttpClient,
     /// As configured, without a path of ours.
     url: String,
@@ -41,13 +41,13 @@ pub(super) struct Packer {
 
 /// Why a profile is not sent at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Offence {
+pub(super) struct LimitViolation {
     pub(super) reason: &'static str,
     pub(super) detail: String,
 }
 
-impl PyroscopeOut {
-    pub fn new(name: &str, config: &config::Pyroscope, node: NodeId) -> Result<PyroscopeOut, SetupError> {
+impl PyroscopeExporter {
+    pub fn new(name: &str, config: &config::Pyroscope, node: NodeId) -> Result<PyroscopeExporter, SetupError> {
         let destination = format!("pyroscope/{name}");
         let mut headers = HeaderMap::new();
         headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/proto"));
@@ -62,32 +62,33 @@ impl PyroscopeOut {
         headers.extend(tenant.clone().map(|tenant| (TENANT, tenant)));
         let client = HttpClient::new(&destination, &push_url(config), headers, &config.common)?;
         let packer = Packer { node, external: config.external_labels.clone(), limits: config.limits.clone() };
-        Ok(PyroscopeOut { client, url: config.url.clone(), tenant, packer })
+        Ok(PyroscopeExporter { client, url: config.url.clone(), tenant, packer })
     }
 
     pub(super) fn packer(&self) -> &Packer {
         &self.packer
     }
 
-    pub async fn send(&self, body: Bytes) -> Answer {
-        let reply = match pyroscope_ingest::open(&body) {
-            Some(letter) => self.forward(letter).await,
+    pub async fn send(&self, body: Bytes) -> SendResult {
+        let reply = match pyroscope_ingest::decode(&body) {
+            Some(decoded) => self.forward(decoded).await,
             None => self.client.post(body).await,
         };
         match reply {
             Ok(reply) => judge(reply.status, &reply.headers, &reply.body),
-            Err(text) => Answer::Retry { status: -1, after: None, text },
+            Err(text) => SendResult::Retry { status: -1, after: None, text },
         }
     }
 }
 
-impl PyroscopeOut {
+impl PyroscopeExporter {
     /// What came through `/ingest` goes out through it.
-    async fn forward(&self, letter: pyroscope_ingest::Letter) -> Result<Reply, String> {
-        let url = pyroscope_ingest::url(&self.url, &letter.query, &self.packer.external)?;
+    async fn forward(&self, decoded: pyroscope_ingest::IngestBody) -> Result<Reply, String> {
+        let url = pyroscope_ingest::url(&self.url, &decoded.query, &self.packer.external)?;
         let mut headers: HeaderMap = self.tenant.clone().map(|tenant| (TENANT, tenant)).into_iter().collect();
-        headers.extend(HeaderValue::from_str(&letter.content_type).ok().map(|kind| (http::header::CONTENT_TYPE, kind)));
-        self.client.post_to(url.as_str(), headers, letter.body).await
+        headers
+            .extend(HeaderValue::from_str(&decoded.content_type).ok().map(|kind| (http::header::CONTENT_TYPE, kind)));
+        self.client.post_to(url.as_str(), headers, decoded.body).await
     }
 }
 
@@ -107,9 +108,9 @@ impl Packer {
     }
 
     /// Holds a profile against the limits of the backend.
-    pub(super) fn judge(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), Offence> {
+    pub(super) fn judge(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), LimitViolation> {
         let limits = &self.limits;
-        let offence = |reason, detail| Err(Offence { reason, detail });
+        let offence = |reason, detail| Err(LimitViolation { reason, detail });
         if labels.len() > limits.label_names as usize {
             let detail = format!("{} labels; limits.label_names is {}", labels.len(), limits.label_names);
             return offence("max_label_names", detail);
@@ -181,8 +182,8 @@ fn length_inside(gzip: &[u8]) -> Option<u64> {
     gzip.last_chunk().map(|length| u32::from_le_bytes(*length).into())
 }
 
-/// What a Connect answer means: by its code where there is one, else by its status (alloy-parity 7.3).
-fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> Answer {
+/// What a Connect answer means: by its code where there is one, else by its status.
+fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
     #[derive(serde::Deserialize)]
     struct Error {
         code: String,
@@ -190,26 +191,28 @@ fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> Answer {
         message: String,
     }
     if (200..300).contains(&status) {
-        return Answer::Stored { rejected: 0, text: String::new() };
+        return SendResult::Stored { rejected: 0, text: String::new() };
     }
     let error: Option<Error> = serde_json::from_slice(body).ok();
     let said =
         error.as_ref().map_or_else(|| one_line(body), |e| format!("{}: {}", e.code, one_line(e.message.as_bytes())));
     let text = format!("HTTP {status}: {said}");
-    let retry = |text| Answer::Retry { status: status.into(), after: retry_after(headers), text };
-    let refused = |text| Answer::Refused { status: status.into(), reason: "refused", text };
+    let retry = |text| SendResult::Retry { status: status.into(), after: retry_after(headers), text };
+    let refused = |text| SendResult::Refused { status: status.into(), reason: "refused", text };
     match (error.as_ref().map(|e| e.code.as_str()), status) {
         // `/ingest` answers so to whatever its parser or its own push did not like; the cause stands in the text.
         (Some("unknown"), 422) if text.contains("resource_exhausted") => {
-            Answer::Retry { status: 429, after: retry_after(headers), text }
+            SendResult::Retry { status: 429, after: retry_after(headers), text }
         }
-        (Some("unknown"), 422) if is_away(&text) => Answer::Retry { status: 503, after: retry_after(headers), text },
+        (Some("unknown"), 422) if is_away(&text) => {
+            SendResult::Retry { status: 503, after: retry_after(headers), text }
+        }
         (Some("unknown"), 422) => refused(text),
         // The server's own limit on messages has no other sign than its text.
-        (Some("resource_exhausted"), _) if text.contains("larger than configured max") => Answer::TooLarge { text },
+        (Some("resource_exhausted"), _) if text.contains("larger than configured max") => SendResult::TooLarge { text },
         (Some("invalid_argument" | "failed_precondition" | "out_of_range" | "already_exists"), _) => refused(text),
-        (None, 413) => Answer::TooLarge { text },
-        // A wrong setting, not wrong data: it waits until somebody mends the setting. So does what is down or busy.
+        (None, 413) => SendResult::TooLarge { text },
+        // A wrong setting, not wrong data: it waits until somebody fixs the setting. So does what is down or busy.
         (Some(_), _) | (None, 401 | 403 | 404 | 405 | 408 | 415 | 429 | 300..=399 | 500..) => retry(text),
         (None, 400..=499) => refused(text),
         (None, _) => retry(text),
@@ -341,7 +344,7 @@ mod tests {
     fn an_answer_says_whether_the_data_or_the_setting_is_wrong() {
         let headers = HeaderMap::new();
         let of = |status, body: &str| judge(status, &headers, body.as_bytes());
-        assert!(matches!(of(200, "{}"), Answer::Stored { rejected: 0, .. }));
+        assert!(matches!(of(200, "{}"), SendResult::Stored { rejected: 0, .. }));
         for (status, code) in [
             (504, "deadline_exceeded"),
             (500, "unknown"),
@@ -356,23 +359,29 @@ mod tests {
             (501, "unimplemented"),
         ] {
             let answer = of(status, &format!("{{\"code\":\"{code}\",\"message\":\"m\"}}"));
-            assert!(matches!(&answer, Answer::Retry { text, .. } if text.contains(code)), "{code}: {answer:?}");
+            assert!(matches!(&answer, SendResult::Retry { text, .. } if text.contains(code)), "{code}: {answer:?}");
         }
         for status in [408, 429, 500, 502, 503, 401, 403, 404, 302] {
-            assert!(matches!(of(status, "<html>"), Answer::Retry { .. }), "{status}");
+            assert!(matches!(of(status, "<html>"), SendResult::Retry { .. }), "{status}");
         }
         let refused = of(400, r#"{"code":"invalid_argument","message":"profile is too old"}"#);
-        assert!(matches!(&refused, Answer::Refused { text, .. } if text.contains("profile is too old")), "{refused:?}");
-        assert!(matches!(of(400, "no"), Answer::Refused { .. }));
-        assert!(matches!(of(413, "no"), Answer::TooLarge { .. }));
+        assert!(
+            matches!(&refused, SendResult::Refused { text, .. } if text.contains("profile is too old")),
+            "{refused:?}"
+        );
+        assert!(matches!(of(400, "no"), SendResult::Refused { .. }));
+        assert!(matches!(of(413, "no"), SendResult::TooLarge { .. }));
         let ingest = |message: &str| {
             of(422, &format!(r#"{{"code":"unknown","message":"pushing IngestInput-pprof failed {message}"}}"#))
         };
-        assert!(matches!(ingest("invalid_argument: outside of ingestion window"), Answer::Refused { .. }));
+        assert!(matches!(ingest("invalid_argument: outside of ingestion window"), SendResult::Refused { .. }));
         let away = "push series with index 0 and id  failed: unknown: rpc error: code = Unavailable desc = service is unavailable";
-        assert!(matches!(ingest(away), Answer::Retry { status: 503, .. }));
-        assert!(matches!(ingest("resource_exhausted: push rate limit exceeded"), Answer::Retry { status: 429, .. }));
+        assert!(matches!(ingest(away), SendResult::Retry { status: 503, .. }));
+        assert!(matches!(
+            ingest("resource_exhausted: push rate limit exceeded"),
+            SendResult::Retry { status: 429, .. }
+        ));
         let large = r#"{"code":"resource_exhausted","message":"message size 9 is larger than configured max 8"}"#;
-        assert!(matches!(of(429, large), Answer::TooLarge { .. }));
+        assert!(matches!(of(429, large), SendResult::TooLarge { .. }));
     }
 }

@@ -1,9 +1,8 @@
 //! Profiles that came through `/ingest`, on their way to a Pyroscope in the same words.
 //!
-//! A letter in its old envelope: what the sender wrote on it (query and content type) goes along in front of the body, because the road to
-//! the backend carries nothing but bytes. Only the name of the series is written anew where this destination has labels of its own.
-//! Shape of such a body: `0 | u32 LE length of the query | u32 LE length of the content type | query | content type | body`. No push request
-//! begins with a 0, for protobuf has no field of that number.
+//! The sender's query and content type precede the body, because a push carries only bytes. Only the name of the series is written
+//! again where this destination has labels of its own. Shape of such a body: `0 | u32 LE length of the query | u32 LE length of the
+//! content type | query | content type | body`. No push request begins with a 0, for protobuf has no field of that number.
 
 use bytes::Bytes;
 use model::envelope::{CONTENT_TYPE, QUERY};
@@ -16,19 +15,19 @@ const HEAD_BYTES: usize = 9;
 
 /// A body with its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Letter {
+pub(super) struct IngestBody {
     pub(super) query: String,
     pub(super) content_type: String,
     pub(super) body: Bytes,
 }
 
-/// `known`: the sidecar's enrichment.
-pub(super) fn seal(known: &[(String, String)], body: &[u8]) -> Vec<u8> {
+/// `known`: the intake metadata's enrichment.
+pub(super) fn encode(known: &[(String, String)], body: &[u8]) -> Vec<u8> {
     let of = |name: &str| known.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value.as_str());
     let (query, kind) = (of(QUERY), of(CONTENT_TYPE));
     let mut out = Vec::with_capacity(HEAD_BYTES + query.len() + kind.len() + body.len());
     out.push(MARK);
-    // A sidecar is at most 64 KiB.
+    // The intake metadata is at most 64 KiB.
     out.extend_from_slice(&(query.len() as u32).to_le_bytes());
     out.extend_from_slice(&(kind.len() as u32).to_le_bytes());
     [query.as_bytes(), kind.as_bytes(), body].into_iter().for_each(|part| out.extend_from_slice(part));
@@ -43,13 +42,13 @@ pub(super) fn application(known: &[(String, String)]) -> Option<String> {
 }
 
 /// None: it is a push request.
-pub(super) fn open(sealed: &Bytes) -> Option<Letter> {
+pub(super) fn decode(sealed: &Bytes) -> Option<IngestBody> {
     let head = sealed.first_chunk::<HEAD_BYTES>().filter(|head| head[0] == MARK)?;
     let length = |at: usize| head.get(at..at + 4)?.try_into().ok().map(|four| u32::from_le_bytes(four) as usize);
     let query = HEAD_BYTES.checked_add(length(1)?)?;
     let kind = query.checked_add(length(5)?)?;
     let text = |from: usize, to: usize| Some(str::from_utf8(sealed.get(from..to)?).ok()?.to_owned());
-    Some(Letter { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: sealed.slice(kind..) })
+    Some(IngestBody { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: sealed.slice(kind..) })
 }
 
 /// Where it is sent: `base` is the configured URL. `labels` stand over those in the sender's `name`, as they do for every profile.
@@ -89,14 +88,15 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_keeps_its_envelope_and_a_push_request_is_none() {
-        let sealed: Bytes = seal(&pairs(&[(QUERY, "name=app&format=jfr"), (CONTENT_TYPE, "a/b")]), b"\x00body").into();
-        let letter = open(&sealed).expect("a letter");
-        assert_eq!((letter.query.as_str(), letter.content_type.as_str()), ("name=app&format=jfr", "a/b"));
-        assert_eq!(&letter.body[..], b"\x00body");
-        assert_eq!(open(&Bytes::from_static(b"\x0a\x03abcdefgh")), None);
-        for length in 0..sealed.len() - letter.body.len() {
-            assert_eq!(open(&sealed.slice(..length)), None, "cut at {length}");
+    fn a_frame_keeps_its_envelope_and_a_push_request_is_none() {
+        let sealed: Bytes =
+            encode(&pairs(&[(QUERY, "name=app&format=jfr"), (CONTENT_TYPE, "a/b")]), b"\x00body").into();
+        let decoded = decode(&sealed).expect("a letter");
+        assert_eq!((decoded.query.as_str(), decoded.content_type.as_str()), ("name=app&format=jfr", "a/b"));
+        assert_eq!(&decoded.body[..], b"\x00body");
+        assert_eq!(decode(&Bytes::from_static(b"\x0a\x03abcdefgh")), None);
+        for length in 0..sealed.len() - decoded.body.len() {
+            assert_eq!(decode(&sealed.slice(..length)), None, "cut at {length}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Metrics out, by Prometheus remote write.
 //!
-//! Samples of a series arrive in order, whatever the number of requests. [`run`] reads the log and has each record cut into parts
+//! Samples of a series arrive in order, whatever the number of requests. [`mod@run`] reads the log and has each record cut into parts
 //! (`model::remote_write`), [`target_queues`] gives out what may go next: one request in flight for each target, any number of targets in one
 //! request. [`delivery`] retries a request until all of it is settled; [`response`] reads the answers, [`rejected`] remembers the series that
 //! were rejected, [`circuit_breaker`] holds all requests back while the receiver is not available, [`concurrency_limit`] limits how many are sent at
@@ -22,6 +22,6 @@ mod series;
 mod series_replay;
 mod target_queues;
 
-pub use run::{Office, Setup, run};
+pub use run::{SenderContext, Setup, run};
 pub use series::options;
-pub use series_replay::Again;
+pub use series_replay::SeriesReplay;

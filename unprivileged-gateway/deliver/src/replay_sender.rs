@@ -3,19 +3,19 @@
 //! A request that the backend rejected is sent unchanged; a record that exceeded one of our limits is encoded with the current limits.
 //! Points that give no series, and frames for another gateway, cannot be replayed.
 
-use crate::exporter::Out;
-use crate::remote_write::Again as SeriesAgain;
-use crate::response::Answer;
+use crate::exporter::Exporter;
+use crate::remote_write::SeriesReplay as SeriesAgain;
+use crate::response::SendResult;
 use crate::start::protocol;
-use crate::transform::{Part, Reader, Walk};
+use crate::transform::{EncodePosition, Part, RecipientFilter};
 use bytes::Bytes;
 use config::Config;
 use model::chunk::FileLabels;
-use model::chunk::join::Joiner;
-use model::envelope::{self, Kind, Sidecar};
+use model::chunk::join::LineAssembler;
+use model::envelope::{self, IntakeMetadata, Kind};
 use model::labels::Labels;
 use model::signal::Signal;
-use model::wire::{self, Fault};
+use model::wire::{self, WireError};
 use net::http::SetupError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub enum Outcome {
 
 /// What became of a batch. Unit: records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Given {
+pub struct ReplayCounts {
     pub taken: u64,
     pub refused: u64,
     /// About the first that was refused.
@@ -48,47 +48,51 @@ pub struct Given {
 }
 
 /// A destination as configured now, for one signal.
-pub struct Again {
+pub struct ReplaySender {
     id: DestinationId,
     signal: Signal,
-    way: Way,
+    way: ReplayTransport,
 }
 
-enum Way {
-    Out { out: Out, files: Arc<FileLabels>, joiner: Joiner },
+enum ReplayTransport {
+    Out { out: Exporter, files: Arc<FileLabels>, joiner: LineAssembler },
     Series(Box<SeriesAgain>),
 }
 
-impl Again {
+impl ReplaySender {
     /// Errors: it is not in the configuration, or cannot be set up.
-    pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<Again, SetupError> {
+    pub fn new(config: &Config, store: &Store, id: &DestinationId, signal: Signal) -> Result<ReplaySender, SetupError> {
         let (kind, name) = id.as_str().split_once('/').unwrap_or((id.as_str(), ""));
         let way = match config.send.remote_write.get(name).filter(|_| kind == "remote_write") {
-            Some(to) => Way::Series(Box::new(SeriesAgain::new(id, to)?)),
+            Some(to) => ReplayTransport::Series(Box::new(SeriesAgain::new(id, to)?)),
             None => {
                 let (out, _, line_bytes) = protocol(config, store, kind, name, signal)?;
-                Way::Out { out, files: file_lines::labels(config), joiner: file_lines::joiner(config, line_bytes) }
+                ReplayTransport::Out {
+                    out,
+                    files: file_lines::labels(config),
+                    joiner: file_lines::joiner(config, line_bytes),
+                }
             }
         };
-        Ok(Again { id: id.clone(), signal, way })
+        Ok(ReplaySender { id: id.clone(), signal, way })
     }
 
     /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `patience`.
-    pub async fn batch(&mut self, frames: &[Frame], patience: Duration) -> Given {
-        let mut given = Given::default();
-        let Way::Out { out, files, joiner } = &mut self.way else {
+    pub async fn batch(&mut self, frames: &[Frame], patience: Duration) -> ReplayCounts {
+        let mut given = ReplayCounts::default();
+        let ReplayTransport::Out { out, files, joiner } = &mut self.way else {
             given.closed = Some("series do not go this way".to_owned());
             return given;
         };
-        let reader = Reader { id: &self.id, signal: self.signal, files };
-        let mut walk = Walk::new(Part { frames: 0..frames.len(), streams: None }, joiner.clone());
+        let reader = RecipientFilter { id: &self.id, signal: self.signal, files };
+        let mut walk = EncodePosition::new(Part { frames: 0..frames.len(), streams: None }, joiner.clone());
         while let Some(round) = out.round(reader, frames, &mut walk, &BTreeSet::new()) {
-            for bad in round.bad {
+            for bad in round.rejected {
                 given.refused += bad.items;
                 given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
             }
             for push in round.pushes {
-                match patiently(out, push.body, patience).await {
+                match retry_for(out, push.body, patience).await {
                     Outcome::Taken => given.taken += push.items,
                     Outcome::Refused(why) => {
                         given.refused += push.items;
@@ -108,9 +112,11 @@ impl Again {
     /// One piece of quarantine.
     pub async fn send(&mut self, piece: &Header, bytes: &Bytes) -> Outcome {
         let (out, files, joiner) = match (&mut self.way, piece.format.as_str()) {
-            (Way::Series(to), "series") => return outcome(to.send(bytes).await),
-            (Way::Series(_), _) => return Outcome::Refused("it holds no series that could be sent".to_owned()),
-            (Way::Out { out, files, joiner }, _) => (out, files, joiner),
+            (ReplayTransport::Series(to), "series") => return outcome(to.send(bytes).await),
+            (ReplayTransport::Series(_), _) => {
+                return Outcome::Refused("it holds no series that could be sent".to_owned());
+            }
+            (ReplayTransport::Out { out, files, joiner }, _) => (out, files, joiner),
         };
         if piece.format == out.format() {
             return outcome(out.send(bytes.clone()).await);
@@ -118,8 +124,8 @@ impl Again {
         let Some(frame) = frame(piece, bytes) else {
             return Outcome::Refused(format!("a piece of the form {:?} cannot be sent to {}", piece.format, self.id));
         };
-        let reader = Reader { id: &self.id, signal: self.signal, files };
-        let requests = match requests(out, reader, frame, joiner.fresh()) {
+        let reader = RecipientFilter { id: &self.id, signal: self.signal, files };
+        let requests = match requests(out, reader, frame, joiner.new_empty()) {
             Ok(requests) => requests,
             Err(why) => return Outcome::Refused(why),
         };
@@ -142,12 +148,12 @@ impl Again {
     }
 }
 
-async fn patiently(out: &mut Out, request: Bytes, patience: Duration) -> Outcome {
+async fn retry_for(out: &mut Exporter, request: Bytes, patience: Duration) -> Outcome {
     let (begun, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         let answer = out.send(request.clone()).await;
         let after = match &answer {
-            Answer::Retry { after, .. } | Answer::RetryStreams { after, .. } => *after,
+            SendResult::Retry { after, .. } | SendResult::RetryStreams { after, .. } => *after,
             _ => return outcome(answer),
         };
         let pause = backoff.next(fastrand::f64(), after);
@@ -159,23 +165,23 @@ async fn patiently(out: &mut Out, request: Bytes, patience: Duration) -> Outcome
     }
 }
 
-fn outcome(answer: Answer) -> Outcome {
+fn outcome(answer: SendResult) -> Outcome {
     match answer {
-        Answer::Stored { rejected: 0, .. } => Outcome::Taken,
-        Answer::Stored { text, .. }
-        | Answer::Discarded { text }
-        | Answer::PartlyStored { text, .. }
-        | Answer::TooLarge { text }
-        | Answer::Refused { text, .. } => Outcome::Refused(text),
-        Answer::Retry { text, .. } | Answer::RetryStreams { text, .. } => Outcome::Closed(text),
+        SendResult::Stored { rejected: 0, .. } => Outcome::Taken,
+        SendResult::Stored { text, .. }
+        | SendResult::Discarded { text }
+        | SendResult::PartlyStored { text, .. }
+        | SendResult::TooLarge { text }
+        | SendResult::Refused { text, .. } => Outcome::Refused(text),
+        SendResult::Retry { text, .. } | SendResult::RetryStreams { text, .. } => Outcome::Closed(text),
     }
 }
 
 /// A piece as it would lie in its signal's log. None: it never did in this form.
 fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
     let lying = |kind, enrichment| {
-        let sidecar = Sidecar { received_at: piece.at, enrichment, ..Sidecar::default() };
-        Bytes::from([&envelope::header(kind, &sidecar), &bytes[..]].concat())
+        let intake_meta = IntakeMetadata { received_at: piece.at, enrichment, ..IntakeMetadata::default() };
+        Bytes::from([&envelope::header(kind, &intake_meta), &bytes[..]].concat())
     };
     let payload = match (piece.format.as_str(), piece.signal.as_str()) {
         ("frame", _) => bytes.clone(),
@@ -205,12 +211,17 @@ fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
 }
 
 /// The requests that a frame becomes. Errors: something in it is still over a limit, or malformed; a sentence.
-fn requests(out: &mut Out, reader: Reader<'_>, frame: Frame, joiner: Joiner) -> Result<Vec<Bytes>, String> {
+fn requests(
+    out: &mut Exporter,
+    reader: RecipientFilter<'_>,
+    frame: Frame,
+    joiner: LineAssembler,
+) -> Result<Vec<Bytes>, String> {
     let frames = [frame];
-    let mut walk = Walk::new(Part { frames: 0..1, streams: None }, joiner);
+    let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, joiner);
     let mut requests = Vec::new();
     while let Some(round) = out.round(reader, &frames, &mut walk, &BTreeSet::new()) {
-        if let Some(bad) = round.bad.first() {
+        if let Some(bad) = round.rejected.first() {
             return Err(format!("{}: {}", bad.reason, bad.text()));
         }
         requests.extend(round.pushes.into_iter().map(|push| push.body));
@@ -241,9 +252,9 @@ fn in_stream(push: &[u8], labels: &str) -> Option<Vec<u8>> {
 }
 
 /// The next field of a message that has no others than those with bytes in them.
-fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), Fault> {
+fn bytes_of<'a>(message: &mut &'a [u8]) -> Result<(u32, &'a [u8]), WireError> {
     match wire::key(message)? {
         (number, wire::LEN) => Ok((number, wire::bytes(message)?)),
-        _ => Err(Fault::Type),
+        _ => Err(WireError::Type),
     }
 }

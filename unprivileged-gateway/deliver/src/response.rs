@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The end of one try.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SendResult {
     /// Taken. `rejected` records were named as refused for good by the backend (OTLP partial success).
     Stored { rejected: u64, text: String },
     /// Accepted and thrown away: the backend's operator blocks ingestion (Loki's 260).
@@ -24,16 +24,16 @@ pub enum Answer {
     Refused { status: i32, reason: &'static str, text: String },
 }
 
-impl Answer {
+impl SendResult {
     /// The status for histograms: HTTP's, or gRPC's for gRPC; -1 when nothing came back.
     pub fn status(&self) -> i32 {
         match self {
-            Answer::Stored { .. } => 200,
-            Answer::Discarded { .. } => 260,
-            Answer::PartlyStored { .. } => 400,
-            Answer::RetryStreams { .. } => 429,
-            Answer::TooLarge { .. } => 413,
-            Answer::Retry { status, .. } | Answer::Refused { status, .. } => *status,
+            SendResult::Stored { .. } => 200,
+            SendResult::Discarded { .. } => 260,
+            SendResult::PartlyStored { .. } => 400,
+            SendResult::RetryStreams { .. } => 429,
+            SendResult::TooLarge { .. } => 413,
+            SendResult::Retry { status, .. } | SendResult::Refused { status, .. } => *status,
         }
     }
 }
@@ -75,38 +75,38 @@ pub fn retry_after(headers: &http::HeaderMap) -> Option<Duration> {
 }
 
 /// An OTLP/HTTP answer (OTLP specification, "OTLP/HTTP response"; `body` is the raw answer).
-pub fn judge_otlp_http(status: u16, headers: &http::HeaderMap, body: &[u8]) -> Answer {
+pub fn classify_otlp_http(status: u16, headers: &http::HeaderMap, body: &[u8]) -> SendResult {
     let text = || format!("HTTP {status}: {}", one_line(&status_message(body).unwrap_or_else(|| body.to_vec())));
     match status {
         200..=299 => partial_success(body),
-        400 | 422 => Answer::Refused { status: status.into(), reason: "refused", text: text() },
-        413 => Answer::TooLarge { text: text() },
-        // 401, 403, 404 are a wrong setting, not wrong data: it waits until somebody mends the setting.
-        _ => Answer::Retry { status: status.into(), after: retry_after(headers), text: text() },
+        400 | 422 => SendResult::Refused { status: status.into(), reason: "refused", text: text() },
+        413 => SendResult::TooLarge { text: text() },
+        // 401, 403, 404 are a wrong setting, not wrong data: it waits until somebody fixs the setting.
+        _ => SendResult::Retry { status: status.into(), after: retry_after(headers), text: text() },
     }
 }
 
 /// A gRPC status (OTLP specification, "Failures").
-pub fn judge_otlp_grpc(status: &tonic::Status) -> Answer {
+pub fn classify_otlp_grpc(status: &tonic::Status) -> SendResult {
     use tonic::Code;
     let text = format!("gRPC {:?}: {}", status.code(), one_line(status.message().as_bytes()));
     match status.code() {
         Code::InvalidArgument | Code::AlreadyExists | Code::FailedPrecondition => {
-            Answer::Refused { status: status.code() as i32, reason: "refused", text }
+            SendResult::Refused { status: status.code() as i32, reason: "refused", text }
         }
         // The receiver's own message limit has no other sign than its text.
         Code::ResourceExhausted | Code::OutOfRange
             if status.message().contains("larger than max")
                 || status.message().contains("message length too large") =>
         {
-            Answer::TooLarge { text }
+            SendResult::TooLarge { text }
         }
-        _ => Answer::Retry { status: status.code() as i32, after: retry_info(status.details()), text },
+        _ => SendResult::Retry { status: status.code() as i32, after: retry_info(status.details()), text },
     }
 }
 
 /// ExportXServiceResponse{partial_success = 1 {rejected = 1, error_message = 2}}, the same shape for every signal.
-pub fn partial_success(body: &[u8]) -> Answer {
+pub fn partial_success(body: &[u8]) -> SendResult {
     #[derive(prost::Message)]
     struct Partial {
         #[prost(int64, tag = "1")]
@@ -121,7 +121,7 @@ pub fn partial_success(body: &[u8]) -> Answer {
     }
     // An answer of 200 that is not OTLP (a proxy's page, JSON) still says "taken".
     let partial = <Response as prost::Message>::decode(body).ok().and_then(|r| r.partial).unwrap_or_default();
-    Answer::Stored { rejected: partial.rejected.max(0) as u64, text: one_line(partial.message.as_bytes()) }
+    SendResult::Stored { rejected: partial.rejected.max(0) as u64, text: one_line(partial.message.as_bytes()) }
 }
 
 /// The message of a google.rpc.Status body.
@@ -178,10 +178,10 @@ mod tests {
     fn a_wrong_setting_waits_and_wrong_data_does_not() {
         let h = http::HeaderMap::new();
         for status in [401, 403, 404, 429, 500, 503, 302] {
-            assert!(matches!(judge_otlp_http(status, &h, b""), Answer::Retry { .. }), "{status}");
+            assert!(matches!(classify_otlp_http(status, &h, b""), SendResult::Retry { .. }), "{status}");
         }
-        assert!(matches!(judge_otlp_http(400, &h, b"no"), Answer::Refused { .. }));
-        assert!(matches!(judge_otlp_http(413, &h, b""), Answer::TooLarge { .. }));
+        assert!(matches!(classify_otlp_http(400, &h, b"no"), SendResult::Refused { .. }));
+        assert!(matches!(classify_otlp_http(413, &h, b""), SendResult::TooLarge { .. }));
     }
 
     #[test]
@@ -198,10 +198,10 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_read_in_seconds_and_nonsense_is_ignored() {
+    fn retry_after_is_read_in_seconds_and_invalid_data_is_ignored() {
         let mut h = http::HeaderMap::new();
         h.insert("retry-after", http::HeaderValue::from_static("7"));
-        let Answer::Retry { after, .. } = judge_otlp_http(503, &h, b"") else { panic!("503 is a retry") };
+        let SendResult::Retry { after, .. } = classify_otlp_http(503, &h, b"") else { panic!("503 is a retry") };
         assert_eq!(after, Some(Duration::from_secs(7)));
         h.insert("retry-after", http::HeaderValue::from_static("soon"));
         assert_eq!(retry_after(&h), None);
@@ -211,8 +211,8 @@ mod tests {
     fn partial_success_counts_what_the_backend_rejected() {
         // partial_success{rejected: 3, error_message: "old"}
         let body = [0x0a, 7, 0x08, 3, 0x12, 3, b'o', b'l', b'd'];
-        assert_eq!(partial_success(&body), Answer::Stored { rejected: 3, text: "old".into() });
-        assert!(matches!(partial_success(b"<html>"), Answer::Stored { rejected: 0, .. }));
+        assert_eq!(partial_success(&body), SendResult::Stored { rejected: 3, text: "old".into() });
+        assert!(matches!(partial_success(b"<html>"), SendResult::Stored { rejected: 0, .. }));
     }
 
     #[test]

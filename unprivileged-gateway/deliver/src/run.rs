@@ -8,14 +8,14 @@
 //! the next start reads what lies between for its unfinished lines only.
 
 use crate::dispatch::{Dispatcher, Load, Piece, Reply, Settled};
-use crate::exporter::{Cargo, Form, Out};
+use crate::exporter::{Cargo, Exporter, Form};
 use crate::limited::Limited;
-use crate::response::{Answer, failure};
-use crate::transform::{Part, Reader, Round, Walk};
+use crate::response::{SendResult, failure};
+use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use model::chunk::FileLabels;
-use model::chunk::join::Joiner;
+use model::chunk::join::LineAssembler;
 use model::loki::push_response::{
     NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND, rejected, stream_rate,
 };
@@ -27,10 +27,10 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::{BATCH_BYTES, Belt, Counts};
-use store::reader::file_lines::Closing;
+use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
+use store::reader::file_lines::IdleLineTimer;
 use store::reader::{keep_all, unless_stopped};
-use store::{AT_MOST, Ledger, QuarantineItem, Quarantined};
+use store::{AT_MOST, Ledger, QuarantineItem, QuarantineLog};
 use telemetry::destination::NOT_OTLP;
 use telemetry::{Request, Suspects, now_ns};
 use tokio::sync::watch;
@@ -43,7 +43,7 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 /// Log bytes of a batch that earn one more [`LINGER`].
 const LINGER_BYTES: u64 = 64 << 10;
 /// Batches that may lie behind an unfinished one before the loop waits for it.
-const BELT_MAX: usize = 512;
+const TRACKER_MAX: usize = 512;
 /// Rule under which records are counted that the destination accepted and threw away.
 const BLOCKED: &str = "blocked_by_destination";
 /// Reason of records that an operator set aside.
@@ -67,22 +67,22 @@ pub struct Setup {
     pub node: String,
     pub log: Log,
     pub rounds: watch::Receiver<u64>,
-    pub out: Out,
+    pub out: Exporter,
     pub ledger: Arc<Ledger>,
-    pub quarantine: Quarantined,
+    pub quarantine: QuarantineLog,
     pub stream_patience: Duration,
     pub stop: watch::Receiver<bool>,
     pub files: Arc<FileLabels>,
     /// Empty: for lines of files that are open between two batches.
-    pub joiner: Joiner,
+    pub joiner: LineAssembler,
 }
 
 /// What ends while the loop goes on.
 pub(super) enum Done {
     /// A push has its answer. None: the process ends.
-    Sent(Piece<Cargo>, Option<Answer>),
+    Sent(Piece<Cargo>, Option<SendResult>),
     /// The same for a push of a limited stream, by the number of its [`Limited`].
-    SentLimited(u64, Cargo, Option<Answer>),
+    SentLimited(u64, Cargo, Option<SendResult>),
     /// Records are synced in quarantine, each with the batch that waits for it; false: the process ends.
     Kept(Vec<QuarantineItem>, Vec<u64>, bool),
 }
@@ -93,14 +93,14 @@ type Work = FuturesUnordered<Pin<Box<dyn Future<Output = Done>>>>;
 struct Open {
     frames: Vec<Frame>,
     batch: u64,
-    walk: Walk,
+    walk: EncodePosition,
     /// Streams that are left out: they are read again later.
     held: BTreeSet<String>,
 }
 
-pub struct Runner {
+pub struct DestinationLoop {
     pub(super) it: Setup,
-    pub(super) belt: Belt,
+    pub(super) tracker: CursorTracker,
     dispatcher: Dispatcher<Cargo>,
     open: Option<Open>,
     pub(super) limited: Vec<Limited>,
@@ -109,7 +109,7 @@ pub struct Runner {
     is_keeping: bool,
     /// Frames below it were sent by an earlier run.
     sent_upto: u64,
-    closing: Closing,
+    closing: IdleLineTimer,
     /// The log held nothing new; when to look again after something came.
     caught_up: bool,
     look_at: Option<Instant>,
@@ -118,22 +118,22 @@ pub struct Runner {
     warned: Option<Instant>,
 }
 
-impl Runner {
-    pub fn new(setup: Setup) -> Runner {
+impl DestinationLoop {
+    pub fn new(setup: Setup) -> DestinationLoop {
         let mut dispatcher = Dispatcher::new(setup.out.width());
         if let Some(bytes) = setup.out.largest() {
             dispatcher.limit(bytes);
         }
-        Runner {
+        DestinationLoop {
             it: setup,
-            belt: Belt::default(),
+            tracker: CursorTracker::default(),
             dispatcher,
             open: None,
             limited: Vec::new(),
             aside: Default::default(),
             is_keeping: false,
             sent_upto: 0,
-            closing: Closing::default(),
+            closing: IdleLineTimer::default(),
             caught_up: false,
             look_at: None,
             last_batch: 0,
@@ -186,7 +186,7 @@ impl Runner {
                 }
                 continue;
             }
-            if self.belt.len() >= BELT_MAX || self.look_at.is_some_and(|at| at > Instant::now()) {
+            if self.tracker.len() >= TRACKER_MAX || self.look_at.is_some_and(|at| at > Instant::now()) {
                 return Ok(());
             }
             let batch = reader.read(BATCH_BYTES).map_err(|e| {
@@ -210,12 +210,12 @@ impl Runner {
         for gap in &batch.skipped {
             let (destination, signal) = (&self.it.id, self.it.signal);
             tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "unreadable records skipped");
-            let id = self.belt.place(gap.to, gap.items);
-            self.belt.finish(id, Counts::damaged(gap.items));
+            let id = self.tracker.add_batch(gap.to, gap.items);
+            self.tracker.finish(id, Counts::damaged(gap.items));
         }
     }
 
-    /// Places a batch on the belt. It is one open piece itself until all of it is encoded.
+    /// Places a batch in the cursor tracker. It is one open piece itself until all of it is encoded.
     fn begin(&mut self, frames: Vec<Frame>) {
         let (Some(first), Some(last)) = (frames.first(), frames.last()) else { return };
         self.last_batch = frames.iter().map(|frame| frame.payload.len() as u64).sum();
@@ -223,15 +223,15 @@ impl Runner {
         let floor = self.it.ledger.floor();
         let given_up = frames.partition_point(|frame| frame.seq < floor);
         let begin = frames.partition_point(|frame| frame.seq < self.sent_upto.max(floor));
-        let batch = self.belt.place(last.seq + 1, items(&frames));
-        self.belt.count(batch, Counts::dropped("intake_off", self.reader().left_out(&frames[given_up..])));
-        self.belt.count(batch, Counts::dropped(AT_MOST, items(&frames[..given_up])));
+        let batch = self.tracker.add_batch(last.seq + 1, items(&frames));
+        self.tracker.count(batch, Counts::dropped("intake_off", self.reader().count_excluded(&frames[given_up..])));
+        self.tracker.count(batch, Counts::dropped(AT_MOST, items(&frames[..given_up])));
         let mut joiner = self.it.joiner.clone();
-        let lead = joiner.needs().unwrap_or(first.seq).min(first.seq);
+        let lead = joiner.first_needed_frame().unwrap_or(first.seq).min(first.seq);
         if self.it.signal == Signal::Logs {
             self.reader().skim(&mut joiner, &frames[..begin]);
         }
-        let walk = Walk::new(Part { frames: begin..frames.len(), streams: None }, joiner);
+        let walk = EncodePosition::new(Part { frames: begin..frames.len(), streams: None }, joiner);
         // Nothing is being encoded now, so that nothing of them can be left out any more.
         self.limited.retain(|limited| !limited.is_over());
         let held = self.limited.iter().flat_map(|limited| limited.streams().cloned()).collect();
@@ -246,38 +246,43 @@ impl Runner {
         let end = open.frames.last().map_or(0, |frame| frame.seq + 1);
         for limited in &mut self.limited {
             if limited.passes(end, open.batch) {
-                self.belt.hold(open.batch);
+                self.tracker.hold(open.batch);
             }
         }
         self.it.joiner = open.walk.into_joiner();
-        if let Some(seq) = self.it.joiner.needs() {
-            self.belt.needs(open.batch, seq);
+        if let Some(seq) = self.it.joiner.first_needed_frame() {
+            self.tracker.hold_cursor_at(open.batch, seq);
         }
-        self.belt.finish(open.batch, Counts::default());
+        self.tracker.finish(open.batch, Counts::default());
     }
 
-    pub(super) fn reader(&self) -> Reader<'_> {
-        Reader { id: &self.it.id, signal: self.it.signal, files: &self.it.files }
+    pub(super) fn reader(&self) -> RecipientFilter<'_> {
+        RecipientFilter { id: &self.it.id, signal: self.it.signal, files: &self.it.files }
     }
 
     /// The next round of a part. None: there is no more of it.
-    pub(super) fn round(&mut self, frames: &[Frame], walk: &mut Walk, held: &BTreeSet<String>) -> Option<Round> {
-        let reader = Reader { id: &self.it.id, signal: self.it.signal, files: &self.it.files };
+    pub(super) fn round(
+        &mut self,
+        frames: &[Frame],
+        walk: &mut EncodePosition,
+        held: &BTreeSet<String>,
+    ) -> Option<PushBatch> {
+        let reader = RecipientFilter { id: &self.it.id, signal: self.it.signal, files: &self.it.files };
         self.it.out.round(reader, frames, walk, held)
     }
 
-    fn take_round(&mut self, open: &Open, round: Round) {
+    fn take_round(&mut self, open: &Open, round: PushBatch) {
         let batch = open.batch;
         for limited in &mut self.limited {
-            limited.met(&round.met_held);
+            limited.met(&round.skipped_deferred);
         }
-        self.belt.count(batch, Counts { cut: round.cut, ..Counts::dropped(NOT_OTLP, round.series) });
-        for item in round.bad {
+        self.tracker.count(batch, Counts { cut: round.cut, ..Counts::dropped(NOT_OTLP, round.series) });
+        for item in round.rejected {
             self.put_aside(item, batch);
         }
         for push in round.pushes {
             let seqs = open.frames[push.frames.start].seq..open.frames[push.frames.end - 1].seq + 1;
-            self.belt.hold(batch);
+            self.tracker.hold(batch);
             let format = self.it.out.format();
             self.dispatcher.push(Cargo::new(push, batch, seqs, self.it.signal, format));
         }
@@ -299,7 +304,7 @@ impl Runner {
     }
 
     /// One request with one push. None: the process ends before there is an answer.
-    pub(super) fn request(&self, cargo: &Cargo) -> impl Future<Output = Option<Answer>> + use<> {
+    pub(super) fn request(&self, cargo: &Cargo) -> impl Future<Output = Option<SendResult>> + use<> {
         let (sender, ledger, stop) = (self.it.out.sender(), self.it.ledger.clone(), self.it.stop.clone());
         let (body, items, last_seq) = (cargo.push.body.clone(), cargo.push.items, cargo.seqs.end.saturating_sub(1));
         async move {
@@ -334,7 +339,7 @@ impl Runner {
     /// Records that go to quarantine; their batch waits until they are synced there.
     pub(super) fn put_aside(&mut self, item: QuarantineItem, batch: u64) {
         self.it.ledger.rejected(item.reason, item.items, item.text(), item.labels());
-        self.belt.hold(batch);
+        self.tracker.hold(batch);
         self.aside.0.push(item);
         self.aside.1.push(batch);
     }
@@ -347,7 +352,7 @@ impl Runner {
             self.it.ledger.idle();
         }
         let closing = self.closing.due(&self.it.joiner).filter(|_| self.caught_up);
-        let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.belt.len() < BELT_MAX;
+        let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.tracker.len() < TRACKER_MAX;
         let reads = self.look_at.filter(|_| can_read);
         let is_paused = self.dispatcher.is_paused();
         let limited = self.limited.iter().filter_map(|limited| limited.due()).min().filter(|_| !is_paused);
@@ -380,21 +385,21 @@ impl Runner {
             Done::Kept(items, batches, true) => {
                 self.is_keeping = false;
                 for (item, batch) in items.into_iter().zip(batches) {
-                    self.belt.finish(batch, Counts::quarantined(item.reason, item.items, item.bytes()));
+                    self.tracker.finish(batch, Counts::quarantined(item.reason, item.items, item.bytes()));
                 }
             }
         }
     }
 
-    fn answered(&mut self, piece: Piece<Cargo>, answer: Answer) {
+    fn answered(&mut self, piece: Piece<Cargo>, answer: SendResult) {
         let (reply, reason, text) = match &answer {
-            Answer::Stored { .. }
-            | Answer::Discarded { .. }
-            | Answer::PartlyStored { .. }
-            | Answer::RetryStreams { .. } => (Reply::Accepted, "", String::new()),
-            Answer::TooLarge { text } => (Reply::TooLarge, "too_large", text.clone()),
-            Answer::Refused { reason, text, .. } => (Reply::Rejected, *reason, text.clone()),
-            Answer::Retry { status, after, text } => {
+            SendResult::Stored { .. }
+            | SendResult::Discarded { .. }
+            | SendResult::PartlyStored { .. }
+            | SendResult::RetryStreams { .. } => (Reply::Accepted, "", String::new()),
+            SendResult::TooLarge { text } => (Reply::TooLarge, "too_large", text.clone()),
+            SendResult::Refused { reason, text, .. } => (Reply::Rejected, *reason, text.clone()),
+            SendResult::Retry { status, after, text } => {
                 let kind: String = text.chars().filter(|c| !c.is_numeric()).collect();
                 let failure = failure(*status, text);
                 let reply = Reply::Failed { failure, after: *after, text: xxh3_64(kind.as_bytes()) };
@@ -422,27 +427,27 @@ impl Runner {
     }
 
     /// All of it, or a part, is the destination's now.
-    pub(super) fn accepted(&mut self, cargo: Cargo, answer: Answer) {
+    pub(super) fn accepted(&mut self, cargo: Cargo, answer: SendResult) {
         let batch = cargo.batch;
         let (id, signal, seq) = (&self.it.id, self.it.signal, cargo.seqs.start);
         match answer {
-            Answer::Stored { rejected, text } if rejected > 0 => {
+            SendResult::Stored { rejected, text } if rejected > 0 => {
                 let items = rejected.min(cargo.push.items);
                 let item = QuarantineItem::new(id, signal, seq, "partly_stored", &text, self.it.out.format())
                     .with_labels(cargo.from())
                     .with_payload(cargo.push.body.clone(), items);
                 self.put_aside(item, batch);
             }
-            Answer::Discarded { text } => {
+            SendResult::Discarded { text } => {
                 self.it.ledger.rejected(BLOCKED, cargo.push.items, &text, &cargo.from());
-                self.belt.count(batch, Counts::dropped(BLOCKED, cargo.push.items));
+                self.tracker.count(batch, Counts::dropped(BLOCKED, cargo.push.items));
             }
-            Answer::PartlyStored { said, text } | Answer::RetryStreams { said, text, .. } => {
+            SendResult::PartlyStored { said, text } | SendResult::RetryStreams { said, text, .. } => {
                 self.partly_stored(&cargo, &said, &text);
             }
             _ => {}
         }
-        self.belt.count(batch, Counts::sent(cargo.push.bytes()));
+        self.tracker.count(batch, Counts::sent(cargo.push.bytes()));
         self.settle(&cargo);
     }
 
@@ -467,7 +472,7 @@ impl Runner {
                         let destination = &self.it.id;
                         tracing::warn!(%destination, answer = text, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
                     }
-                    self.belt.count(cargo.batch, Counts { cut: entries.len() as u64, ..Counts::default() });
+                    self.tracker.count(cargo.batch, Counts { cut: entries.len() as u64, ..Counts::default() });
                     select(Change { without_metadata: true, ..Change::default() }).map(|push| cargo.part(push))
                 }
                 STREAM_RATE | STREAM_LIMIT => {
@@ -511,7 +516,7 @@ impl Runner {
     /// One part of a push is done with.
     fn settle(&mut self, cargo: &Cargo) {
         if cargo.settle() {
-            self.belt.finish(cargo.batch, Counts::default());
+            self.tracker.finish(cargo.batch, Counts::default());
         }
     }
 
@@ -524,13 +529,13 @@ impl Runner {
         }
         let floor = self.it.ledger.floor();
         for cargo in self.dispatcher.remove(|cargo, _| cargo.seqs.end <= floor) {
-            self.belt.count(cargo.batch, Counts::dropped(AT_MOST, cargo.push.items));
+            self.tracker.count(cargo.batch, Counts::dropped(AT_MOST, cargo.push.items));
             self.settle(&cargo);
         }
     }
 
     fn step(&mut self) {
-        if let Some(step) = self.belt.step() {
+        if let Some(step) = self.tracker.step() {
             self.it.ledger.pass(&self.it.log, &step);
         }
     }

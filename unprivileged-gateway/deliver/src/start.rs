@@ -1,11 +1,11 @@
 //! One thread a destination and signal, so that a slow transform or a stuck backend never shares a thread with intake.
 
-use crate::exporter::Out;
-use crate::loki::{LokiOut, encoder};
-use crate::otlp::OtlpOut;
-use crate::pyroscope::PyroscopeOut;
-use crate::remote_write::{self, Office};
-use crate::run::{Runner, Setup};
+use crate::exporter::Exporter;
+use crate::loki::{LokiExporter, encoder};
+use crate::otlp::OtlpExporter;
+use crate::pyroscope::PyroscopeExporter;
+use crate::remote_write::{self, SenderContext};
+use crate::run::{DestinationLoop, Setup};
 use config::Config;
 use model::signal::Signal;
 use net::client_tls::client_config;
@@ -41,7 +41,7 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                 let setup = remote_write::Setup::new(
                     name,
                     to,
-                    Office {
+                    SenderContext {
                         log: served.log.clone(),
                         rounds: served.committer.rounds(),
                         ledger: ledger.clone(),
@@ -54,7 +54,7 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
                 continue;
             }
             let (out, patience, line_bytes) = protocol(config, store, &destination.kind, name, signal)?;
-            let runner = Runner::new(Setup {
+            let runner = DestinationLoop::new(Setup {
                 id: id.clone(),
                 signal,
                 node: config.node.name.clone(),
@@ -75,15 +75,15 @@ pub fn start(config: &Config, store: &Store, stop: &watch::Receiver<bool>) -> Re
 }
 
 /// Whether every destination of `config` could be set up now: certificates, headers. Nothing is started.
-pub fn prove(config: &Config, store: &Store) -> Result<(), SetupError> {
+pub fn validate(config: &Config, store: &Store) -> Result<(), SetupError> {
     for (name, to) in &config.send.loki {
-        LokiOut::new(name, to)?;
+        LokiExporter::new(name, to)?;
     }
     for (name, to) in &config.send.otlp {
-        to.signals.iter().try_for_each(|signal| OtlpOut::new(name, to, *signal).map(drop))?;
+        to.signals.iter().try_for_each(|signal| OtlpExporter::new(name, to, *signal).map(drop))?;
     }
     for (name, to) in &config.send.pyroscope {
-        PyroscopeOut::new(name, to, store.folder().node())?;
+        PyroscopeExporter::new(name, to, store.folder().node())?;
     }
     for (name, to) in &config.send.remote_write {
         HttpClient::new(&format!("remote_write/{name}"), &to.url, http::HeaderMap::new(), &to.common)?;
@@ -122,17 +122,19 @@ pub(super) fn protocol(
     kind: &str,
     name: &str,
     signal: Signal,
-) -> Result<(Out, Duration, usize), SetupError> {
+) -> Result<(Exporter, Duration, usize), SetupError> {
     if let (true, Some(loki)) = (kind == "loki", config.send.loki.get(name)) {
-        let out = Out::loki(LokiOut::new(name, loki)?, encoder(loki, file_lines::labels(config)));
+        let out = Exporter::loki(LokiExporter::new(name, loki)?, encoder(loki, file_lines::labels(config)));
         return Ok((out, loki.limits.stream_patience, loki.limits.line as usize));
     }
     if let (true, Some(pyroscope)) = (kind == "pyroscope", config.send.pyroscope.get(name)) {
-        let out = Out::pyroscope(PyroscopeOut::new(name, pyroscope, store.folder().node())?);
+        let out = Exporter::pyroscope(PyroscopeExporter::new(name, pyroscope, store.folder().node())?);
         return Ok((out, PATIENCE, file_lines::OTLP_LINE_BYTES));
     }
     match config.send.otlp.get(name).filter(|_| kind == "otlp") {
-        Some(otlp) => Ok((Out::otlp(OtlpOut::new(name, otlp, signal)?), PATIENCE, file_lines::OTLP_LINE_BYTES)),
+        Some(otlp) => {
+            Ok((Exporter::otlp(OtlpExporter::new(name, otlp, signal)?), PATIENCE, file_lines::OTLP_LINE_BYTES))
+        }
         None => Err(SetupError::Other {
             destination: format!("{kind}/{name}"),
             why: "it is not in the configuration".into(),

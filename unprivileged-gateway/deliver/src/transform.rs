@@ -10,11 +10,11 @@ use crate::pyroscope_ingest;
 use bytes::Bytes;
 use model::attributes::{self, splice};
 use model::chunk::FileLabels;
-use model::chunk::join::{self, Joiner, Line};
+use model::chunk::join::{self, Line, LineAssembler};
 use model::chunk::otlp::Requests;
-use model::envelope::{Kind, Sidecar};
+use model::envelope::{IntakeMetadata, Kind};
 use model::labels::Labels;
-use model::loki::{Encoder, Filled, LineAdded, Packing, Place};
+use model::loki::{Encoder, Filled, LineAdded, Packing, ResumePoint};
 use model::otlp;
 use model::signal::Signal;
 use std::cell::RefCell;
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Instant;
 use store::QuarantineItem;
-use store::frame_codec::{self, Letter};
+use store::frame_codec::{self, DecodedFrame};
 use store::reader::file_lines::{Chunk, OTLP_LINE_BYTES};
 use telemetry::now_ns;
 use wal::{DestinationId, Frame};
@@ -68,12 +68,12 @@ impl Push {
 
 /// One round of a part: its pushes hold different streams and may go at once; the next round comes after them.
 #[derive(Debug, Default)]
-pub(super) struct Round {
+pub(super) struct PushBatch {
     pub(super) pushes: Vec<Push>,
     /// Records that can never be sent as they are.
-    pub(super) bad: Vec<QuarantineItem>,
+    pub(super) rejected: Vec<QuarantineItem>,
     /// Streams of `held` that were met and left out.
-    pub(super) met_held: BTreeSet<String>,
+    pub(super) skipped_deferred: BTreeSet<String>,
     /// Lines whose end was cut off.
     pub(super) cut: u64,
     /// Samples of scraped series, which OTLP backends do not get.
@@ -81,27 +81,27 @@ pub(super) struct Round {
 }
 
 /// How far a part has been made into rounds. A part is walked once; only one round of it is in memory at a time.
-pub(super) struct Walk {
+pub(super) struct EncodePosition {
     part: Part,
     /// The next frame, and where in it; the end of the part's frames once everything has been made into rounds.
     at: usize,
-    place: Place,
+    place: ResumePoint,
     /// The same for a request that goes out as OTLP.
-    resource: attributes::Place,
+    resource: attributes::ResumePoint,
     /// Lines of files that are open, and where in a chunk the next one begins.
-    joiner: Joiner,
+    joiner: LineAssembler,
     lines: Option<join::Walk>,
 }
 
-impl Walk {
+impl EncodePosition {
     /// `joiner`: as it is in front of the part's first frame.
-    pub(super) fn new(part: Part, joiner: Joiner) -> Walk {
+    pub(super) fn new(part: Part, joiner: LineAssembler) -> EncodePosition {
         let (place, resource) = Default::default();
-        Walk { at: part.frames.start, place, resource, part, joiner, lines: None }
+        EncodePosition { at: part.frames.start, place, resource, part, joiner, lines: None }
     }
 
     /// Lines that are open behind what has been walked.
-    pub(super) fn into_joiner(self) -> Joiner {
+    pub(super) fn into_joiner(self) -> LineAssembler {
         self.joiner
     }
 
@@ -116,39 +116,39 @@ impl Walk {
 
 /// For whom the records are: what it has already, it does not get again.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(super) struct RecipientFilter<'a> {
     pub(super) id: &'a DestinationId,
     pub(super) signal: Signal,
     pub(super) files: &'a FileLabels,
 }
 
-impl Reader<'_> {
+impl RecipientFilter<'_> {
     /// Records of a batch that are not for this destination. Those that another gateway has sent to it, before it left, are.
-    pub(super) fn left_out(self, frames: &[Frame]) -> u64 {
+    pub(super) fn count_excluded(self, frames: &[Frame]) -> u64 {
         let is_left_out = |f: &&Frame| f.is_done(self.id) && !f.was_delivered(self.id);
         frames.iter().filter(is_left_out).map(|f| u64::from(f.items)).sum()
     }
 
     fn malformed(self, frame: &Frame, why: &str) -> QuarantineItem {
         QuarantineItem::new(self.id, self.signal, frame.seq, "malformed", why, "frame")
-            .with_payload(frame_codec::whole(frame), u64::from(frame.items))
+            .with_payload(frame_codec::raw_payload(frame), u64::from(frame.items))
     }
 
     /// Takes note of frames that are not to be sent (again): lines that begin in them may end in later ones.
-    pub(super) fn skim(self, joiner: &mut Joiner, frames: &[Frame]) {
+    pub(super) fn skim(self, joiner: &mut LineAssembler, frames: &[Frame]) {
         for frame in frames.iter().filter(|f| !f.is_done(self.id)) {
             if let Some(chunk) = Chunk::open(frame) {
-                chunk.skim(joiner);
+                chunk.read_open_lines(joiner);
             }
         }
     }
 
     /// OTLP: requests laid end to end, up to the size every receiver takes. None: the part is done.
-    pub(super) fn otlp(self, frames: &[Frame], walk: &mut Walk) -> Option<Round> {
+    pub(super) fn otlp(self, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
         if walk.at >= walk.part.frames.end {
             return None;
         }
-        let mut out = Round::default();
+        let mut out = PushBatch::default();
         let (mut open, mut size, mut made) = (Vec::new(), 0, 0);
         while walk.at < walk.part.frames.end && made < PUSH_BYTES {
             let (i, frame) = (walk.at, &frames[walk.at]);
@@ -171,16 +171,24 @@ impl Reader<'_> {
     }
 
     /// The requests that one frame becomes. True: there is more of it.
-    fn requests(self, frame: &Frame, walk: &mut Walk, parts: &mut Vec<(Bytes, u64)>, out: &mut Round) -> bool {
+    fn requests(
+        self,
+        frame: &Frame,
+        walk: &mut EncodePosition,
+        parts: &mut Vec<(Bytes, u64)>,
+        out: &mut PushBatch,
+    ) -> bool {
         match frame_codec::open(frame) {
-            Ok(Letter { kind: Kind::OtlpLogs | Kind::LogChunk, .. }) if self.signal == Signal::Logs => {}
-            Ok(Letter { kind: Kind::Series, .. }) => {
+            Ok(DecodedFrame { kind: Kind::OtlpLogs | Kind::LogChunk, .. }) if self.signal == Signal::Logs => {}
+            Ok(DecodedFrame { kind: Kind::Series, .. }) => {
                 out.series += u64::from(frame.items);
                 return false;
             }
-            Ok(Letter { sidecar, raw, .. }) => return self.named(frame, &sidecar, &raw, walk, parts, out),
+            Ok(DecodedFrame { intake_meta, raw, .. }) => {
+                return self.named(frame, &intake_meta, &raw, walk, parts, out);
+            }
             Err(e) => {
-                out.bad.push(self.malformed(frame, &e.to_string()));
+                out.rejected.push(self.malformed(frame, &e.to_string()));
                 return false;
             }
         };
@@ -198,7 +206,7 @@ impl Reader<'_> {
         parts.extend(made.finish(self.files).map(|r| (r.body.into(), u64::from(r.items))));
         out.cut += cut;
         match chunk.otlp().filter(|_| !more) {
-            Some(raw) => self.named(frame, &chunk.sidecar, raw, walk, parts, out),
+            Some(raw) => self.named(frame, &chunk.intake_meta, raw, walk, parts, out),
             None => more,
         }
     }
@@ -208,28 +216,28 @@ impl Reader<'_> {
     fn named(
         self,
         frame: &Frame,
-        sidecar: &Sidecar,
+        intake_meta: &IntakeMetadata,
         raw: &Bytes,
-        walk: &mut Walk,
+        walk: &mut EncodePosition,
         parts: &mut Vec<(Bytes, u64)>,
-        out: &mut Round,
+        out: &mut PushBatch,
     ) -> bool {
-        if sidecar.resources.is_empty() {
+        if intake_meta.resources.is_empty() {
             parts.push((raw.clone(), u64::from(frame.items)));
             return false;
         }
         let (mut place, mut made) = (Some(walk.resource), 0);
         while let Some(from) = place.filter(|_| made < PUSH_BYTES) {
             let mut body = Vec::with_capacity(raw.len().min(REQUEST_BYTES) + NAMES_BYTES);
-            match splice(raw, &sidecar.resources, from, REQUEST_BYTES, &mut body) {
+            match splice(raw, &intake_meta.resources, from, REQUEST_BYTES, &mut body) {
                 Ok(next) => place = next,
                 Err(fault) => {
-                    out.bad.push(self.malformed(frame, fault.text()));
+                    out.rejected.push(self.malformed(frame, fault.text()));
                     return false;
                 }
             }
             made += body.len();
-            let whole = from == attributes::Place::default() && place.is_none();
+            let whole = from == attributes::ResumePoint::default() && place.is_none();
             let items = if whole { frame.items } else { self.count(&body) };
             parts.push((body.into(), u64::from(items)));
         }
@@ -240,9 +248,9 @@ impl Reader<'_> {
     /// Records in a piece of a request.
     fn count(self, request: &[u8]) -> u32 {
         let kind = match self.signal {
-            Signal::Traces => otlp::Request::Traces,
-            Signal::Metrics => otlp::Request::Metrics,
-            Signal::Logs | Signal::Profiles => otlp::Request::Logs,
+            Signal::Traces => otlp::RequestKind::Traces,
+            Signal::Metrics => otlp::RequestKind::Metrics,
+            Signal::Logs | Signal::Profiles => otlp::RequestKind::Logs,
         };
         otlp::check(kind, request).map_or(0, |counts| counts.items)
     }
@@ -250,13 +258,13 @@ impl Reader<'_> {
     /// Pyroscope: a push for each profile, in one round. None: the part is done.
     ///
     /// Of a push with several profiles Pyroscope stores the good ones and rejects the whole; sent again, they would count twice.
-    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], walk: &mut Walk) -> Option<Round> {
+    pub(super) fn pyroscope(self, to: &Packer, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
         let range = walk.at..walk.part.frames.end;
         walk.at = range.end;
         if range.is_empty() {
             return None;
         }
-        let mut out = Round::default();
+        let mut out = PushBatch::default();
         for i in range.filter(|i| !frames[*i].is_done(self.id)) {
             let frame = &frames[i];
             let items = u64::from(frame.items);
@@ -267,30 +275,30 @@ impl Reader<'_> {
                 streams,
                 frames: i..i + 1,
             };
-            let Letter { sidecar, raw, .. } = match frame_codec::open(frame) {
-                Ok(letter) if letter.kind == Kind::Pprof => letter,
-                Ok(Letter { kind: Kind::Ingest, sidecar, raw }) => {
-                    let body = pyroscope_ingest::seal(&sidecar.enrichment, &raw);
+            let DecodedFrame { intake_meta, raw, .. } = match frame_codec::open(frame) {
+                Ok(decoded) if decoded.kind == Kind::Pprof => decoded,
+                Ok(DecodedFrame { kind: Kind::PyroscopeIngest, intake_meta, raw }) => {
+                    let body = pyroscope_ingest::encode(&intake_meta.enrichment, &raw);
                     out.pushes.push(push(
                         body,
                         raw.len(),
-                        pyroscope_ingest::application(&sidecar.enrichment).into_iter().collect(),
+                        pyroscope_ingest::application(&intake_meta.enrichment).into_iter().collect(),
                     ));
                     continue;
                 }
                 Ok(_) => {
-                    out.bad.push(self.malformed(frame, "it is no profile"));
+                    out.rejected.push(self.malformed(frame, "it is no profile"));
                     continue;
                 }
                 Err(e) => {
-                    out.bad.push(self.malformed(frame, &e.to_string()));
+                    out.rejected.push(self.malformed(frame, &e.to_string()));
                     continue;
                 }
             };
-            let labels = to.labels(&sidecar.enrichment);
+            let labels = to.labels(&intake_meta.enrichment);
             let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
             if let Err(offence) = to.judge(&labels, &raw) {
-                out.bad.push(
+                out.rejected.push(
                     QuarantineItem::new(self.id, self.signal, frame.seq, offence.reason, &offence.detail, "pprof")
                         .with_labels(shown)
                         .with_payload(raw, items),
@@ -310,13 +318,13 @@ impl Reader<'_> {
         encoder: &mut Encoder,
         rates: &mut StreamRates,
         frames: &[Frame],
-        walk: &mut Walk,
+        walk: &mut EncodePosition,
         held: &BTreeSet<String>,
-    ) -> Option<Round> {
+    ) -> Option<PushBatch> {
         if walk.at >= walk.part.frames.end {
             return None;
         }
-        let mut out = Round::default();
+        let mut out = PushBatch::default();
         while walk.at < walk.part.frames.end {
             let frame = &frames[walk.at];
             let more = !frame.is_done(self.id) && self.encode(encoder, frame, walk, &mut out);
@@ -339,20 +347,20 @@ impl Reader<'_> {
         let frames = &walk.part.frames;
         let pushes = encoder.finish(&Packing { keep: &keep, alone: &alone });
         out.pushes = pushes.into_iter().map(|push| Push::from_loki(push, frames.clone())).collect();
-        out.met_held = met.into_inner();
+        out.skipped_deferred = met.into_inner();
         Some(out)
     }
 
     /// One frame into the encoder, from where the walk stands. True: the encoder is full and there is more of the frame.
-    fn encode(self, encoder: &mut Encoder, frame: &Frame, walk: &mut Walk, out: &mut Round) -> bool {
+    fn encode(self, encoder: &mut Encoder, frame: &Frame, walk: &mut EncodePosition, out: &mut PushBatch) -> bool {
         let chunk = match Chunk::read(frame) {
             Ok(chunk) => chunk,
             Err(e) => {
-                out.bad.push(self.malformed(frame, &e.to_string()));
+                out.rejected.push(self.malformed(frame, &e.to_string()));
                 return false;
             }
         };
-        let Round { bad, cut, .. } = &mut *out;
+        let PushBatch { rejected: bad, cut, .. } = &mut *out;
         let mut take = |line: Line<'_>| {
             match encoder.add_line(&line) {
                 LineAdded::Entry { cut: was } => *cut += u64::from(was),
@@ -364,14 +372,14 @@ impl Reader<'_> {
             return true;
         }
         let Some(raw) = chunk.otlp() else { return false };
-        let added = encoder.add_from(frame.seq, &chunk.sidecar, raw, walk.place, PUSH_BYTES);
+        let added = encoder.add_from(frame.seq, &chunk.intake_meta, raw, walk.place, PUSH_BYTES);
         out.cut += u64::from(added.cut);
         if let Some(e) = added.malformed {
-            out.bad.push(self.malformed(frame, &e.to_string()));
+            out.rejected.push(self.malformed(frame, &e.to_string()));
         }
         for offender in added.offenders {
             let item = QuarantineItem::new(self.id, self.signal, frame.seq, offender.reason, &offender.detail, "otlp");
-            out.bad.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
+            out.rejected.push(item.with_labels(offender.labels.to_string()).with_payload(offender.request().into(), 1));
         }
         walk.place = added.next.unwrap_or_default();
         added.next.is_some()

@@ -1,7 +1,7 @@
 //! Rounds: every record once, whatever it is and however often it is asked for.
 
 use super::*;
-use model::envelope::{self, FileRef, Kind, Sidecar};
+use model::envelope::{self, FileRef, IntakeMetadata, Kind};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -24,7 +24,7 @@ fn frame(seq: u64, records: u32, padding: usize) -> Frame {
             ..ResourceLogs::default()
         }],
     };
-    let mut payload = envelope::header(Kind::OtlpLogs, &Sidecar::default());
+    let mut payload = envelope::header(Kind::OtlpLogs, &IntakeMetadata::default());
     request.encode(&mut payload).expect("a vector grows");
     Frame {
         seq,
@@ -58,11 +58,11 @@ fn loki() -> Encoder {
 fn a_request_that_grows_goes_out_in_rounds_and_every_record_once() {
     let (mut to, frames) = (loki(), [frame(1, 3000, 4000), frame(2, 5, 10)]);
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
-    let mut walk = Walk::new(Part { frames: 0..2, streams: None }, Joiner::new(1 << 20, 1 << 20));
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let (mut rounds, mut items) = (0, 0);
     while let Some(round) = reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, &BTreeSet::new()) {
-        assert!(round.bad.is_empty() && round.met_held.is_empty());
+        assert!(round.rejected.is_empty() && round.skipped_deferred.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
     }
@@ -74,18 +74,18 @@ fn a_request_that_grows_goes_out_in_rounds_and_every_record_once() {
 fn a_held_stream_is_left_out_and_said() {
     let (mut to, frames) = (loki(), [frame(1, 3, 10)]);
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let all = reader.loki(
         &mut to,
         &mut StreamRates::default(),
         &frames,
-        &mut Walk::new(Part { frames: 0..1, streams: None }, Joiner::new(1 << 20, 1 << 20)),
+        &mut EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
         &BTreeSet::new(),
     );
     let streams: BTreeSet<String> = all.expect("a round").pushes.into_iter().flat_map(|p| p.streams).collect();
-    let mut walk = Walk::new(Part { frames: 0..1, streams: None }, Joiner::new(1 << 20, 1 << 20));
+    let mut walk = EncodePosition::new(Part { frames: 0..1, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
     let round = reader.loki(&mut to, &mut StreamRates::default(), &frames, &mut walk, &streams).expect("a round");
-    assert!(round.met_held == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
+    assert!(round.skipped_deferred == streams && round.pushes.iter().all(|p| p.items == 0), "{round:?}");
 }
 
 #[test]
@@ -94,10 +94,13 @@ fn what_a_destination_has_already_it_does_not_get_again() {
     let mut done = frame(1, 3, 10);
     done.done.push(id.to_string());
     let frames = [done, frame(2, 4, 10)];
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
-    assert_eq!(reader.left_out(&frames), 3);
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    assert_eq!(reader.count_excluded(&frames), 3);
     let round = reader
-        .otlp(&frames, &mut Walk::new(Part { frames: 0..2, streams: None }, Joiner::new(1 << 20, 1 << 20)))
+        .otlp(
+            &frames,
+            &mut EncodePosition::new(Part { frames: 0..2, streams: None }, LineAssembler::new(1 << 20, 1 << 20)),
+        )
         .expect("a round");
     assert_eq!(round.pushes.iter().map(|p| p.items).sum::<u64>(), 4);
 }
@@ -108,8 +111,9 @@ const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
 fn chunk(seq: u64, seconds: u64, offset: u64, raw: &str) -> Frame {
     let file =
         FileRef { root: "pods".into(), path: format!("shop_cart_{UID}/web/0.log"), offset, ..FileRef::default() };
-    let sidecar = Sidecar { received_at: seconds * 1_000_000_000, file: Some(file), ..Sidecar::default() };
-    let mut payload = envelope::header(Kind::LogChunk, &sidecar);
+    let intake_meta =
+        IntakeMetadata { received_at: seconds * 1_000_000_000, file: Some(file), ..IntakeMetadata::default() };
+    let mut payload = envelope::header(Kind::LogChunk, &intake_meta);
     payload.extend_from_slice(raw.as_bytes());
     Frame { items: raw.matches('\n').count() as u32, payload: payload.into(), ..frame(seq, 0, 0) }
 }
@@ -119,10 +123,15 @@ fn record(tag: &str, text: &str) -> String {
 }
 
 /// Everything a walk sends: lines as Loki would store them, and records counted.
-fn sent(to: &mut Encoder, reader: Reader<'_>, frames: &[Frame], walk: &mut Walk) -> (Vec<u8>, u64, usize) {
+fn sent(
+    to: &mut Encoder,
+    reader: RecipientFilter<'_>,
+    frames: &[Frame],
+    walk: &mut EncodePosition,
+) -> (Vec<u8>, u64, usize) {
     let (mut raw, mut items, mut rounds) = (Vec::new(), 0, 0);
     while let Some(round) = reader.loki(to, &mut StreamRates::default(), frames, walk, &BTreeSet::new()) {
-        assert!(round.bad.is_empty());
+        assert!(round.rejected.is_empty());
         rounds += 1;
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
         for push in round.pushes {
@@ -132,8 +141,8 @@ fn sent(to: &mut Encoder, reader: Reader<'_>, frames: &[Frame], walk: &mut Walk)
     (raw, items, rounds)
 }
 
-fn tray() -> Joiner {
-    Joiner::new(1 << 20, 1 << 20)
+fn new_joiner() -> LineAssembler {
+    LineAssembler::new(1 << 20, 1 << 20)
 }
 
 #[test]
@@ -146,34 +155,38 @@ fn a_line_torn_by_a_batch_or_a_stop_goes_out_once_and_byte_for_byte_the_same() {
         offset += text.len() as u64;
     }
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
     let mut to = loki();
-    let mut first = Walk::new(Part { frames: 0..3, streams: None }, tray());
+    let mut first = EncodePosition::new(Part { frames: 0..3, streams: None }, new_joiner());
     let (raw, items, _) = sent(&mut to, reader, &frames, &mut first);
     assert_eq!(items, 2, "the line is not yet whole: {}", String::from_utf8_lossy(&raw));
     let between = first.into_joiner();
-    assert_eq!(between.needs(), Some(2));
+    assert_eq!(between.first_needed_frame(), Some(2));
     let rest = || Part { frames: 3..4, streams: None };
-    let (raw, items, _) = sent(&mut to, reader, &frames, &mut Walk::new(rest(), between));
+    let (raw, items, _) = sent(&mut to, reader, &frames, &mut EncodePosition::new(rest(), between));
     assert_eq!(items, 2);
     let text = String::from_utf8_lossy(&raw);
     assert!(text.contains("one two three") && text.contains("next"), "{text}");
     // A start after a crash: from where the line began, past what had been sent.
-    let mut again = tray();
+    let mut again = new_joiner();
     reader.skim(&mut again, &frames[1..3]);
-    assert_eq!(sent(&mut loki(), reader, &frames, &mut Walk::new(rest(), again)).0, raw);
+    assert_eq!(sent(&mut loki(), reader, &frames, &mut EncodePosition::new(rest(), again)).0, raw);
 }
 
 #[test]
 fn a_chunk_of_empty_lines_goes_out_in_rounds() {
     let frames = [chunk(1, 1, 0, &"\n".repeat(200_000)), chunk(2, 1, 200_000, "x\n")];
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
-    let (_, items, rounds) =
-        sent(&mut loki(), reader, &frames, &mut Walk::new(Part { frames: 0..2, streams: None }, tray()));
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let (_, items, rounds) = sent(
+        &mut loki(),
+        reader,
+        &frames,
+        &mut EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner()),
+    );
     assert_eq!(items, 200_001);
     assert!(rounds >= 4, "{rounds}");
-    let mut walk = Walk::new(Part { frames: 0..2, streams: None }, tray());
+    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner());
     let mut items = 0;
     while let Some(round) = reader.otlp(&frames, &mut walk) {
         items += round.pushes.iter().map(|p| p.items).sum::<u64>();
@@ -186,8 +199,10 @@ fn a_chunk_of_empty_lines_goes_out_in_rounds() {
 fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
     let frames = [frame(1, 2, 10), chunk(2, 1, 0, &record("F", "level=warn a")), frame(3, 1, 10)];
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
-    let round = reader.otlp(&frames, &mut Walk::new(Part { frames: 0..3, streams: None }, tray())).expect("a round");
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let round = reader
+        .otlp(&frames, &mut EncodePosition::new(Part { frames: 0..3, streams: None }, new_joiner()))
+        .expect("a round");
     assert_eq!((round.pushes.len(), round.pushes[0].items), (1, 4));
     let read = ExportLogsServiceRequest::decode(&round.pushes[0].body[..]).expect("one request");
     let records: Vec<_> = read.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records).collect();
@@ -198,16 +213,16 @@ fn an_otlp_destination_gets_lines_of_files_as_requests_between_the_others() {
 #[test]
 fn a_line_that_stays_open_is_closed_by_any_later_frame_five_seconds_on() {
     let mut late = frame(2, 1, 10);
-    let sidecar = Sidecar { received_at: 9_000_000_000, ..Sidecar::default() };
-    let (_, _, raw) = envelope::open(&late.payload).expect("a frame");
-    late.payload = [envelope::header(Kind::OtlpLogs, &sidecar), raw.to_vec()].concat().into();
+    let intake_meta = IntakeMetadata { received_at: 9_000_000_000, ..IntakeMetadata::default() };
+    let (_, _, raw) = envelope::decode(&late.payload).expect("a frame");
+    late.payload = [envelope::header(Kind::OtlpLogs, &intake_meta), raw.to_vec()].concat().into();
     let frames = [chunk(1, 1, 0, &record("P", "begun")), late];
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Logs, files: &labels };
-    let mut walk = Walk::new(Part { frames: 0..2, streams: None }, tray());
+    let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };
+    let mut walk = EncodePosition::new(Part { frames: 0..2, streams: None }, new_joiner());
     let (raw, items, _) = sent(&mut loki(), reader, &frames, &mut walk);
     assert!(items == 2 && String::from_utf8_lossy(&raw).contains("begun"));
-    assert_eq!(walk.into_joiner().needs(), None);
+    assert_eq!(walk.into_joiner().first_needed_frame(), None);
 }
 
 /// A traces frame of `resources` resources, each with one span and a name of `padding` bytes; every second one is of a known pod.
@@ -219,12 +234,13 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
         scope_spans: vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }],
         ..ResourceSpans::default()
     };
-    let mut table = attributes::TableWriter::default();
+    let mut table = attributes::ResourceAttributesBuilder::default();
     let mut pod = Vec::new();
     attributes::put(&mut pod, "k8s.pod.name", "cart-7d9f");
     let pod = table.add(pod);
     (0..resources).for_each(|i| table.next(if i % 2 == 0 { pod } else { 0 }));
-    let mut payload = envelope::header(Kind::OtlpTraces, &Sidecar { resources: table.finish(), ..Sidecar::default() });
+    let mut payload =
+        envelope::header(Kind::OtlpTraces, &IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() });
     ExportTraceServiceRequest { resource_spans: vec![spans; resources] }.encode(&mut payload).expect("a vector grows");
     Frame { items: resources as u32, payload: payload.into(), ..frame(seq, 1, 1) }
 }
@@ -233,12 +249,12 @@ fn traces(seq: u64, resources: usize, padding: usize) -> Frame {
 fn names_of_pods_go_out_with_each_resource_and_a_request_that_becomes_too_large_is_cut_between_resources() {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     let (id, labels) = (DestinationId::new("otlp", "test"), FileLabels::default());
-    let reader = Reader { id: &id, signal: Signal::Traces, files: &labels };
+    let reader = RecipientFilter { id: &id, signal: Signal::Traces, files: &labels };
     // The second is 12 MB: several requests, and more than one round.
     let frames = [traces(1, 2, 10), traces(2, 120, 100_000), traces(3, 1, 10)];
     let rounds = || {
-        let mut walk = Walk::new(Part { frames: 0..3, streams: None }, Joiner::new(1 << 20, 1 << 20));
-        std::iter::from_fn(|| reader.otlp(&frames, &mut walk)).collect::<Vec<Round>>()
+        let mut walk = EncodePosition::new(Part { frames: 0..3, streams: None }, LineAssembler::new(1 << 20, 1 << 20));
+        std::iter::from_fn(|| reader.otlp(&frames, &mut walk)).collect::<Vec<PushBatch>>()
     };
     let pushes: Vec<Push> = rounds().into_iter().flat_map(|round| round.pushes).collect();
     assert!(pushes.iter().all(|push| push.body.len() <= REQUEST_BYTES), "receivers take 4 MiB");

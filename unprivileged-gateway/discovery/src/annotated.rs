@@ -1,8 +1,6 @@
 //! Pods that ask to be scraped: annotations `prometheus.io/...`.
 //!
-//! A house that puts its own sign at the door: it says at which door to knock and on which floor to ask, and it can speak for itself
-//! only. So the pod's own address is dialled and no other, nothing is shown to it (no credential, no certificate), and it is not followed
-//! anywhere else.
+//! Any pod's author can set annotations, so only the pod's own address is dialled, without credentials, certificate or redirects.
 //!
 //! | annotation | effect |
 //! |---|---|
@@ -13,11 +11,11 @@
 //! One address is one target, whatever the number of containers: the label `container` names the one that declares the port, and is
 //! missing where none does. Pods that have ended are not asked.
 
-use crate::kubernetes_labels::{Identified, Identity, Memory, PodPort, dialled, sanitised};
-use crate::monitor::Shelf;
+use crate::kubernetes_labels::{Identified, Identity, PodPort, RelabelCache, dialled, sanitised};
+use crate::monitor::ObjectCache;
 use crate::relabel::Source;
-use crate::{Access, Job, Preset, Settings};
-use model::labels::Editor;
+use crate::{Access, Job, Settings, TargetDefaults};
+use model::labels::LabelsBuilder;
 use model::relabel::{Rule, Rules};
 use pods::object::Pod;
 use std::sync::Arc;
@@ -29,30 +27,30 @@ pub const JOB: &str = "prometheus.scrape.annotated_pods";
 #[derive(Debug)]
 pub struct AnnotatedPods {
     settings: Arc<Settings>,
-    preset: Arc<Preset>,
+    preset: Arc<TargetDefaults>,
     exclude_apps: Vec<String>,
     rules: Rules,
-    memory: Memory,
+    memory: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
 impl AnnotatedPods {
     /// `exclude_apps`: pods whose label `app.kubernetes.io/name` or `app` is one of these are left out.
     pub fn new(settings: Settings, exclude_apps: Vec<String>) -> AnnotatedPods {
-        let settings = shy(settings);
+        let settings = restricted_settings(settings);
         AnnotatedPods {
-            preset: Preset::new(JOB, &settings).into(),
+            preset: TargetDefaults::new(JOB, &settings).into(),
             settings: settings.into(),
             exclude_apps,
             rules: copies(&["namespace", "pod_name", "pod_container_name"], &["namespace", "pod", "container"]),
-            memory: Memory::default(),
+            memory: RelabelCache::default(),
             job: None,
         }
     }
 
     /// The job `annotated_pods`; the one of the last round if nothing changed.
-    pub fn job(&mut self, pods: &Shelf<Pod>) -> Arc<Job> {
-        let found = pods.iter().filter(|pod| !is_one_of(pod, &self.exclude_apps)).flat_map(doors);
+    pub fn job(&mut self, pods: &ObjectCache<Pod>) -> Arc<Job> {
+        let found = pods.iter().filter(|pod| !is_one_of(pod, &self.exclude_apps)).flat_map(annotated_ports);
         let collector = self.memory.round(found, &self.preset, &self.rules, self.settings.keep_dropped);
         let job = collector.into_job("annotated_pods".into(), self.settings.clone());
         let job = self.job.take().filter(|before| before.is(&job)).unwrap_or_else(|| Arc::new(job));
@@ -67,7 +65,7 @@ fn is_one_of(pod: &Pod, apps: &[String]) -> bool {
 }
 
 /// Settings for targets that named themselves.
-pub(super) fn shy(settings: Settings) -> Settings {
+pub(super) fn restricted_settings(settings: Settings) -> Settings {
     Settings { access: Arc::new(Access::default()), follow_redirects: false, only_addresses: true, ..settings }
 }
 
@@ -90,20 +88,20 @@ pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
 
 /// One address of a pod that asks to be scraped.
 #[derive(Debug)]
-struct Door {
+struct AnnotatedPort {
     at: PodPort,
     /// None: the scheme's own.
     port: Option<u16>,
 }
 
-impl Identified for Door {
+impl Identified for AnnotatedPort {
     fn identity(&self) -> Identity {
         self.at.identity()
     }
 }
 
-impl Source for Door {
-    fn describe(&self, labels: &mut Editor) {
+impl Source for AnnotatedPort {
+    fn describe(&self, labels: &mut LabelsBuilder) {
         self.at.describe(labels);
         let pod = &self.at.pod;
         if let Some(ip) = pod.ips.first() {
@@ -125,28 +123,28 @@ impl Source for Door {
     }
 }
 
-/// The doors of one pod: none unless it asks.
-fn doors(pod: &Arc<Pod>) -> Vec<Door> {
+/// The endpoints of one pod: none unless it asks.
+fn annotated_ports(pod: &Arc<Pod>) -> Vec<AnnotatedPort> {
     let ended = matches!(pod.phase.as_str(), "Succeeded" | "Failed");
     if ended || pod.ips.is_empty() || annotation(pod, "prometheus_io_scrape") != Some("true") {
         return Vec::new();
     }
     if let Some(port) = annotation(pod, "prometheus_io_port").and_then(|port| port.parse().ok()) {
-        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::nowhere(pod));
-        return vec![Door { at, port: Some(port) }];
+        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::without_port(pod));
+        return vec![AnnotatedPort { at, port: Some(port) }];
     }
     let declared = PodPort::all(pod, None).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
-    let mut doors: Vec<Door> = Vec::new();
+    let mut endpoints: Vec<AnnotatedPort> = Vec::new();
     for at in declared.filter(|at| pod.containers.get(at.container).is_some_and(|container| !container.init)) {
         let port = at.port().map(|port| port.number);
-        if doors.iter().all(|door| door.port != port) {
-            doors.push(Door { at, port });
+        if endpoints.iter().all(|endpoint| endpoint.port != port) {
+            endpoints.push(AnnotatedPort { at, port });
         }
     }
-    if doors.is_empty() {
-        doors.push(Door { at: PodPort::nowhere(pod), port: None });
+    if endpoints.is_empty() {
+        endpoints.push(AnnotatedPort { at: PodPort::without_port(pod), port: None });
     }
-    doors
+    endpoints
 }
 
 #[cfg(test)]
@@ -161,7 +159,7 @@ mod tests {
         let mut pod = pod("shop", "web-1", "10.0.0.1", &[("app", "web")]);
         pod.meta.annotations = map(annotations);
         change(&mut pod);
-        let mut pods = Shelf::default();
+        let mut pods = ObjectCache::default();
         pods.put(pod.into());
         let job = AnnotatedPods::new(Settings::default(), vec!["loki".to_owned()]).job(&pods);
         assert!(!job.settings.follow_redirects && *job.settings.access == Access::default());

@@ -6,13 +6,13 @@
 //!
 //! Each type is a job, because each has its own path. What a target returns, and what is made of it, is the puller's business.
 
-use crate::annotated::{annotation, copies, shy};
-use crate::kubernetes_labels::{Identified, Identity, Memory, PodPort, dialled};
-use crate::monitor::Shelf;
+use crate::annotated::{annotation, copies, restricted_settings};
+use crate::kubernetes_labels::{Identified, Identity, PodPort, RelabelCache, dialled};
+use crate::monitor::ObjectCache;
 use crate::relabel::Source;
-use crate::{Job, Jobs, Preset, Settings};
+use crate::{Job, Jobs, Settings, TargetDefaults};
 use config::Pull;
-use model::labels::Editor;
+use model::labels::LabelsBuilder;
 use model::relabel::Rules;
 use pods::object::Pod;
 use std::sync::Arc;
@@ -81,23 +81,23 @@ pub struct ProfiledPods {
 #[derive(Debug)]
 struct Type {
     profile: Profile,
-    preset: Arc<Preset>,
-    memory: Memory,
+    preset: Arc<TargetDefaults>,
+    memory: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
 impl ProfiledPods {
     /// A timed type is asked to measure for a second less than the interval; its answer takes that much longer than `settings.timeout`.
     pub fn new(settings: Settings, types: &[Profile]) -> ProfiledPods {
-        let settings = shy(settings);
+        let settings = restricted_settings(settings);
         let one = |profile: &Profile| {
-            let mut preset = Preset::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
+            let mut preset = TargetDefaults::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
             preset.path = profile.path().to_owned();
             if profile.is_timed() {
                 let seconds = settings.interval.as_secs().saturating_sub(1).max(1);
                 preset.params.insert("seconds".to_owned(), vec![seconds.to_string()]);
             }
-            Type { profile: *profile, preset: preset.into(), memory: Memory::default(), job: None }
+            Type { profile: *profile, preset: preset.into(), memory: RelabelCache::default(), job: None }
         };
         ProfiledPods {
             types: types.iter().map(one).collect(),
@@ -107,11 +107,11 @@ impl ProfiledPods {
     }
 
     /// The jobs `profiles/TYPE`; each the one of the last round if nothing changed in it.
-    pub fn jobs(&mut self, pods: &Shelf<Pod>) -> Jobs {
+    pub fn jobs(&mut self, pods: &ObjectCache<Pod>) -> Jobs {
         let (rules, settings) = (&self.rules, &self.settings);
         let mut jobs = Jobs::new();
         for Type { profile, preset, memory, job } in &mut self.types {
-            let found = pods.iter().flat_map(|pod| rooms(pod, *profile));
+            let found = pods.iter().flat_map(|pod| profile_ports(pod, *profile));
             let id: Arc<str> = format!("profiles/{}", profile.word()).into();
             let new = memory.round(found, preset, rules, settings.keep_dropped).into_job(id.clone(), settings.clone());
             let new = job.take().filter(|before| before.is(&new)).unwrap_or_else(|| Arc::new(new));
@@ -124,45 +124,45 @@ impl ProfiledPods {
 
 /// A pod's port that serves one type of profile.
 #[derive(Debug)]
-struct Room {
+struct ProfilePort {
     at: PodPort,
     port: u16,
     profile: Profile,
 }
 
-impl Identified for Room {
+impl Identified for ProfilePort {
     fn identity(&self) -> Identity {
         self.at.identity()
     }
 }
 
 /// `profiles.grafana.com/TYPE.FIELD`, or else that of `cpu`.
-fn sign<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&'a str> {
+fn annotation_value<'a>(pod: &'a Pod, profile: Profile, field: &str) -> Option<&'a str> {
     let of = |profile: Profile| annotation(pod, &format!("profiles_grafana_com_{}_{field}", profile.word()));
     of(profile).or_else(|| of(Profile::Cpu))
 }
 
 /// None unless the pod offers this type, runs, and names the port or has but one.
-fn rooms(pod: &Arc<Pod>, profile: Profile) -> Option<Room> {
+fn profile_ports(pod: &Arc<Pod>, profile: Profile) -> Option<ProfilePort> {
     let absent = matches!(pod.phase.as_str(), "Pending" | "Succeeded" | "Failed" | "Completed") || pod.ips.is_empty();
-    if absent || sign(pod, profile, "scrape") != Some("true") {
+    if absent || annotation_value(pod, profile, "scrape") != Some("true") {
         return None;
     }
     let mut declared = PodPort::all(pod, None).filter(|at| at.port().is_some_and(|port| port.protocol != "UDP"));
-    let at = if let Some(name) = sign(pod, profile, "port_name") {
+    let at = if let Some(name) = annotation_value(pod, profile, "port_name") {
         declared.find(|at| at.port().is_some_and(|port| port.name == name))?
-    } else if let Some(port) = sign(pod, profile, "port").and_then(|port| port.parse().ok()) {
-        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::nowhere(pod));
-        return Some(Room { at, port, profile });
+    } else if let Some(port) = annotation_value(pod, profile, "port").and_then(|port| port.parse().ok()) {
+        let at = PodPort::numbered(pod, port).unwrap_or_else(|| PodPort::without_port(pod));
+        return Some(ProfilePort { at, port, profile });
     } else {
         declared.next().filter(|_| declared.next().is_none())?
     };
     let port = at.port()?.number;
-    Some(Room { at, port, profile })
+    Some(ProfilePort { at, port, profile })
 }
 
-impl Source for Room {
-    fn describe(&self, labels: &mut Editor) {
+impl Source for ProfilePort {
+    fn describe(&self, labels: &mut LabelsBuilder) {
         self.at.describe(labels);
         let pod = &self.at.pod;
         if let Some(ip) = pod.ips.first() {
@@ -170,7 +170,7 @@ impl Source for Room {
             dialled(*ip, Some(self.port), &mut address);
             labels.set("__address__", &address);
         }
-        if let Some(scheme @ ("http" | "https")) = sign(pod, self.profile, "scheme") {
+        if let Some(scheme @ ("http" | "https")) = annotation_value(pod, self.profile, "scheme") {
             labels.set("__scheme__", scheme);
         }
         // A path is for one type only.
@@ -221,7 +221,7 @@ mod tests {
     fn jobs(annotations: &[(&str, &str)]) -> Jobs {
         let mut pod = pod("shop", "web-1", "10.0.0.1", &[("app", "web"), ("team.io/name", "blue")]);
         pod.meta.annotations = map(annotations);
-        let mut pods = Shelf::default();
+        let mut pods = ObjectCache::default();
         pods.put(pod.into());
         let settings = Settings { interval: std::time::Duration::from_secs(15), ..Settings::default() };
         ProfiledPods::new(settings, &Profile::ALL[..5]).jobs(&pods)

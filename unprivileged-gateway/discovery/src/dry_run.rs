@@ -3,18 +3,18 @@
 //! It runs the real providers and rules, without DNS or files. Monitors take part only if the cluster's objects are supplied.
 
 use crate::annotated::AnnotatedPods;
-use crate::job_template::Order;
+use crate::job_template::JobTemplate;
 use crate::monitor::{Cluster, Monitors, Secrets};
 use crate::{Job, Jobs, Settings, file_sd, static_targets, synthetic_pods};
 use config::{Scrape, Secret};
 use model::labels::Labels;
-use model::relabel::BadRule;
+use model::relabel::RuleError;
 use std::sync::Arc;
 
 /// Every key is there: who is shown what decides no target.
-struct Everything;
+struct AnySecret;
 
-impl Secrets for Everything {
+impl Secrets for AnySecret {
     fn secret(&self, _: &str, _: &str, _: &str) -> Result<Secret, String> {
         Ok(Secret::new("x"))
     }
@@ -28,20 +28,20 @@ impl Secrets for Everything {
 /// `cluster`: a picture of it, or an empty one.
 ///
 /// Errors: a rule that `gateway check` refuses too.
-pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs, BadRule> {
+pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs, RuleError> {
     let mut jobs = Jobs::new();
     for (name, listed) in &scrape.listed {
-        let mut order = Order::new("static", name, &listed.asked)?;
+        let mut order = JobTemplate::new("static", name, &listed.asked)?;
         let targets = listed.targets.iter().flat_map(|target| static_targets::known(target, found)).collect();
-        jobs.insert(order.id(), order.fill(targets, None));
+        jobs.insert(order.id(), order.build_job(targets, None));
     }
     for (name, listed) in &scrape.files {
-        let mut order = Order::new("files", name, &listed.asked)?;
+        let mut order = JobTemplate::new("files", name, &listed.asked)?;
         let named = |labels: &&Labels| {
             let file = labels.get("__meta_filepath");
             !file.is_empty() && listed.paths.iter().any(|path| file_sd::is_named(path, file.as_ref()))
         };
-        jobs.insert(order.id(), order.fill(found.iter().filter(named).cloned().collect(), None));
+        jobs.insert(order.id(), order.build_job(found.iter().filter(named).cloned().collect(), None));
     }
     if let Some(pods) = &scrape.annotated_pods {
         let settings = Settings { interval: pods.interval, ..Settings::default() };
@@ -51,7 +51,7 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
     }
     if let Some(monitors) = &scrape.servicemonitors {
         let settings = Settings { interval: monitors.interval, ..Settings::default() };
-        jobs.extend(Monitors::new(settings).jobs(cluster, &Everything));
+        jobs.extend(Monitors::new(settings).jobs(cluster, &AnySecret));
     }
     Ok(jobs)
 }
@@ -59,14 +59,14 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
 /// The job `static/NAME` or `files/NAME` with one target, given by its labels from before relabelling. None: there is no such job.
 ///
 /// Errors: a rule that `gateway check` refuses too.
-pub fn job_of(scrape: &Scrape, id: &str, target: Labels) -> Option<Result<Arc<Job>, BadRule>> {
+pub fn job_of(scrape: &Scrape, id: &str, target: Labels) -> Option<Result<Arc<Job>, RuleError>> {
     let (kind, name) = id.split_once('/')?;
     let asked = match kind {
         "static" => &scrape.listed.get(name)?.asked,
         "files" => &scrape.files.get(name)?.asked,
         _ => return None,
     };
-    Some(Order::new(kind, name, asked).map(|mut order| order.fill(vec![target], None)))
+    Some(JobTemplate::new(kind, name, asked).map(|mut order| order.build_job(vec![target], None)))
 }
 
 #[cfg(test)]

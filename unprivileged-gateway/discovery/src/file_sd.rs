@@ -3,12 +3,12 @@
 //! Files are polled every [`LOOK_EVERY`], which also works on network file systems. An unreadable file keeps its last good targets, and
 //! the error is reported.
 
-use crate::job_template::Order;
-use crate::{Board, Jobs};
-use config::InFiles;
+use crate::job_template::JobTemplate;
+use crate::{JobRegistry, Jobs};
+use config::FileSdJob;
 use model::labels::Labels;
-use model::relabel::BadRule;
-use net::tls::Stamp;
+use model::relabel::RuleError;
+use net::tls::FileVersion;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -32,35 +32,35 @@ struct Group {
 }
 
 /// The provider `files`.
-pub struct Files(Vec<Tray>);
+pub struct FileSdProvider(Vec<PolledJob>);
 
-struct Tray {
-    order: Order,
+struct PolledJob {
+    order: JobTemplate,
     paths: Vec<PathBuf>,
-    sheets: BTreeMap<PathBuf, Sheet>,
+    sheets: BTreeMap<PathBuf, TargetFile>,
 }
 
 /// A file as it was read last.
 #[derive(Default)]
-struct Sheet {
-    stamp: Option<Stamp>,
+struct TargetFile {
+    stamp: Option<FileVersion>,
     /// Of the last good content.
     found: Vec<Labels>,
     problem: Option<String>,
 }
 
-impl Files {
+impl FileSdProvider {
     /// Errors: a rule that `gateway check` refuses too.
-    pub fn new(jobs: &BTreeMap<String, InFiles>) -> Result<Files, BadRule> {
-        let tray = |(name, job): (&String, &InFiles)| {
-            let order = Order::new("files", name, &job.asked)?;
-            Ok(Tray { order, paths: job.paths.clone(), sheets: BTreeMap::new() })
+    pub fn new(jobs: &BTreeMap<String, FileSdJob>) -> Result<FileSdProvider, RuleError> {
+        let polled = |(name, job): (&String, &FileSdJob)| {
+            let order = JobTemplate::new("files", name, &job.asked)?;
+            Ok(PolledJob { order, paths: job.paths.clone(), sheets: BTreeMap::new() })
         };
-        jobs.iter().map(tray).collect::<Result<_, _>>().map(Files)
+        jobs.iter().map(polled).collect::<Result<_, _>>().map(FileSdProvider)
     }
 
     /// Pins up the jobs, and again whenever a file has changed.
-    pub async fn run(mut self, board: Board, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, board: JobRegistry, mut stop: watch::Receiver<bool>) {
         let mut before = Jobs::new();
         loop {
             // Files may lie on a disk that does not answer.
@@ -75,7 +75,7 @@ impl Files {
             self = files;
             let same = |(id, job): (&_, &_)| before.get(id).is_some_and(|old| std::sync::Arc::ptr_eq(old, job));
             if before.len() != jobs.len() || !jobs.iter().all(same) {
-                board.publish("files", jobs.clone());
+                board.replace_jobs("files", jobs.clone());
                 before = jobs;
             }
             tokio::select! {
@@ -86,11 +86,11 @@ impl Files {
     }
 
     fn look(&mut self) -> Jobs {
-        self.0.iter_mut().map(|tray| (tray.order.id(), tray.look())).collect()
+        self.0.iter_mut().map(|polled| (polled.order.id(), polled.look())).collect()
     }
 }
 
-impl Tray {
+impl PolledJob {
     fn look(&mut self) -> std::sync::Arc<crate::Job> {
         let mut problems = Vec::new();
         let mut named = BTreeSet::new();
@@ -109,13 +109,13 @@ impl Tray {
         }
         let found = self.sheets.values().flat_map(|sheet| &sheet.found).cloned().collect();
         problems.extend(self.sheets.values().filter_map(|sheet| sheet.problem.clone()));
-        self.order.fill(found, (!problems.is_empty()).then(|| problems.join("; ")))
+        self.order.build_job(found, (!problems.is_empty()).then(|| problems.join("; ")))
     }
 }
 
-impl Sheet {
+impl TargetFile {
     fn look(&mut self, path: &Path) {
-        let stamp = Stamp::of(path);
+        let stamp = FileVersion::of(path);
         if stamp.is_some() && stamp == self.stamp {
             return;
         }
@@ -174,9 +174,9 @@ fn read(path: &Path) -> Result<Vec<Labels>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Imagined, Request, load};
+    use config::{FakeEnvironment, Request, load};
 
-    fn files(pattern: &Path) -> Files {
+    fn files(pattern: &Path) -> FileSdProvider {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let config = folder.path().join("gateway.yaml");
         let text = format!(
@@ -184,9 +184,9 @@ mod tests {
             pattern.display()
         );
         std::fs::write(&config, text).expect("a file");
-        let loaded = load(&Request { files: vec![config], ..Request::default() }, &Imagined::default());
+        let loaded = load(&Request { files: vec![config], ..Request::default() }, &FakeEnvironment::default());
         let loaded = loaded.unwrap_or_else(|e| panic!("{e}"));
-        Files::new(&loaded.config.scrape.expect("a section").files).expect("no rules")
+        FileSdProvider::new(&loaded.config.scrape.expect("a section").files).expect("no rules")
     }
 
     fn instances(job: &crate::Job) -> Vec<String> {

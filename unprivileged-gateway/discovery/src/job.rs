@@ -1,9 +1,8 @@
 //! A scrape job and its targets, as providers hand them over and scrapers take them.
 //!
-//! A delivery round on one card: the houses, how often to ring, whom to let in, what to do with what is handed out. Nothing here is
-//! a reference to a source of targets: a card can be compared, kept and worked off when its writer is gone.
+//! A job holds its targets and settings by value, so it can be compared and outlives its provider.
 
-use crate::{Access, Discovered};
+use crate::{Access, DiscoveredTarget};
 use model::labels::Labels;
 use model::relabel::Rules;
 use std::sync::Arc;
@@ -64,7 +63,7 @@ pub struct Target {
     /// What every series of it carries; no name begins with `__`.
     pub labels: Labels,
     /// Before relabelling; takes no part in comparisons.
-    pub discovered: Discovered,
+    pub discovered: DiscoveredTarget,
     /// `http` or `https`.
     pub https: bool,
     /// `host:port`; the port is always there.
@@ -75,7 +74,7 @@ pub struct Target {
     pub interval: Duration,
     /// The job's, unless a rule wrote `__scrape_timeout__`; never longer than the interval.
     pub timeout: Duration,
-    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*` (alloy-parity 8.2): which
+    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*`: which
     /// node owns the target, and when in the interval it is asked.
     pub key: u64,
 }
@@ -102,7 +101,7 @@ impl Target {
 /// A target that a relabelling rule dropped.
 #[derive(Clone, Debug)]
 pub struct Dropped {
-    pub discovered: Discovered,
+    pub discovered: DiscoveredTarget,
 }
 
 /// The first form of exposition that is tried where a target does not say what it sends.
@@ -149,8 +148,8 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
-            interval: Duration::from_secs(30),
-            timeout: Duration::from_secs(10),
+            interval: config::SCRAPE_INTERVAL,
+            timeout: config::SCRAPE_TIMEOUT,
             protocols: Vec::new(),
             fallback: Some(Protocol::Text0),
             native_histograms: true,
@@ -188,17 +187,17 @@ pub struct Limits {
 }
 
 /// Who asks a target: the seam for the cluster. Alone, a node owns everything.
-pub trait Owner: Send + Sync + 'static {
+pub trait TargetOwnership: Send + Sync + 'static {
     /// Is this target ours now? `key`: [`Target::key`].
     fn owns(&self, key: u64) -> bool;
 
-    /// Rises whenever an answer of [`Owner::owns`] may have changed. A receiver whose sender is gone: never again.
+    /// Rises whenever an answer of [`TargetOwnership::owns`] may have changed. A receiver whose sender is gone: never again.
     fn changes(&self) -> watch::Receiver<u64> {
         watch::channel(0).1
     }
 
     /// Registers a scrape loop and its targets, for the status and the watchdog.
-    fn watch(&self, _targets: crate::Board, _is_behind: IsBehind) {}
+    fn watch(&self, _targets: crate::JobRegistry, _is_behind: IsBehind) {}
 }
 
 /// Whether a scrape loop is behind its schedule at this time.
@@ -206,9 +205,9 @@ pub type IsBehind = Box<dyn Fn(tokio::time::Instant) -> bool + Send + Sync>;
 
 /// A node without a cluster.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Alone;
+pub struct SingleNode;
 
-impl Owner for Alone {
+impl TargetOwnership for SingleNode {
     fn owns(&self, _: u64) -> bool {
         true
     }

@@ -2,46 +2,53 @@
 //!
 //! Unchanged targets give the same `Arc`, so consumers skip the job.
 
-use crate::relabel::{self, Preset};
+use crate::relabel::{self, TargetDefaults};
 use crate::{Access, Credential, Job, Limits, Pem, Settings, Tls};
-use config::{Asked, Relabel, Scheme, SecretSource, TargetAuth, TargetTls};
+use config::{Relabel, Scheme, ScrapeSettings, SecretSource, TargetAuth, TargetTls};
 use model::labels::Labels;
-use model::relabel::{BadRule, Rules};
+use model::relabel::{RuleError, Rules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A job without its targets.
-pub(super) struct Order {
+pub(super) struct JobTemplate {
     id: String,
     settings: Settings,
-    preset: Preset,
+    preset: TargetDefaults,
     rules: Rules,
     labels: BTreeMap<String, String>,
     last: Option<(Vec<Labels>, Arc<Job>)>,
 }
 
-impl Order {
+impl JobTemplate {
     /// `kind`: `static` or `files`. Errors: a rule that `gateway check` refuses too.
-    pub(super) fn new(kind: &str, name: &str, asked: &Asked) -> Result<Order, BadRule> {
+    pub(super) fn new(kind: &str, name: &str, asked: &ScrapeSettings) -> Result<JobTemplate, RuleError> {
         let rules = |rules: &[Relabel]| {
             let rules: Vec<_> = rules.iter().map(Relabel::rule).collect();
             Rules::new(&rules)
         };
         let settings = Settings { metric_relabel: rules(&asked.metric_relabel)?.into(), ..settings(asked) };
         let job = asked.labels.get("job").map_or(name, String::as_str);
-        let preset = Preset {
+        let preset = TargetDefaults {
             https: asked.scheme == Scheme::Https,
             path: asked.path.clone(),
             params: asked.params.clone(),
-            ..Preset::new(job, &settings)
+            ..TargetDefaults::new(job, &settings)
         };
         let rules = rules(&asked.relabel)?;
-        Ok(Order { id: format!("{kind}/{name}"), settings, preset, rules, labels: asked.labels.clone(), last: None })
+        Ok(JobTemplate {
+            id: format!("{kind}/{name}"),
+            settings,
+            preset,
+            rules,
+            labels: asked.labels.clone(),
+            last: None,
+        })
     }
 
     /// The job with these targets: each is its labels from before relabelling, `__address__` among them. They win over the job's.
     /// `problem`: what could not be found, for people.
-    pub(super) fn fill(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
+    pub(super) fn build_job(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
         found.sort_unstable();
         if let Some((before, job)) = &self.last
             && *before == found
@@ -69,7 +76,7 @@ impl Order {
     }
 }
 
-fn settings(asked: &Asked) -> Settings {
+fn settings(asked: &ScrapeSettings) -> Settings {
     let limits = &asked.limits;
     Settings {
         interval: asked.interval,

@@ -1,13 +1,13 @@
 //! Labels `__meta_kubernetes_...`: what relabelling may know of a pod, a service and an endpoint.
 //!
-//! [`PodPort`] and [`Behind`] keep the objects and produce the labels on demand. Names are Prometheus', those of the roles `endpoints`
+//! [`PodPort`] and [`ServiceEndpointTarget`] keep the objects and produce the labels on demand. Names are Prometheus', those of the roles `endpoints`
 //! and `endpointslice` side by side, so that rules written for the one work with the other. Limitation: where two names differ only in
 //! characters that a label cannot have, one hides the other, as in Prometheus.
 
-use crate::relabel::{self, Collector, Discovered, Outcome, Preset, Source};
-use model::labels::Editor;
+use crate::relabel::{self, Collector, DiscoveredTarget, Outcome, Source, TargetDefaults};
+use model::labels::LabelsBuilder;
 use model::relabel::Rules;
-use pods::object::{Container, ContainerPort, Endpoint, EndpointPort, Endpoints, Meta, Place, Pod, Service};
+use pods::object::{Container, ContainerPort, Endpoint, EndpointPort, Endpoints, LabelledObject, Meta, Pod, Service};
 use std::collections::HashMap;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ const PREFIX: &str = "__meta_kubernetes_";
 
 /// Which objects a target is made of: where they lie in memory. Means something only while somebody holds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Identity([usize; 4], Spot);
+pub(super) struct Identity([usize; 4], EndpointIndex);
 
 /// A source of which an equal identity promises an equal description.
 pub(super) trait Identified: Source + 'static {
@@ -26,14 +26,14 @@ pub(super) trait Identified: Source + 'static {
 
 /// Outcomes of relabelling, kept from one round to the next for whatever is made of the same objects still.
 #[derive(Debug, Default)]
-pub(super) struct Memory(HashMap<Identity, Outcome>);
+pub(super) struct RelabelCache(HashMap<Identity, Outcome>);
 
-impl Memory {
+impl RelabelCache {
     /// Relabels what is new, and gathers everything. Outcomes hold their objects, so no other can take an object's place in memory.
     pub(super) fn round<S: Identified>(
         &mut self,
         found: impl IntoIterator<Item = S>,
-        preset: &Arc<Preset>,
+        preset: &Arc<TargetDefaults>,
         rules: &Rules,
         keep_dropped: usize,
     ) -> Collector {
@@ -42,7 +42,7 @@ impl Memory {
         for found in found {
             let identity = found.identity();
             let outcome = before.remove(&identity).unwrap_or_else(|| {
-                let discovered = Discovered { preset: preset.clone(), source: Arc::new(found) };
+                let discovered = DiscoveredTarget { preset: preset.clone(), source: Arc::new(found) };
                 relabel::target(discovered, rules)
             });
             collector.add(outcome.clone());
@@ -60,7 +60,7 @@ impl Memory {
 #[derive(Clone, Debug)]
 pub(super) struct PodPort {
     pub(super) pod: Arc<Pod>,
-    pub(super) node: Option<Arc<Place>>,
+    pub(super) node: Option<Arc<LabelledObject>>,
     /// Index into the pod's containers.
     pub(super) container: usize,
     /// Index into the container's ports.
@@ -80,14 +80,17 @@ impl PodPort {
     }
 
     /// The pod without a port: in its only container, or in none that could be named.
-    pub(super) fn nowhere(pod: &Arc<Pod>) -> PodPort {
+    pub(super) fn without_port(pod: &Arc<Pod>) -> PodPort {
         let mut containers = pod.containers.iter().enumerate().filter(|(_, container)| !container.init);
         let only = containers.next().filter(|_| containers.next().is_none());
         PodPort { pod: pod.clone(), node: None, container: only.map_or(usize::MAX, |(at, _)| at), port: None }
     }
 
     /// Every declared port of every container, and each container without one.
-    pub(super) fn all<'a>(pod: &'a Arc<Pod>, node: Option<&'a Arc<Place>>) -> impl Iterator<Item = PodPort> + 'a {
+    pub(super) fn all<'a>(
+        pod: &'a Arc<Pod>,
+        node: Option<&'a Arc<LabelledObject>>,
+    ) -> impl Iterator<Item = PodPort> + 'a {
         pod.containers.iter().enumerate().flat_map(move |(container, of)| {
             let alone = of.ports.is_empty().then_some(None);
             let ports = alone.into_iter().chain((0..of.ports.len()).map(Some));
@@ -102,13 +105,13 @@ impl PodPort {
 
 impl Identified for PodPort {
     fn identity(&self) -> Identity {
-        let spot = Spot::Pod { container: self.container, port: self.port.unwrap_or(usize::MAX) };
+        let spot = EndpointIndex::Pod { container: self.container, port: self.port.unwrap_or(usize::MAX) };
         Identity([Arc::as_ptr(&self.pod).addr(), address_of(self.node.as_ref()), 0, 0], spot)
     }
 }
 
 impl Source for PodPort {
-    fn describe(&self, labels: &mut Editor) {
+    fn describe(&self, labels: &mut LabelsBuilder) {
         let mut writer = Writer::new(labels);
         let Some(ip) = self.pod.ips.first() else { return };
         writer.address(*ip, self.port().map(|port| port.number));
@@ -125,17 +128,17 @@ impl Source for PodPort {
 
 /// An address behind a service with one of its ports, or another port of the pod that stands there.
 #[derive(Clone, Debug)]
-pub(super) struct Behind {
+pub(super) struct ServiceEndpointTarget {
     pub(super) service: Arc<Service>,
     pub(super) piece: Arc<Endpoints>,
     pub(super) pod: Option<Arc<Pod>>,
-    pub(super) node: Option<Arc<Place>>,
-    pub(super) place: Spot,
+    pub(super) node: Option<Arc<LabelledObject>>,
+    pub(super) place: EndpointIndex,
 }
 
 /// Where in its piece of endpoints, or in its pod, a target lies; all are indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Spot {
+pub(super) enum EndpointIndex {
     Endpoint {
         endpoint: usize,
         address: usize,
@@ -148,16 +151,16 @@ pub(super) enum Spot {
     },
 }
 
-impl Behind {
+impl ServiceEndpointTarget {
     /// The container, and its port with the number of this target.
     pub(super) fn container(&self) -> Option<(&Container, &ContainerPort)> {
         let containers = &self.pod.as_ref()?.containers;
         match self.place {
-            Spot::Pod { container, port } => {
+            EndpointIndex::Pod { container, port } => {
                 let container = containers.get(container)?;
                 Some((container, container.ports.get(port)?))
             }
-            Spot::Endpoint { port, .. } => {
+            EndpointIndex::Endpoint { port, .. } => {
                 let number = self.piece.ports.get(port)?.number;
                 let declares = |container: &'_ Container| container.ports.iter().position(|port| port.number == number);
                 // Of several that declare it the last counts, as in Prometheus.
@@ -168,15 +171,15 @@ impl Behind {
     }
 }
 
-impl Identified for Behind {
+impl Identified for ServiceEndpointTarget {
     fn identity(&self) -> Identity {
         let objects = [Arc::as_ptr(&self.piece).addr(), Arc::as_ptr(&self.service).addr()];
         Identity([objects[0], objects[1], address_of(self.pod.as_ref()), address_of(self.node.as_ref())], self.place)
     }
 }
 
-impl Source for Behind {
-    fn describe(&self, labels: &mut Editor) {
+impl Source for ServiceEndpointTarget {
+    fn describe(&self, labels: &mut LabelsBuilder) {
         let mut writer = Writer::new(labels);
         writer.set("namespace", &self.piece.meta.key.namespace);
         writer.set("endpoints_name", &self.piece.service);
@@ -187,7 +190,7 @@ impl Source for Behind {
         writer.maps("service", &self.service.meta);
         writer.node(self.node.as_deref());
         match self.place {
-            Spot::Endpoint { endpoint, address, port } => {
+            EndpointIndex::Endpoint { endpoint, address, port } => {
                 let (Some(endpoint), Some(port)) = (self.piece.endpoints.get(endpoint), self.piece.ports.get(port))
                 else {
                     return;
@@ -196,7 +199,7 @@ impl Source for Behind {
                 writer.address(*ip, Some(port.number));
                 writer.endpoint(endpoint, port, *ip);
             }
-            Spot::Pod { .. } => {
+            EndpointIndex::Pod { .. } => {
                 let ip = self.pod.as_ref().and_then(|pod| pod.ips.first());
                 if let (Some(ip), Some((_, port))) = (ip, self.container()) {
                     writer.address(*ip, Some(port.number));
@@ -232,13 +235,13 @@ pub(super) fn dialled(ip: IpAddr, port: Option<u16>, out: &mut String) {
 }
 
 struct Writer<'a> {
-    labels: &'a mut Editor,
+    labels: &'a mut LabelsBuilder,
     name: String,
     value: String,
 }
 
 impl Writer<'_> {
-    fn new(labels: &mut Editor) -> Writer<'_> {
+    fn new(labels: &mut LabelsBuilder) -> Writer<'_> {
         Writer { labels, name: PREFIX.to_owned(), value: String::new() }
     }
 
@@ -305,7 +308,7 @@ impl Writer<'_> {
         }
     }
 
-    fn node(&mut self, node: Option<&Place>) {
+    fn node(&mut self, node: Option<&LabelledObject>) {
         if let Some(node) = node {
             self.set("node_name", &node.meta.key.name);
             self.maps("node", &node.meta);

@@ -4,7 +4,7 @@
 //! `instance`. A target keeps its [`Source`] objects in memory.
 
 use crate::{Dropped, Job, Settings, Target, duration};
-use model::labels::{Editor, Labels};
+use model::labels::{Labels, LabelsBuilder};
 use model::relabel::Rules;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::{Debug, Write};
@@ -20,7 +20,7 @@ const TIMEOUT: &str = "__scrape_timeout__";
 
 /// What every target of a job has before its rules, unless it brings its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Preset {
+pub struct TargetDefaults {
     pub job: String,
     pub https: bool,
     pub path: String,
@@ -30,10 +30,10 @@ pub struct Preset {
     pub timeout: Duration,
 }
 
-impl Preset {
+impl TargetDefaults {
     /// `http`, `/metrics`, no parameters.
-    pub fn new(job: &str, settings: &Settings) -> Preset {
-        Preset {
+    pub fn new(job: &str, settings: &Settings) -> TargetDefaults {
+        TargetDefaults {
             job: job.to_owned(),
             https: false,
             path: "/metrics".to_owned(),
@@ -47,35 +47,35 @@ impl Preset {
 /// Where a target was found. Labels from before relabelling are many and long, and are written only when a rule or a person reads them.
 pub trait Source: Debug + Send + Sync {
     /// Sets `__address__`, `__meta_...` and whatever else the provider knows.
-    fn describe(&self, labels: &mut Editor);
+    fn describe(&self, labels: &mut LabelsBuilder);
 }
 
 impl Source for Labels {
-    fn describe(&self, labels: &mut Editor) {
+    fn describe(&self, labels: &mut LabelsBuilder) {
         self.iter().for_each(|(name, value)| labels.set(name, value));
     }
 }
 
 /// A target before relabelling.
 #[derive(Clone, Debug)]
-pub struct Discovered {
-    pub preset: Arc<Preset>,
+pub struct DiscoveredTarget {
+    pub preset: Arc<TargetDefaults>,
     pub source: Arc<dyn Source>,
 }
 
-impl Discovered {
+impl DiscoveredTarget {
     /// All its labels, `__address__` and `__meta_...` included.
     pub fn labels(&self) -> Labels {
         self.editor().finish()
     }
 
     /// True if both are the same object.
-    pub fn is(&self, other: &Discovered) -> bool {
+    pub fn is(&self, other: &DiscoveredTarget) -> bool {
         std::ptr::addr_eq(Arc::as_ptr(&self.source), Arc::as_ptr(&other.source))
     }
 
-    fn editor(&self) -> Editor {
-        let mut labels = Editor::default();
+    fn editor(&self) -> LabelsBuilder {
+        let mut labels = LabelsBuilder::default();
         self.source.describe(&mut labels);
         let preset = &*self.preset;
         let usual = [
@@ -104,13 +104,13 @@ impl Discovered {
 pub enum Outcome {
     Target(Arc<Target>),
     /// A rule dropped it.
-    Dropped(Discovered),
+    Dropped(DiscoveredTarget),
     /// It cannot be asked; the sentence says why and names it.
-    Unusable(Discovered, Arc<str>),
+    Unusable(DiscoveredTarget, Arc<str>),
 }
 
 /// Sends one target through the rules. The result depends on nothing else.
-pub fn target(discovered: Discovered, rules: &Rules) -> Outcome {
+pub fn target(discovered: DiscoveredTarget, rules: &Rules) -> Outcome {
     let mut labels = discovered.editor();
     if !rules.apply(&mut labels) {
         return Outcome::Dropped(discovered);
@@ -126,14 +126,14 @@ pub fn target(discovered: Discovered, rules: &Rules) -> Outcome {
 pub fn job<S: Source + 'static>(
     id: &str,
     settings: Settings,
-    preset: Preset,
+    preset: TargetDefaults,
     rules: &Rules,
     found: impl IntoIterator<Item = S>,
 ) -> Job {
     let preset = Arc::new(preset);
     let mut collector = Collector::new(settings.keep_dropped);
     for source in found {
-        collector.add(target(Discovered { preset: preset.clone(), source: Arc::new(source) }, rules));
+        collector.add(target(DiscoveredTarget { preset: preset.clone(), source: Arc::new(source) }, rules));
     }
     collector.into_job(id.into(), settings.into())
 }
@@ -187,7 +187,7 @@ impl Collector {
 }
 
 /// The target that relabelled labels describe.
-fn finish(labels: &mut Editor, discovered: &Discovered) -> Result<Target, String> {
+fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget) -> Result<Target, String> {
     let preset = &*discovered.preset;
     let https = match labels.get(SCHEME) {
         "http" | "" => false,
@@ -243,7 +243,7 @@ fn dialled(address: &str, usual_port: u16) -> Result<String, String> {
 }
 
 /// The path as it stands in a request, with the parameters of the job and of the labels `__param_...`, which win.
-fn path_and_query(labels: &Editor, preset: &Preset) -> String {
+fn path_and_query(labels: &LabelsBuilder, preset: &TargetDefaults) -> String {
     let mut out = String::new();
     let path = labels.get(PATH);
     if !path.starts_with('/') {
@@ -298,10 +298,10 @@ mod tests {
             ..Rule::default()
         };
         let rules = Rules::new(&rules.iter().map(rule).collect::<Vec<_>>()).expect("the rules are sound");
-        let mut preset = Preset::new("node", &Settings::default());
+        let mut preset = TargetDefaults::new("node", &Settings::default());
         preset.params.insert("match[]".to_owned(), vec!["a b".to_owned(), "c".to_owned()]);
         let source = Arc::new(Labels::new(labels.iter().copied()));
-        target(Discovered { preset: preset.into(), source }, &rules)
+        target(DiscoveredTarget { preset: preset.into(), source }, &rules)
     }
 
     fn url(labels: &[(&str, &str)], rules: &[(&str, &str)]) -> String {
@@ -373,7 +373,7 @@ mod tests {
             ..Rule::default()
         };
         let (settings, rules) = (Settings::default(), Rules::new(&[drop]).expect("the rule is sound"));
-        let preset = Preset::new("node", &settings);
+        let preset = TargetDefaults::new("node", &settings);
         let job = job("static/node", settings, preset, &rules, found);
         assert_eq!((job.targets.len(), job.dropped_total), (1, 1));
         assert_eq!(job.dropped[0].discovered.labels().get(ADDRESS), "b:1");

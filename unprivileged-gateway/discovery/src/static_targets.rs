@@ -2,12 +2,12 @@
 //!
 //! Names are resolved every 30 s. While DNS fails, the last addresses stay.
 
-use crate::job_template::Order;
-use crate::{Board, Jobs};
-use config::Listed;
+use crate::job_template::JobTemplate;
+use crate::{JobRegistry, Jobs};
+use config::StaticJob;
 use model::labels::Labels;
-use model::relabel::BadRule;
-use net::dns::Names;
+use model::relabel::RuleError;
+use net::dns::DnsResolver;
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,28 +25,29 @@ const HOST: &str = "dns+";
 const SERVICE: &str = "dnssrv+";
 
 /// The provider `static`.
-pub struct Fixed {
-    jobs: Vec<(Order, Vec<String>)>,
-    names: Names,
+pub struct StaticProvider {
+    jobs: Vec<(JobTemplate, Vec<String>)>,
+    names: DnsResolver,
     /// What a name stood for when it was last known.
     known: HashMap<String, Vec<Labels>>,
 }
 
-impl Fixed {
+impl StaticProvider {
     /// Errors: a rule that `gateway check` refuses too.
-    pub fn new(jobs: &BTreeMap<String, Listed>, names: Names) -> Result<Fixed, BadRule> {
-        let order =
-            |(name, job): (&String, &Listed)| Ok((Order::new("static", name, &job.asked)?, job.targets.clone()));
-        Ok(Fixed { jobs: jobs.iter().map(order).collect::<Result<_, _>>()?, names, known: HashMap::new() })
+    pub fn new(jobs: &BTreeMap<String, StaticJob>, names: DnsResolver) -> Result<StaticProvider, RuleError> {
+        let order = |(name, job): (&String, &StaticJob)| {
+            Ok((JobTemplate::new("static", name, &job.asked)?, job.targets.clone()))
+        };
+        Ok(StaticProvider { jobs: jobs.iter().map(order).collect::<Result<_, _>>()?, names, known: HashMap::new() })
     }
 
     /// Pins up the jobs, and again whenever a name stands for something else. Ends where no name needs looking up.
-    pub async fn run(mut self, board: Board, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, board: JobRegistry, mut stop: watch::Receiver<bool>) {
         let alive = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
         loop {
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                jobs = self.look() => board.publish("static", jobs),
+                jobs = self.look() => board.replace_jobs("static", jobs),
             }
             if !alive {
                 return;
@@ -76,7 +77,7 @@ impl Fixed {
                 }
                 found.extend(self.known.get(target).into_iter().flatten().cloned());
             }
-            jobs.insert(order.id(), order.fill(found, problem));
+            jobs.insert(order.id(), order.build_job(found, problem));
         }
         jobs
     }
@@ -105,7 +106,7 @@ fn is_name(target: &str) -> bool {
     target.starts_with(HOST) || target.starts_with(SERVICE)
 }
 
-async fn resolve(names: &Names, target: &str) -> Result<Vec<Labels>, String> {
+async fn resolve(names: &DnsResolver, target: &str) -> Result<Vec<Labels>, String> {
     if let Some(name) = target.strip_prefix(SERVICE) {
         let services = names.services(name).await?;
         let labels = services.iter().map(|(host, port)| {

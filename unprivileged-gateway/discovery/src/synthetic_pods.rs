@@ -2,7 +2,7 @@
 //!
 //! The result suffices for discovery by annotation. Sanitised names are restored only where discovery depends on them.
 
-use crate::monitor::Shelf;
+use crate::monitor::ObjectCache;
 use model::labels::Labels;
 use pods::object::{Container, ContainerPort, Key, Meta, Pod};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const PREFIX: &str = "__meta_kubernetes_";
 
 /// Every pod that some target stands in, with the containers and ports that its targets name.
-pub(super) fn pods(found: &[Labels]) -> Shelf<Pod> {
+pub(super) fn pods(found: &[Labels]) -> ObjectCache<Pod> {
     let mut pods: BTreeMap<(&str, &str), Pod> = BTreeMap::new();
     for labels in found {
         let meta = |name: &str| labels.get(&format!("{PREFIX}{name}"));
@@ -20,9 +20,9 @@ pub(super) fn pods(found: &[Labels]) -> Shelf<Pod> {
             add_container(pod, &meta);
         }
     }
-    let mut shelf = Shelf::default();
-    pods.into_values().for_each(|pod| drop(shelf.put(pod.into())));
-    shelf
+    let mut cache = ObjectCache::default();
+    pods.into_values().for_each(|pod| drop(cache.put(pod.into())));
+    cache
 }
 
 fn drawn(labels: &Labels, namespace: &str, name: &str) -> Pod {

@@ -1,7 +1,7 @@
 //! A stream of the hop from anybody: refused, or read as something that is written the same way again.
 
-use super::bundle::Opened;
-use super::wire::bytes::{BODY_BYTES_MAX, HEAD_BYTES, Head};
+use super::bundle::BundleReader;
+use super::wire::bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};
 use super::wire::{BUNDLE_BYTES_MAX, Message};
 use wal::PAYLOAD_BYTES_MAX;
 
@@ -13,7 +13,7 @@ pub(crate) fn messages(mut data: &[u8]) {
         assert_eq!(first(&again).map(|(message, bulk, _)| (message, bulk)), Some((message.clone(), bulk)));
         let Some((behind, rest)) = rest.split_at_checked(bulk) else { return };
         if let Message::Bundle(bundle) = message
-            && let Ok(mut opened) = Opened::new(bundle, behind)
+            && let Ok(mut opened) = BundleReader::new(bundle, behind)
         {
             let mut read = 0;
             while let Ok(Some((_, payload))) = opened.next() {
@@ -27,7 +27,7 @@ pub(crate) fn messages(mut data: &[u8]) {
 
 fn first(data: &[u8]) -> Option<(Message, usize, &[u8])> {
     let (head, rest) = data.split_first_chunk()?;
-    let head = Head::read(head).ok()?;
+    let head = MessageHeader::read(head).ok()?;
     let (body, rest) = rest.split_at_checked(head.body)?;
     Some((head.message(body).ok()?, head.bulk, rest))
 }

@@ -4,7 +4,7 @@
 //! envelope that fits, so that what lies behind the seal is reached; all other pieces go out as they are. Whatever is said: the member
 //! neither panics nor loses count, and holds no more than its limits.
 
-use cluster::{Card, Do, Node, Settings, State};
+use cluster::{Effect, MemberInfo, MemberState, Node, Settings};
 use std::net::SocketAddr;
 use std::time::Duration;
 use xxhash_rust::{xxh3::xxh3_128, xxh64::xxh64};
@@ -62,8 +62,8 @@ fn at(n: u8) -> SocketAddr {
 
 fn node(n: u8, session: u64) -> Node {
     let name = format!("node-{n}").into();
-    let (addr, http, state) = (at(n), at(n), State::Participant);
-    let card = Card { name, addr, http, hand_over: 0, state, incarnation: 1000, config_hash: 0 };
+    let (addr, http, state) = (at(n), at(n), MemberState::Participant);
+    let card = MemberInfo { name, addr, http, hand_over: 0, state, incarnation: 1000, config_hash: 0 };
     let settings = Settings { name: CLUSTER.into(), members_max: MEMBERS_MAX, ..Settings::default() };
     // The first number it draws is its session.
     let mut drawn = session;
@@ -76,7 +76,7 @@ fn talk(mut data: &[u8], say: impl Fn(&mut Member, u8, &[u8])) {
     let mut member = Member { node, now: NOW, number: FIRST_NUMBER, asked: Vec::new() };
     other.join(NOW, &[at(2)]);
     while let Some(todo) = other.poll() {
-        if let Do::Exchange { to, request } = todo {
+        if let Effect::Exchange { to, request } = todo {
             let answer = member.node.exchange(NOW, at(1), &request).map_err(|why| why.to_string());
             other.exchanged(NOW, to, answer.as_deref().map_err(String::clone));
         }
@@ -90,7 +90,7 @@ fn talk(mut data: &[u8], say: impl Fn(&mut Member, u8, &[u8])) {
         member.hear();
         member.now += Duration::from_millis(100);
         member.node.tick(member.now);
-        let (members, held) = (member.node.members().len(), member.node.held());
+        let (members, held) = (member.node.members().len(), member.node.tracked_count());
         assert!((1..=MEMBERS_MAX).contains(&members) && held < 40 * MEMBERS_MAX, "{members} members, {held} held");
         assert_eq!(member.node.counters().faults, 0);
     }
@@ -100,7 +100,7 @@ impl Member {
     /// What it wants done; of the questions the last two are remembered, the others are not answered.
     fn hear(&mut self) {
         while let Some(todo) = self.node.poll() {
-            let Do::Exchange { to, request } = todo else { continue };
+            let Effect::Exchange { to, request } = todo else { continue };
             let number = request.get(14..22).and_then(|n| n.try_into().ok()).map(u64::from_le_bytes);
             self.asked.push((to, number.expect("an envelope of ours has a number")));
             if self.asked.len() > 2 {

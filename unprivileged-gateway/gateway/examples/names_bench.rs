@@ -1,4 +1,4 @@
-//! What the names of pods cost: the work of a request at the door and on its way out, with and without them.
+//! What the names of pods cost: the work of a request at the listener and on its way out, with and without them.
 //!
 //!     cargo run --release -p gateway --example names_bench [ROUNDS]
 //!
@@ -7,10 +7,10 @@
 //! TLS, which cost the same either way and would make the ratio look better.
 
 use bytes::Bytes;
-use model::attributes::{Place, splice};
-use model::envelope::{self, Kind, Sidecar};
+use model::attributes::{ResumePoint, splice};
+use model::envelope::{self, IntakeMetadata, Kind};
 use model::loki::{Encoder, Options};
-use model::otlp::{Request, check};
+use model::otlp::{RequestKind, check};
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-use pods::Pods;
+use pods::PodIndex;
 use pods::object::{Container, Key, Meta, Pod};
 use prost::Message;
 use std::hint::black_box;
@@ -34,7 +34,7 @@ const REQUESTS: usize = 4;
 
 fn main() {
     let rounds = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(401);
-    let (bare, cluster) = (Pods::default(), cluster());
+    let (bare, cluster) = (PodIndex::default(), cluster());
     println!("{rounds} rounds of {REQUESTS} x {RECORDS} records, {PODS} pods known");
     for senders in [1, 40] {
         let (logs, spans) = (logs(senders), spans(senders));
@@ -71,48 +71,48 @@ fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
     );
 }
 
-/// At the door: the request is judged, its pods are found, and both go into the log's buffer.
-fn receive(pods: &Pods, signal: Signal, kind: (Request, Kind), request: &[u8]) -> Bytes {
+/// At the listener: the request is judged, its pods are found, and both go into the log's buffer.
+fn receive(pods: &PodIndex, signal: Signal, kind: (RequestKind, Kind), request: &[u8]) -> Bytes {
     black_box(check(kind.0, request).expect("a request"));
     let peer = IpAddr::from(Ipv4Addr::new(10, 0, 0, 7));
-    let sidecar = Sidecar {
+    let intake_meta = IntakeMetadata {
         received_at: 1,
         peer: peer.to_string(),
         resources: resources(pods, signal, peer, request),
-        ..Sidecar::default()
+        ..IntakeMetadata::default()
     };
-    let mut frame = envelope::header(kind.1, &sidecar);
+    let mut frame = envelope::header(kind.1, &intake_meta);
     frame.extend_from_slice(request);
     frame.into()
 }
 
-fn otlp(pods: &Pods, request: &[u8]) -> usize {
+fn otlp(pods: &PodIndex, request: &[u8]) -> usize {
     let mut sent = 0;
     for _ in 0..REQUESTS {
-        let frame = receive(pods, Signal::Traces, (Request::Traces, Kind::OtlpTraces), black_box(request));
-        let (_, sidecar, raw) = envelope::open(&frame).expect("an envelope");
+        let frame = receive(pods, Signal::Traces, (RequestKind::Traces, Kind::OtlpTraces), black_box(request));
+        let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         let mut body = Vec::with_capacity(raw.len() + 512);
-        if sidecar.resources.is_empty() {
+        if intake_meta.resources.is_empty() {
             // Several requests are laid end to end, so the bytes are copied once either way.
             body.extend_from_slice(raw);
         } else {
-            splice(raw, &sidecar.resources, Place::default(), usize::MAX, &mut body).expect("a request");
+            splice(raw, &intake_meta.resources, ResumePoint::default(), usize::MAX, &mut body).expect("a request");
         }
         sent += black_box(body).len();
     }
     sent
 }
 
-fn loki(pods: &Pods, request: &[u8], encoder: &mut Encoder) -> usize {
+fn loki(pods: &PodIndex, request: &[u8], encoder: &mut Encoder) -> usize {
     for seq in 0..REQUESTS {
-        let frame = receive(pods, Signal::Logs, (Request::Logs, Kind::OtlpLogs), black_box(request));
-        let (_, sidecar, raw) = envelope::open(&frame).expect("an envelope");
-        black_box(encoder.add(seq as u64, &sidecar, raw));
+        let frame = receive(pods, Signal::Logs, (RequestKind::Logs, Kind::OtlpLogs), black_box(request));
+        let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
+        black_box(encoder.add(seq as u64, &intake_meta, raw));
     }
     encoder.finish(&model::loki::Packing::default()).iter().map(|push| push.body.len()).sum()
 }
 
-fn cluster() -> Pods {
+fn cluster() -> PodIndex {
     let pod = |n: u32| {
         let name = format!("cart-5d9f8b6c5-{n:05}");
         let labels = [("app.kubernetes.io/name", "cart"), ("pod-template-hash", "5d9f8b6c5")];
@@ -138,7 +138,7 @@ fn cluster() -> Pods {
             ..Pod::default()
         }
     };
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.replace_all((0..PODS).map(|n| pod(n).into()).collect());
     pods
 }

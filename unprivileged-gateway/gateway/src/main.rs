@@ -1,6 +1,6 @@
 //! The gateway's program: understand the command line, do what it says, end with a code that scripts can rely on.
 
-use config::{Loaded, Machine, Request};
+use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
 use std::io::{stderr, stdout};
 use std::process::ExitCode;
@@ -30,18 +30,23 @@ fn main() -> ExitCode {
         Invocation::Check { request, offline, format } => {
             said(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Test { request, files, format } => {
-            said(gateway::commands::test::run(&request, &files, format, &Machine, &mut stdout(), &mut stderr()))
-        }
+        Invocation::Test { request, files, format } => said(gateway::commands::test::run(
+            &request,
+            &files,
+            format,
+            &SystemEnvironment,
+            &mut stdout(),
+            &mut stderr(),
+        )),
         Invocation::ConfigSchema => said(cli::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
-            said(cli::config_print(&request, explain, &Machine, &mut stdout(), &mut stderr()))
+            said(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Demo { endpoint } => demo(endpoint.as_deref().unwrap_or("http://127.0.0.1:4318")),
         Invocation::Relabel { rules, labels, format } => {
             said(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(errand) => said(gateway::commands::convert::run(&errand, &mut stdout(), &mut stderr())),
+        Invocation::Convert(task) => said(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
         Invocation::Wal { request, verb } => match load(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
@@ -83,7 +88,7 @@ fn main() -> ExitCode {
 fn said(result: std::io::Result<Exit>) -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
-        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Exit::Fine.into(),
+        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Exit::Success.into(),
         Err(e) => {
             eprintln!("error: writing the answer failed: {e}");
             Exit::Failed.into()
@@ -93,7 +98,7 @@ fn said(result: std::io::Result<Exit>) -> ExitCode {
 
 /// Warnings are said and pass; errors are all said, and end the program.
 fn load(request: &Request) -> Result<Loaded, ExitCode> {
-    match config::load(request, &Machine) {
+    match config::load(request, &SystemEnvironment) {
         Ok(loaded) => {
             if !loaded.findings.is_empty() {
                 eprint!("{}", loaded.findings.render());
@@ -113,7 +118,7 @@ fn demo(endpoint: &str) -> ExitCode {
         }
     };
     match runtime.block_on(gateway::commands::demo::run(endpoint)) {
-        Ok(()) => Exit::Fine.into(),
+        Ok(()) => Exit::Success.into(),
         Err(e) => {
             eprintln!("error: {e:#}");
             Exit::Unavailable.into()

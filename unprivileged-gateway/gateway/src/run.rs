@@ -1,15 +1,15 @@
 //! The life of a gateway, from configuration to the last commit.
 //!
-//! Order of starting: log first (nothing is accepted before what was accepted is known), then the doors are bound, then destinations,
-//! page and doors begin to work. Order of ending, on SIGTERM or Ctrl-C: doors, destinations, the last group, exit 0. The log stays.
+//! Order of starting: log first (nothing is accepted before what was accepted is known), then the listeners are bound, then destinations,
+//! page and listeners begin to work. Order of ending, on SIGTERM or Ctrl-C: listeners, destinations, the last group, exit 0. The log stays.
 
 use crate::certificates;
 use crate::cli::Exit;
-use crate::reload::{self, Crew, Reloader};
+use crate::reload::{self, Reloader, Supervisor};
 use crate::status::{Phase, Status};
 use crate::systemd::Systemd;
-use admin::reloads::{Asked, Reloads};
-use admin::wal_service::Desk;
+use admin::reloads::{ReloadHandle, ReloadRequests};
+use admin::wal_service::StoreAdmin;
 use admin::{Admin, ConfigPage, NodeInfo};
 use arc_swap::ArcSwap;
 use config::{Auth, Config, Loaded, Request};
@@ -19,7 +19,7 @@ use net::tls;
 use peers::cluster::{Cluster, OpenError};
 use peers::{edge, leave};
 use receive::otlp::{self, LocalAddrs};
-use receive::probe::{self, Board};
+use receive::probe::{self, ProbeState};
 use scrape::Targets;
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 use view::View;
 
-/// A restart is over within this time (interface, "Times"), calls in flight included.
+/// A restart is over within this time, calls in flight included.
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// Why the gateway did not start, and with which code it ends.
@@ -51,7 +51,7 @@ pub fn run(loaded: Loaded, request: Request) -> ExitCode {
         }
     };
     let code = match runtime.block_on(serve(loaded, request)) {
-        Ok(()) => Exit::Fine,
+        Ok(()) => Exit::Success,
         Err(Failure(code, text)) => {
             eprintln!("error: {text}");
             code
@@ -71,7 +71,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     telemetry.config_loaded(&reload::fingerprint(&loaded));
     let store = Store::open(&config, telemetry.clone()).map_err(storage)?;
     let budget = Budget::new(config.memory.budget);
-    let watched = kubernetes::Outlets::default();
+    let watched = kubernetes::WatchOutputs::default();
     let unavailable = |e: &dyn std::fmt::Display| Failure(Exit::Unavailable, e.to_string());
     let listener = net::bind::listen("http.listen", config.http.listen).map_err(|e| unavailable(&e))?;
     let page_at = listener.local_addr().map_err(|e| unavailable(&e))?;
@@ -82,11 +82,11 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         storage: &config.storage.path,
         name: &config.node.name,
     };
-    let bond =
-        edge::Bond::open(in_force.clone()).map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
-    let entrance = bond.as_ref().map(|bond| leave::Entrance::open(&config, bond, &hop)).transpose();
-    let (entrance, estate) = entrance.map_err(|e| unavailable(&e))?.unzip();
-    let (cluster, engine) = Cluster::open(&config, page_at, estate).map_err(|e| match e {
+    let bond = edge::ClusterAuth::open(in_force.clone())
+        .map_err(|e| Failure(Exit::Config, format!("cluster.key_file: {e}")))?;
+    let entrance = bond.as_ref().map(|bond| leave::HandOverListener::open(&config, bond, &hop)).transpose();
+    let (entrance, undelivered) = entrance.map_err(|e| unavailable(&e))?.unzip();
+    let (cluster, engine) = Cluster::open(&config, page_at, undelivered).map_err(|e| match e {
         OpenError::Bind(_) => unavailable(&e),
         _ => Failure(Exit::Config, e.to_string()),
     })?;
@@ -99,7 +99,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         watched.status.expect();
     }
     let counters = Arc::new(telemetry.clone());
-    let doors = match &config.receive.otlp {
+    let listeners = match &config.receive.otlp {
         Some(otlp) => Some(
             otlp::Otlp::bind(otlp, &config.http.hosts, budget.clone(), counters)
                 .map_err(|e| Failure(Exit::Unavailable, e.to_string()))?
@@ -111,18 +111,26 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         Some(edge) => Some(edge::receive::Listener::bind(edge, &hop).map_err(|e| unavailable(&e))?),
         None => None,
     };
-    let addresses = doors.as_ref().map(otlp::Bound::local_addrs).unwrap_or_default();
+    let addresses = listeners.as_ref().map(otlp::BoundListeners::local_addrs).unwrap_or_default();
     let view = config.local_view.as_ref().map(|v| View::new(v.max, v.window));
-    let probe = config.probe.as_ref().map(|probe| probe::Board::new(&probe.socket, telemetry.clone()));
+    let probe = config.probe.as_ref().map(|probe| probe::ProbeState::new(&probe.socket, telemetry.clone()));
     let targets = Targets { board: watched.board.clone(), ..Targets::default() };
-    let shown = Shown { view: view.clone(), probe: probe.clone(), targets: targets.clone(), cluster: cluster.clone() };
-    let bell = leave::Bell::default();
+    let shown =
+        AdminSources { view: view.clone(), probe: probe.clone(), targets: targets.clone(), cluster: cluster.clone() };
+    let bell = leave::LeaveSignal::default();
     let (reloads, asked) = reloads(&loaded, addresses);
-    let page = Page::open(&loaded, &store, &status, &telemetry, shown, (listener, &reloads, &in_force, bell.clone()))?;
+    let page = AdminListener::open(
+        &loaded,
+        &store,
+        &status,
+        &telemetry,
+        shown,
+        (listener, &reloads, &in_force, bell.clone()),
+    )?;
     if let Some(bond) = &bond {
-        leave::come_back(&config, &store, bond).await;
+        leave::reconcile_after_restart(&config, &store, bond).await;
     }
-    let means = reload::Means {
+    let means = reload::SharedServices {
         store: store.clone(),
         budget,
         status: status.clone(),
@@ -133,7 +141,7 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
         probe,
         stopped: stopped.clone(),
     };
-    let crew = Crew::start(means, &config, doors).map_err(|why| Failure(Exit::Config, why))?;
+    let supervisor = Supervisor::start(means, &config, listeners).map_err(|why| Failure(Exit::Config, why))?;
     let shown = view.clone();
     let mut threads = Vec::new();
     if let Some(view) = view {
@@ -159,33 +167,33 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     if let Some(engine) = engine {
         tasks.spawn(engine.run(stopped.clone()));
     }
-    status.enter(Phase::Serving);
-    cluster.take_part();
+    status.set_phase(Phase::Serving);
+    cluster.activate();
     let systemd = Systemd::from_environment();
     systemd.ready(&format!("serving; the page is at {page_at}"));
     // Beats on while calls drain: nothing but the end of the process ends it.
-    tokio::spawn(systemd.clone().pulse(Arc::new(status.clone())));
+    tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
     let force = in_force.clone();
-    let reloader = Reloader { request, config: force, crew, admin, telemetry, systemd: systemd.clone(), reloads };
-    let crew = tokio::spawn(reloader.run(asked, hang_up, stopped));
+    let reloader = Reloader { request, config: force, supervisor, admin, telemetry, systemd: systemd.clone(), reloads };
+    let supervisor = tokio::spawn(reloader.run(asked, hang_up, stopped));
     let asked = tokio::select! {
         signal = wait_for_signal() => signal.map(|()| false)?,
-        () = bell.rung() => true,
+        () = bell.triggered() => true,
     };
     systemd.stopping();
 
     let until = tokio::time::Instant::now() + leave::GRACE;
     tracing::info!("draining: calls in flight finish, the log stays");
-    status.enter(Phase::Draining);
+    status.set_phase(Phase::Draining);
     // While the others are still known to us.
-    let heirs = cluster.heirs();
+    let successors = cluster.successors();
     let _ = stop.send(true);
     let drained = tokio::time::timeout(DRAIN, async { while tasks.join_next().await.is_some() {} });
-    let (drained, why) = tokio::join!(drained, leave::Why::find(&config, asked));
+    let (drained, why) = tokio::join!(drained, leave::LeaveReason::find(&config, asked));
     if drained.is_err() {
         tracing::warn!("some calls did not finish in {} s; their senders hold what was not answered", DRAIN.as_secs());
     }
-    crew.await.map_err(|e| Failure(Exit::Failed, format!("waiting for destinations: {e}")))?;
+    supervisor.await.map_err(|e| Failure(Exit::Failed, format!("waiting for destinations: {e}")))?;
     let config = in_force.load_full();
     let joined = tokio::task::spawn_blocking(move || {
         for thread in threads {
@@ -198,16 +206,16 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
     let left = match (why, &bond) {
         (Some(why), Some(bond)) => {
             tracing::info!("this gateway leaves for good: {why}");
-            let (heirs, life) = (why.judge(heirs), cluster.incarnation());
-            leave::Leaver { config: &config, store: &store, bond, heirs, life }.leave(until).await
+            let (successors, life) = (why.judge(successors), cluster.incarnation());
+            leave::LeavingNode { config: &config, store: &store, bond, successors, life }.leave(until).await
         }
         // Nobody is there to take anything.
-        _ => leave::lost(&config, &store),
+        _ => leave::check_undelivered(&config, &store),
     };
     let closing = tokio::task::spawn_blocking(move || {
         store.close();
         let unsure = left?;
-        leave::tidy(&config, &store, unsure);
+        leave::remove_hand_over_file(&config, &store, unsure);
         Ok(())
     });
     let closed = closing.await.map_err(|e| Failure(Exit::Failed, format!("closing the log: {e}")))?;
@@ -215,15 +223,15 @@ async fn serve(loaded: Loaded, request: Request) -> Result<(), Failure> {
 }
 
 /// Parts of the gateway that the front office shows.
-struct Shown {
+struct AdminSources {
     view: Option<View>,
-    probe: Option<Board>,
+    probe: Option<ProbeState>,
     targets: Targets,
     cluster: Cluster,
 }
 
 /// The front office, bound and ready to serve.
-struct Page {
+struct AdminListener {
     admin: Admin,
     listener: TcpListener,
     tls: Option<Arc<tls::Server>>,
@@ -231,15 +239,15 @@ struct Page {
     url: String,
 }
 
-impl Page {
+impl AdminListener {
     fn open(
         loaded: &Loaded,
         store: &Store,
         status: &Status,
         telemetry: &Telemetry,
-        Shown { view, probe, targets, cluster }: Shown,
-        (listener, reloads, in_force, leave): (TcpListener, &Reloads, &Arc<ArcSwap<Config>>, leave::Bell),
-    ) -> Result<Page, Failure> {
+        AdminSources { view, probe, targets, cluster }: AdminSources,
+        (listener, reloads, in_force, leave): (TcpListener, &ReloadHandle, &Arc<ArcSwap<Config>>, leave::LeaveSignal),
+    ) -> Result<AdminListener, Failure> {
         let http = &loaded.config.http;
         let unavailable = |e: &dyn std::fmt::Display| Failure(Exit::Unavailable, e.to_string());
         let address = listener.local_addr().map_err(|e| unavailable(&e))?;
@@ -255,21 +263,21 @@ impl Page {
         };
         reloads.change(|shown| shown.addresses.ui = Some(base.clone()));
         let role = if cluster.is_alone() { "node" } else { "cluster" };
-        let parts = admin::Parts {
+        let parts = admin::AdminContext {
             telemetry: telemetry.clone(),
             status: Arc::new(status.clone()),
             view,
             probe,
             targets,
             cluster,
-            wal: Arc::new(Desk::new(store.clone(), in_force.clone(), telemetry.clone())),
+            wal: Arc::new(StoreAdmin::new(store.clone(), in_force.clone(), telemetry.clone())),
             node: NodeInfo { name: loaded.config.node.name.clone(), id: store.folder().node().to_string(), role },
             reloads: reloads.clone(),
             http: http.clone(),
             token,
             leave,
         };
-        Ok(Page { admin: Admin::new(parts), listener, tls, url })
+        Ok(AdminListener { admin: Admin::new(parts), listener, tls, url })
     }
 }
 
@@ -278,10 +286,11 @@ fn storage(e: StoreError) -> Failure {
 }
 
 /// What is shown of the configuration, and the bell for another one.
-fn reloads(loaded: &Loaded, otlp: LocalAddrs) -> (Reloads, Asked) {
-    let mut shown = admin::reloads::Shown { page: ConfigPage::of(loaded), loaded_ms: unix_ms(), ..Default::default() };
+fn reloads(loaded: &Loaded, otlp: LocalAddrs) -> (ReloadHandle, ReloadRequests) {
+    let mut shown =
+        admin::reloads::ConfigStatus { page: ConfigPage::of(loaded), loaded_ms: unix_ms(), ..Default::default() };
     shown.addresses.take(otlp);
-    Reloads::new(shown)
+    ReloadHandle::new(shown)
 }
 
 async fn ended(mut stopped: watch::Receiver<bool>) {
@@ -320,8 +329,8 @@ fn banner(loaded: &Loaded, store: &Store, url: &str, otlp: LocalAddrs, hop: Opti
     for clear in config.sent_in_the_clear() {
         println!("  in clear    {clear}");
     }
-    for open in open_doors(config) {
-        println!("  open door   {open}");
+    for open in open_listeners(config) {
+        println!("  no auth     {open}");
     }
     let unserved: Vec<&str> =
         [Signal::Logs, Signal::Traces].into_iter().filter(|s| store.log(*s).is_none()).map(Signal::name).collect();
@@ -336,12 +345,12 @@ fn banner(loaded: &Loaded, store: &Store, url: &str, otlp: LocalAddrs, hop: Opti
     let _ = std::io::Write::flush(&mut std::io::stdout());
 }
 
-/// Doors off loopback that ask nobody who they are: allowed because somebody said `auth: none`, and said again at every start.
-fn open_doors(config: &Config) -> Vec<String> {
-    let mut doors = Vec::new();
+/// Listeners off loopback that ask nobody who they are: allowed because somebody said `auth: none`, and said again at every start.
+fn open_listeners(config: &Config) -> Vec<String> {
+    let mut listeners = Vec::new();
     let mut judge = |key: &str, address: Option<SocketAddr>, auth: &Auth| {
         if let Some(address) = address.filter(|a| *auth == Auth::Open && !a.ip().to_canonical().is_loopback()) {
-            doors.push(format!("{key} {address}: whoever reaches it is let in (auth: none)"));
+            listeners.push(format!("{key} {address}: whoever reaches it is let in (auth: none)"));
         }
     };
     judge("http.listen", Some(config.http.listen), &config.http.auth);
@@ -349,7 +358,7 @@ fn open_doors(config: &Config) -> Vec<String> {
         judge("receive.otlp.grpc", otlp.grpc, &otlp.auth);
         judge("receive.otlp.http", otlp.http, &otlp.auth);
     }
-    doors
+    listeners
 }
 
 fn human(bytes: u64) -> String {

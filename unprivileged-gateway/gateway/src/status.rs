@@ -1,4 +1,4 @@
-//! One photograph of everything that is read rather than counted: logs, destinations, memory, readiness.
+//! One snapshot of everything that is read rather than counted: logs, destinations, memory, readiness.
 
 use config::Config;
 use discovery::kubernetes;
@@ -58,7 +58,7 @@ impl Status {
         }))
     }
 
-    pub fn enter(&self, phase: Phase) {
+    pub fn set_phase(&self, phase: Phase) {
         self.0.phase.store(phase as u8, Ordering::SeqCst);
     }
 

@@ -54,9 +54,9 @@ impl Systemd {
         Systemd { socket: socket.map(Arc::new), watchdog }
     }
 
-    /// The doors are open; also ends what [`Systemd::reloading`] began. `what` is shown by `systemctl status`.
+    /// The listeners are open; also ends what [`Systemd::reloading`] began. `what` is shown by `systemctl status`.
     pub fn ready(&self, what: &str) {
-        self.say(&format!("READY=1\nSTATUS={}", line(what)));
+        self.notify(&format!("READY=1\nSTATUS={}", line(what)));
     }
 
     /// The files are read again; until [`Systemd::ready`] `systemctl reload` waits.
@@ -68,7 +68,7 @@ impl Systemd {
             // systemd compares this with the moment it asked.
             Ok(now) => {
                 let us = now.tv_sec() * 1_000_000 + now.tv_nsec() / 1_000;
-                self.say(&format!("RELOADING=1\nMONOTONIC_USEC={us}\nSTATUS=reading the configuration"));
+                self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={us}\nSTATUS=reading the configuration"));
             }
             Err(e) => tracing::warn!("the monotonic clock cannot be read, so systemd does not hear of the reload: {e}"),
         }
@@ -76,11 +76,11 @@ impl Systemd {
 
     /// The end has begun.
     pub fn stopping(&self) {
-        self.say("STOPPING=1\nSTATUS=finishing calls in flight; the log stays");
+        self.notify("STOPPING=1\nSTATUS=finishing calls in flight; the log stays");
     }
 
     /// The pulse: at half the time systemd allows, for as long as `source` can be photographed in time. Ends at once where nobody listens.
-    pub async fn pulse(self, source: Arc<dyn StatusSource>) {
+    pub async fn run_watchdog(self, source: Arc<dyn StatusSource>) {
         let (Some(allowed), true) = (self.watchdog, self.socket.is_some()) else { return };
         let mut ticks = tokio::time::interval(allowed / 2);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -94,11 +94,11 @@ impl Systemd {
                 let _ = look.await;
                 tracing::warn!("the store answers again");
             }
-            self.say("WATCHDOG=1");
+            self.notify("WATCHDOG=1");
         }
     }
 
-    fn say(&self, words: &str) {
+    fn notify(&self, words: &str) {
         if let Some(Err(e)) = self.socket.as_ref().map(|socket| socket.send(words.as_bytes())) {
             tracing::warn!("systemd did not hear {:?}: {e}", words.lines().next().unwrap_or_default());
         }
@@ -182,7 +182,7 @@ mod tests {
         };
         let (asked, mut asks) = unbounded_channel();
         let store = Arc::new(Locked(AtomicBool::new(false), asked));
-        let pulse = tokio::spawn(ours.pulse(store.clone()));
+        let pulse = tokio::spawn(ours.run_watchdog(store.clone()));
         for _ in 0..3 {
             asks.recv().await.unwrap();
         }

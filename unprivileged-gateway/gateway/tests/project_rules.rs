@@ -1,4 +1,4 @@
-//! Rules of the house that a compiler does not check.
+//! Rules of the project that the compiler does not check.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn tree(package: &str) -> BTreeSet<String> {
 
 #[test]
 fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
-    const STRANGERS: [&str; 12] = [
+    const FORBIDDEN: [&str; 12] = [
         "tokio",
         "hyper",
         "h2",
@@ -37,25 +37,36 @@ fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
     ];
     for package in ["model", "wal", "cluster", "convert", "ipc"] {
         let found = tree(package);
-        let strangers: Vec<_> = STRANGERS.iter().filter(|s| found.contains(**s)).collect();
-        assert!(strangers.is_empty(), "{package} must not depend on {strangers:?}");
+        let forbidden: Vec<_> = FORBIDDEN.iter().filter(|s| found.contains(**s)).collect();
+        assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
     }
 }
 
 #[test]
-fn pure_crates_do_not_know_each_other() {
-    const PURE: [&str; 6] = ["model", "wal", "cluster", "convert", "ipc", "ebpf-abi"];
-    for package in PURE {
-        let found = tree(package);
-        let known: Vec<_> = PURE.iter().filter(|p| **p != package && found.contains(**p)).collect();
-        assert!(known.is_empty(), "{package} must not depend on {known:?}");
+fn a_crate_uses_only_lower_layers() {
+    /// The table of ARCHITECTURE.md, from the top.
+    const LAYERS: [&[&str]; 7] = [
+        &["gateway"],
+        &["admin"],
+        &["receive", "scrape", "deliver", "view", "peers"],
+        &["store", "discovery"],
+        &["net"],
+        &["config", "telemetry", "pods"],
+        &["model", "wal", "cluster", "convert", "ipc", "ebpf-abi"],
+    ];
+    for (depth, layer) in LAYERS.iter().enumerate() {
+        for package in *layer {
+            let (found, mut forbidden) = (tree(package), LAYERS[..=depth].concat());
+            forbidden.retain(|other| other != package && found.contains(*other));
+            assert!(forbidden.is_empty(), "{package} must not depend on {forbidden:?}");
+        }
     }
 }
 
 #[test]
 fn the_probe_holds_no_runtime_no_network_and_no_tls() {
     let found = tree("privileged-probe");
-    let strangers: Vec<_> = found
+    let forbidden: Vec<_> = found
         .iter()
         .filter(|f| {
             ["tokio", "hyper", "h2", "tonic", "prost", "rustls", "reqwest", "axum", "quinn"]
@@ -63,7 +74,7 @@ fn the_probe_holds_no_runtime_no_network_and_no_tls() {
                 .any(|s| *f == s || f.starts_with(&format!("{s}-")))
         })
         .collect();
-    assert!(strangers.is_empty(), "the privileged process must not depend on {strangers:?}");
+    assert!(forbidden.is_empty(), "the privileged process must not depend on {forbidden:?}");
     // Every crate in here runs with the right to look into other processes.
     assert!(found.len() <= 130, "the probe is built from {} crates; at most 130", found.len());
 }
@@ -71,8 +82,8 @@ fn the_probe_holds_no_runtime_no_network_and_no_tls() {
 #[test]
 fn there_is_one_tls_stack() {
     let found = tree("gateway");
-    for stranger in ["aws-lc-rs", "aws-lc-sys", "openssl", "openssl-sys", "native-tls"] {
-        assert!(!found.contains(stranger), "{stranger} is in the tree; see docs/adr/0009");
+    for forbidden in ["aws-lc-rs", "aws-lc-sys", "openssl", "openssl-sys", "native-tls"] {
+        assert!(!found.contains(forbidden), "{forbidden} is in the tree; see docs/adr/0009");
     }
     assert!(found.contains("ring"));
 }
@@ -112,12 +123,12 @@ fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
 #[test]
 fn unsafe_code_stays_in_the_files_that_argue_for_it() {
     /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not ask for;
-    /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `nursery/sys.rs`: fork, and
+    /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `parser_sandbox/sys.rs`: fork, and
     /// descriptors that arrive as numbers; `profiler/rows.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own.
     const ALLOWED: [&str; 5] = [
         "ipc/src/sys.rs",
         "privileged-probe/src/sys.rs",
-        "privileged-probe/src/nursery/sys.rs",
+        "privileged-probe/src/parser_sandbox/sys.rs",
         "privileged-probe/src/profiler/rows.rs",
         "privileged-probe/src/profiler/vdso.rs",
     ];
@@ -149,7 +160,7 @@ fn the_map_is_short_and_names_files_that_exist() {
         .step_by(2)
         .filter(|s| {
             s.contains('/')
-                && [".rs", ".md", ".sh"].iter().any(|e| s.ends_with(e))
+                && [".rs", ".md", ".sh", ".ts", ".c", "/"].iter().any(|e| s.ends_with(e))
                 && !s.contains('*')
                 && !s.contains(' ')
         })

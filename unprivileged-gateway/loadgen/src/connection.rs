@@ -32,7 +32,7 @@ pub(crate) struct Target {
 }
 
 /// One connection that comes back when it breaks. Calls over gRPC share it, calls over HTTP/1.1 take turns.
-pub(crate) struct Line {
+pub(crate) struct Connection {
     target: Target,
     held: Mutex<Option<Channel>>,
 }
@@ -42,9 +42,9 @@ pub(crate) enum Channel {
     Http(http1::SendRequest<Full<Bytes>>),
 }
 
-impl Line {
-    pub(crate) fn new(target: Target) -> Line {
-        Line { target, held: Mutex::new(None) }
+impl Connection {
+    pub(crate) fn new(target: Target) -> Connection {
+        Connection { target, held: Mutex::new(None) }
     }
 
     /// An open channel; connects for as long as it takes, so the caller brings the end of its patience.
@@ -125,12 +125,12 @@ impl Channel {
         let answered = async {
             match call.await {
                 Ok(response) => read(target.protocol, response).await,
-                Err(e) => Outcome::Broken(chain(&e)),
+                Err(e) => Outcome::Unanswered(chain(&e)),
             }
         };
         match tokio::time::timeout(timeout, answered).await {
             Ok(outcome) => outcome,
-            Err(_) => Outcome::Broken("deadline".into()),
+            Err(_) => Outcome::Unanswered("deadline".into()),
         }
     }
 }
@@ -182,7 +182,7 @@ async fn read(protocol: Protocol, response: Response<Incoming>) -> Outcome {
     let (parts, body) = response.into_parts();
     let collected = match Limited::new(body, ANSWER_MAX).collect().await {
         Ok(collected) => collected,
-        Err(e) => return Outcome::Broken(format!("the answer broke off: {e}")),
+        Err(e) => return Outcome::Unanswered(format!("the answer broke off: {e}")),
     };
     match protocol {
         Protocol::Grpc => {
@@ -207,7 +207,7 @@ async fn read(protocol: Protocol, response: Response<Incoming>) -> Outcome {
 fn grpc_outcome(status: StatusCode, headers: &HeaderMap, trailers: &HeaderMap) -> Outcome {
     let find = |name: &str| trailers.get(name).or_else(|| headers.get(name));
     let Some(code) = find("grpc-status").and_then(|v| v.to_str().ok()).and_then(|v| v.parse::<u16>().ok()) else {
-        return Outcome::Broken(format!("HTTP {status} without grpc-status"));
+        return Outcome::Unanswered(format!("HTTP {status} without grpc-status"));
     };
     if code == 0 {
         return Outcome::Acked;

@@ -31,7 +31,7 @@ const SOCKET_BYTES: usize = 32 << 20;
 
 /// What happens to frames, in each direction.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct LinkConditions {
     /// One way.
     pub delay: Duration,
     /// Share of frames that never arrive.
@@ -62,11 +62,12 @@ pub struct Report {
 }
 
 /// Carries frames both ways until `stop`. Errors: no such device, or not root.
-pub fn carry(near: &str, far: &str, weather: Weather, stop: &AtomicBool) -> io::Result<[Report; 2]> {
+pub fn forward_frames(near: &str, far: &str, weather: LinkConditions, stop: &AtomicBool) -> io::Result<[Report; 2]> {
     let ends = [open(near)?, open(far)?];
     let [near, far] = &ends;
     std::thread::scope(|threads| {
-        let back = threads.spawn(|| one_way(far, near, Weather { seed: weather.seed ^ u64::MAX, ..weather }, stop));
+        let back =
+            threads.spawn(|| one_way(far, near, LinkConditions { seed: weather.seed ^ u64::MAX, ..weather }, stop));
         let forth = one_way(near, far, weather, stop);
         Ok([forth?, back.join().map_err(|_| io::Error::other("the way back has ended in a panic"))??])
     })
@@ -88,10 +89,10 @@ fn open(device: &str) -> io::Result<OwnedFd> {
 }
 
 /// By moment, and of one moment in their order.
-type Boats = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
+type DelayQueue = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
 
-fn one_way(from: &OwnedFd, to: &OwnedFd, weather: Weather, stop: &AtomicBool) -> io::Result<Report> {
-    let mut boats = Boats::new();
+fn one_way(from: &OwnedFd, to: &OwnedFd, weather: LinkConditions, stop: &AtomicBool) -> io::Result<Report> {
+    let mut boats = DelayQueue::new();
     let (mut report, mut rng, mut number) = (Report::default(), Rng::with_seed(weather.seed), 0);
     let mut late = Histogram::<u64>::new(3).map_err(io::Error::other)?;
     let mut free = Instant::now();

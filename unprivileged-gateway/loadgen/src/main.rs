@@ -3,8 +3,8 @@
 
 use clap::{Args, Parser, Subcommand};
 use loadgen::certificates::Authority;
-use loadgen::link_emulation::{self, Weather};
-use loadgen::send_log::Ledger;
+use loadgen::link_emulation::{self, LinkConditions};
+use loadgen::send_log::SendLog;
 use loadgen::sink::fault::Fault;
 use loadgen::sink::{self, Sink};
 use loadgen::targets::script::Script;
@@ -95,7 +95,7 @@ struct SinkArgs {
     remote_write: Option<SocketAddr>,
     /// What that receiver does with samples out of order.
     #[arg(long, value_enum, default_value = "any")]
-    order: sink::series::Order,
+    order: sink::series::OrderingRules,
     /// POST /fault, POST /settings, GET /report, GET /missing, GET /recent, POST /reset.
     #[arg(long, value_name = "ADDR")]
     control: Option<SocketAddr>,
@@ -236,7 +236,7 @@ fn main() -> ExitCode {
 
 async fn weather_verb(args: WeatherArgs) -> ExitCode {
     let ms = |ms: f64| Duration::from_secs_f64(ms.min(1e6) / 1e3);
-    let weather = Weather {
+    let weather = LinkConditions {
         delay: ms(args.delay_ms),
         loss: args.loss,
         reorder: args.reorder,
@@ -247,7 +247,7 @@ async fn weather_verb(args: WeatherArgs) -> ExitCode {
     let stop = Arc::new(AtomicBool::new(false));
     let ferry = {
         let stop = stop.clone();
-        tokio::task::spawn_blocking(move || link_emulation::carry(&args.near, &args.far, weather, &stop))
+        tokio::task::spawn_blocking(move || link_emulation::forward_frames(&args.near, &args.far, weather, &stop))
     };
     tokio::pin!(ferry);
     let ended = tokio::select! {
@@ -289,7 +289,7 @@ async fn sink_verb(args: SinkArgs) -> ExitCode {
         Ok(sink) => sink,
         Err(e) => return failed(69, &e.to_string()),
     };
-    let doors = [
+    let listeners = [
         ("loki", sink.loki),
         ("otlp/grpc", sink.otlp_grpc),
         ("otlp/http", sink.otlp_http),
@@ -297,7 +297,7 @@ async fn sink_verb(args: SinkArgs) -> ExitCode {
         ("remote_write", sink.remote_write),
         ("control", sink.control),
     ];
-    for (name, at) in doors {
+    for (name, at) in listeners {
         if let Some(at) = at {
             println!("{name} {at}");
         }
@@ -423,12 +423,12 @@ fn print_json<T: serde::Serialize>(value: &T) -> ExitCode {
 }
 
 fn judge_verb(args: &JudgeArgs) -> ExitCode {
-    let ledger = match Ledger::read(&args.ledger) {
+    let ledger = match SendLog::read(&args.ledger) {
         Ok(ledger) => ledger,
         Err(e) => return failed(74, &format!("{}: {e}", args.ledger.display())),
     };
     let patience = Duration::from_secs_f64(args.wait.min(1e6));
-    match verify::judge_patiently(&ledger, patience, || verify::fetch(&args.report)) {
+    match verify::verify_until_idle(&ledger, patience, || verify::fetch(&args.report)) {
         Ok(verdict) => {
             let code = print_json(&verdict);
             if verdict.lost > 0 { ExitCode::from(EXIT_LOST) } else { code }

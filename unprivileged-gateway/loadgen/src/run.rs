@@ -4,7 +4,7 @@
 //! sends again as soon as it has its answer. Limitation: calls in flight are bounded by `connections` x `in_flight`; beyond that the
 //! timetable slips, which the summary says as `late`.
 
-use crate::connection::{Line, Target};
+use crate::connection::{Connection, Target};
 use crate::payload::{Shape, Template, VARIANTS};
 use crate::send_log::{self, Outcome, Writer};
 use crate::{Compression, Endpoint, Protocol, Signal};
@@ -130,7 +130,7 @@ pub struct Summary {
     pub seconds: Vec<Second>,
 }
 
-struct Books {
+struct RunStats {
     summary: Summary,
     acked: Histogram<u64>,
     refused: Histogram<u64>,
@@ -140,7 +140,7 @@ struct Books {
 struct Shared {
     options: Options,
     target: Target,
-    books: Mutex<Books>,
+    books: Mutex<RunStats>,
     turns: AtomicU64,
     turns_max: u64,
     start: Instant,
@@ -158,7 +158,7 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
     let o = &shared.options;
     let mut workers = tokio::task::JoinSet::new();
     for connection in 0..o.connections.max(1) {
-        let line = Arc::new(Line::new(shared.target));
+        let line = Arc::new(Connection::new(shared.target));
         let next_seq = Arc::new(AtomicU64::new(0));
         for call in 0..in_flight {
             let first = (connection * in_flight + call) * each;
@@ -214,7 +214,7 @@ impl Shared {
                 signal: options.signal,
                 compression: options.compression,
             },
-            books: Mutex::new(Books { summary, acked: histogram()?, refused: histogram()?, ledger }),
+            books: Mutex::new(RunStats { summary, acked: histogram()?, refused: histogram()?, ledger }),
             turns: AtomicU64::new(0),
             turns_max: by_rate.unwrap_or(u64::MAX).min(by_records.unwrap_or(u64::MAX)),
             start: Instant::now(),
@@ -223,7 +223,7 @@ impl Shared {
         })
     }
 
-    fn books(&self) -> std::sync::MutexGuard<'_, Books> {
+    fn books(&self) -> std::sync::MutexGuard<'_, RunStats> {
         self.books.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -250,7 +250,7 @@ impl Shared {
         let now = Instant::now();
         let us = (now.saturating_duration_since(since).as_micros() as u64).clamp(1, LATENCY_US_MAX);
         let mut books = self.books();
-        let Books { summary: s, acked, refused, ledger } = &mut *books;
+        let RunStats { summary: s, acked, refused, ledger } = &mut *books;
         ledger.book(sender, from, count, outcome);
         s.bytes += bytes;
         let row = (now - self.start).as_secs() as usize;
@@ -270,7 +270,7 @@ impl Shared {
                 *s.refusals_by_code.entry(refusal.code).or_default() += 1;
                 refused.saturating_record(us);
             }
-            Outcome::Broken(why) => {
+            Outcome::Unanswered(why) => {
                 (s.broken, s.calls_broken) = (s.broken + count, s.calls_broken + 1);
                 s.seconds[row].broken += count;
                 let known = s.broken_by_reason.len() < REASONS_MAX || s.broken_by_reason.contains_key(why);
@@ -320,7 +320,7 @@ impl Shared {
 
 struct Worker {
     shared: Arc<Shared>,
-    line: Arc<Line>,
+    line: Arc<Connection>,
     sender: u32,
     next_seq: Arc<AtomicU64>,
     templates: Vec<Template>,
@@ -367,7 +367,7 @@ impl Worker {
             self.buffer = buffer; // the transport has let go of it: no allocation for the next one
         }
         match outcome {
-            Outcome::Broken(_) => {} // an HTTP/1.1 channel is dropped with its connection; HTTP/2 finds out at `ready`
+            Outcome::Unanswered(_) => {} // an HTTP/1.1 channel is dropped with its connection; HTTP/2 finds out at `ready`
             Outcome::Refused(refusal) => {
                 self.line.put_back(channel).await;
                 if due.is_none() {

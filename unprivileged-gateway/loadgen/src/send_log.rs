@@ -5,7 +5,7 @@
 //! last second.
 
 use crate::Signal;
-use crate::sequence_set::tidy;
+use crate::sequence_set::normalise_ranges;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ pub enum Outcome {
     /// An answer that says no: the sender still holds the records.
     Refused(Refusal),
     /// No answer: the connection broke or the deadline passed. The records may have been kept or not.
-    Broken(String),
+    Unanswered(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl Writer {
                 }
             },
             Outcome::Refused(refusal) => self.write(&Line::Refused(sender, from, count, refusal.clone())),
-            Outcome::Broken(why) => self.write(&Line::Broken(sender, from, count, why.clone())),
+            Outcome::Unanswered(why) => self.write(&Line::Broken(sender, from, count, why.clone())),
         }
     }
 
@@ -110,7 +110,7 @@ impl Writer {
 
 /// A diary read back.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger {
+pub struct SendLog {
     pub signal: Option<Signal>,
     pub acked: Runs,
     pub refused: Runs,
@@ -119,10 +119,10 @@ pub struct Ledger {
     pub summary: Option<Box<crate::run::Summary>>,
 }
 
-impl Ledger {
+impl SendLog {
     /// Errors: the file, or the first line that is none of ours (a torn last line is left out: the writer was killed).
-    pub fn read(path: &Path) -> io::Result<Ledger> {
-        let mut ledger = Ledger::default();
+    pub fn read(path: &Path) -> io::Result<SendLog> {
+        let mut ledger = SendLog::default();
         let mut lines = BufReader::new(File::open(path)?).lines().peekable();
         while let Some(line) = lines.next() {
             match serde_json::from_str(&line?) {
@@ -132,7 +132,7 @@ impl Ledger {
             }
         }
         for runs in [&mut ledger.acked, &mut ledger.refused, &mut ledger.broken] {
-            runs.values_mut().for_each(|r| *r = tidy(std::mem::take(r)));
+            runs.values_mut().for_each(|r| *r = normalise_ranges(std::mem::take(r)));
         }
         Ok(ledger)
     }

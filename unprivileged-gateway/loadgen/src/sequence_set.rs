@@ -19,14 +19,14 @@ impl Default for Budget {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Presence {
+pub struct SequenceSet {
     pages: Vec<Option<Box<[u64; PAGE_WORDS]>>>,
     pub unique: u64,
     pub duplicates: u64,
     pub untracked: u64,
 }
 
-impl Presence {
+impl SequenceSet {
     /// Ticks one number.
     pub fn insert(&mut self, seq: u64, budget: &mut Budget) {
         let index = seq / PAGE_BITS;
@@ -124,7 +124,7 @@ pub fn common(a: &[(u64, u64)], b: &[(u64, u64)]) -> Vec<(u64, u64)> {
 }
 
 /// Sorted and merged, so that runs in any order become ascending and disjoint.
-pub fn tidy(mut runs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
+pub fn normalise_ranges(mut runs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     runs.sort_unstable();
     let mut out: Vec<(u64, u64)> = Vec::with_capacity(runs.len());
     for (from, upto) in runs.into_iter().filter(|r| r.0 < r.1) {
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn ticked_numbers_come_back_as_runs_and_twice_is_a_duplicate() {
-        let (mut p, mut budget) = (Presence::default(), Budget::default());
+        let (mut p, mut budget) = (SequenceSet::default(), Budget::default());
         let numbers: Vec<u64> = (0..130).chain(200..201).chain(65_530..65_545).chain(1_000_000..1_000_064).collect();
         numbers.iter().for_each(|n| p.insert(*n, &mut budget));
         p.insert(64, &mut budget);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn memory_ends_at_the_budget_and_says_so() {
-        let (mut p, mut budget) = (Presence::default(), Budget(1));
+        let (mut p, mut budget) = (SequenceSet::default(), Budget(1));
         p.insert(1, &mut budget);
         p.insert(PAGE_BITS, &mut budget);
         p.insert(u64::MAX, &mut budget);
@@ -173,7 +173,8 @@ mod tests {
             (state >> 33) % n
         };
         for _ in 0..200 {
-            let mut runs = || tidy((0..random(6)).map(|_| random(60)).map(|f| (f, f + 1 + f % 7)).collect::<Vec<_>>());
+            let mut runs =
+                || normalise_ranges((0..random(6)).map(|_| random(60)).map(|f| (f, f + 1 + f % 7)).collect::<Vec<_>>());
             let (a, b) = (runs(), runs());
             let has = |r: &[(u64, u64)], n: u64| r.iter().any(|r| r.0 <= n && n < r.1);
             for n in 0..70 {

@@ -3,9 +3,9 @@
 //! Lost: acknowledged and missing. Stored though refused: refused and present. Unanswered and present is allowed. All are counts of
 //! sequence numbers. An overflow at the sink is an error.
 
-use crate::send_log::Ledger;
+use crate::send_log::SendLog;
 use crate::sequence_set::{common, count, without};
-use crate::sink::record::{Lane, Report};
+use crate::sink::record::{RecordKind, Report};
 use crate::{Signal, http_get};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ const RUNS_LISTED: usize = 20;
 const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, PartialEq, Eq)]
-pub struct Verdict {
+pub struct Verification {
     pub acked: u64,
     pub refused: u64,
     pub broken: u64,
@@ -31,17 +31,17 @@ pub struct Verdict {
 }
 
 /// Where logs or traces of this report lie. Logs lie in Loki's lane unless only OTLP has any.
-pub fn lane_of(signal: Signal, report: &Report) -> Lane {
-    let has_loki = report.senders.iter().any(|s| s.lane == Lane::Loki);
+pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
+    let has_loki = report.senders.iter().any(|s| s.lane == RecordKind::Loki);
     match signal {
-        Signal::Traces => Lane::OtlpTraces,
-        Signal::Logs if has_loki || !report.senders.iter().any(|s| s.lane == Lane::OtlpLogs) => Lane::Loki,
-        Signal::Logs => Lane::OtlpLogs,
+        Signal::Traces => RecordKind::OtlpTraces,
+        Signal::Logs if has_loki || !report.senders.iter().any(|s| s.lane == RecordKind::OtlpLogs) => RecordKind::Loki,
+        Signal::Logs => RecordKind::OtlpLogs,
     }
 }
 
 /// Errors: the report cannot be judged (no runs in it, or numbers it could not track).
-pub fn judge(ledger: &Ledger, report: &Report, lane: Lane) -> Result<Verdict, String> {
+pub fn judge(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Verification, String> {
     if report.untracked > 0 {
         return Err(format!(
             "the sink could not track {} numbers: its registers are full, nothing can be said",
@@ -49,7 +49,7 @@ pub fn judge(ledger: &Ledger, report: &Report, lane: Lane) -> Result<Verdict, St
         ));
     }
     let mut present: BTreeMap<u32, &[(u64, u64)]> = BTreeMap::new();
-    let mut verdict = Verdict::default();
+    let mut verdict = Verification::default();
     for sender in report.senders.iter().filter(|s| s.lane == lane) {
         let runs = sender.runs.as_deref().ok_or("the report holds no runs: ask for /report?runs=1")?;
         present.insert(sender.sender, runs);
@@ -79,11 +79,11 @@ pub fn judge(ledger: &Ledger, report: &Report, lane: Lane) -> Result<Verdict, St
 }
 
 /// Looks until nothing is lost, or until the sink has received nothing new for `patience`.
-pub fn judge_patiently(
-    ledger: &Ledger,
+pub fn verify_until_idle(
+    ledger: &SendLog,
     patience: Duration,
     mut report: impl FnMut() -> Result<Report, String>,
-) -> Result<Verdict, String> {
+) -> Result<Verification, String> {
     let (mut seen, mut since) = (None, Instant::now());
     loop {
         let now = report()?;

@@ -1,10 +1,10 @@
 //! The load tool against its own sinks: before it may judge anything, it must see through a liar.
 
 use loadgen::run::{Options, Summary, run};
-use loadgen::send_log::Ledger;
-use loadgen::sink::fault::{Fault, Nonsense};
+use loadgen::send_log::SendLog;
+use loadgen::sink::fault::{Fault, InvalidResponse};
 use loadgen::sink::{self, Sink};
-use loadgen::verify::{Verdict, judge, lane_of};
+use loadgen::verify::{Verification, judge, lane_of};
 use loadgen::{Compression, Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ async fn sink(fault: Fault) -> Sink {
 }
 
 fn endpoint(protocol: Protocol, address: Option<SocketAddr>) -> Endpoint {
-    Endpoint { protocol, address: address.expect("an open door") }
+    Endpoint { protocol, address: address.expect("a listener") }
 }
 
 struct Scratch(tempfile::TempDir);
@@ -44,14 +44,14 @@ impl Scratch {
     }
 }
 
-async fn send(mut options: Options, scratch: &Scratch) -> (Summary, Ledger) {
+async fn send(mut options: Options, scratch: &Scratch) -> (Summary, SendLog) {
     options.out = Some(scratch.ledger());
     let (_stop, stopping) = watch::channel(false);
     let summary = run(options, stopping).await.expect("a whole ledger");
-    (summary, Ledger::read(&scratch.ledger()).expect("our own ledger"))
+    (summary, SendLog::read(&scratch.ledger()).expect("our own ledger"))
 }
 
-fn verdict(ledger: &Ledger, sink: &Sink) -> Verdict {
+fn verdict(ledger: &SendLog, sink: &Sink) -> Verification {
     let report = sink.report(true);
     judge(ledger, &report, lane_of(ledger.signal.expect("a signal"), &report)).expect("a report that can be judged")
 }
@@ -79,9 +79,9 @@ async fn a_sink_that_forgets_exactly_137_records_is_found_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_door_signal_and_compression_arrives_whole_and_once() {
-    let doors = [(Protocol::Grpc, 1), (Protocol::Http, 3)];
-    for (protocol, connections) in doors {
+async fn every_listener_signal_and_compression_arrives_whole_and_once() {
+    let listeners = [(Protocol::Grpc, 1), (Protocol::Http, 3)];
+    for (protocol, connections) in listeners {
         for signal in [Signal::Logs, Signal::Traces] {
             for compression in [Compression::None, Compression::Gzip, Compression::Zstd] {
                 let (sink, scratch) = (sink(Fault::default()).await, Scratch::new());
@@ -122,8 +122,8 @@ async fn refusals_keep_their_code_and_retry_info_and_nothing_of_them_counts_as_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_kept_although_its_call_was_refused_or_broken_is_named() {
-    for (nonsense, status) in [(None, Some(503)), (Some(Nonsense::Close), None)] {
-        let fault = Fault { status, nonsense, stores: true, ratio: Some(0.5), ..Fault::default() };
+    for (invalid, status) in [(None, Some(503)), (Some(InvalidResponse::Close), None)] {
+        let fault = Fault { status, invalid, stores: true, ratio: Some(0.5), ..Fault::default() };
         let (sink, scratch) = (sink(fault).await, Scratch::new());
         let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
         (options.rate, options.records, options.connections) = (Some(50_000.0), Some(4_000), 1);
@@ -201,12 +201,12 @@ async fn bytes_that_are_no_push_are_malformed_and_the_sink_lives_on() {
         let answer = client("/loki/api/v1/push", sink.loki, body).await.expect("no panic");
         assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
     }
-    assert_eq!(sink.report(false).doors["loki"].malformed, 4);
+    assert_eq!(sink.report(false).listeners["loki"].malformed, 4);
 }
 
 #[tokio::test]
-async fn nonsense_answers_come_and_go() {
-    let sink = sink(Fault { nonsense: Some(Nonsense::Close), ..Fault::default() }).await;
+async fn invalid_data_answers_come_and_go() {
+    let sink = sink(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
     let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
     (options.records, options.connections) = (Some(500), 1);
     let (_stop, stopping) = watch::channel(false);

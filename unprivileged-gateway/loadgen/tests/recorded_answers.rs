@@ -120,7 +120,7 @@ fn push(sink: &Sink, streams: &[(&str, &[Entry<'_>])]) -> (u16, String) {
 }
 
 fn lines(sink: &Sink) -> u64 {
-    sink.report(false).doors.get("loki").map_or(0, |door| door.records)
+    sink.report(false).listeners.get("loki").map_or(0, |listener| listener.records)
 }
 
 fn loki(limits: settings::Loki) -> Settings {
@@ -378,7 +378,7 @@ async fn tempo_refuses_a_request_for_one_id_over_http() {
         assert_eq!((answer.status, answer.content_type.as_str()), (400, "application/x-protobuf"));
         assert_eq!(answer.body, [&[8, 3][..], &message(&[(2, text.as_bytes())])].concat(), "{text}");
     }
-    assert_eq!(sink.report(false).doors["otlp/http"].records, 1);
+    assert_eq!(sink.report(false).listeners["otlp/http"].records, 1);
 }
 
 /// Status, text, and the flag of the answer's message.
@@ -442,7 +442,7 @@ async fn tempo_packs_its_answer_as_the_request_was_and_refuses_ids_over_grpc() {
     for (encoding, text) in texts {
         assert_eq!(call(&sink, encoding, &large).await, ("8".into(), text, None));
     }
-    assert_eq!(sink.report(false).doors["otlp/grpc"].records, 3);
+    assert_eq!(sink.report(false).listeners["otlp/grpc"].records, 3);
 }
 
 /// A pprof of processor time, gzip.

@@ -1,13 +1,13 @@
-//! What a stage of `process` costs a log request, beside what the door does with every request anyway: the check and the copy into the log.
+//! What a stage of `process` costs a log request, beside what the listener does with every request anyway: the check and the copy into the log.
 //!
 //!     cargo run --release -p model --example process_bench [ROUNDS]
 //!
 //! Lanes take turns in every round; look at the ratios, which are taken round by round. The line is the same in all of them, so a rule that
 //! matches nothing reads everything.
 
-use model::attributes::{Table, put};
-use model::otlp::{Request, check};
-use model::process::{Action, Chain, Over, Stage, With};
+use model::attributes::{ResourceAttributes, put};
+use model::otlp::{RequestKind, check};
+use model::process::{Action, Replacement, Stage, StagePipeline, StageSignal};
 use model::wire::put_bytes;
 use std::hint::black_box;
 use std::time::Instant;
@@ -40,9 +40,9 @@ fn request() -> Vec<u8> {
     request
 }
 
-fn chain(action: Action) -> Chain {
-    let stage = Stage { name: "bench".to_owned(), over: Over::Logs, chosen: Vec::new(), action };
-    Chain::new(&[stage]).expect("a sound stage")
+fn chain(action: Action) -> StagePipeline {
+    let stage = Stage { name: "bench".to_owned(), over: StageSignal::Logs, selector: Vec::new(), action };
+    StagePipeline::new(&[stage]).expect("a sound stage")
 }
 
 fn main() {
@@ -51,7 +51,10 @@ fn main() {
     let lanes = [
         ("drop, matches nothing", Some(chain(Action::Drop(line("GET /metrics"))))),
         ("drop, matches a tenth", Some(chain(Action::Drop(line("GET /healthz"))))),
-        ("redact, matches nothing", Some(chain(Action::Redact(line(r"\b\d{16}\b"), With::Text("***".to_owned()))))),
+        (
+            "redact, matches nothing",
+            Some(chain(Action::Redact(line(r"\b\d{16}\b"), Replacement::Text("***".to_owned())))),
+        ),
         ("no section", None),
     ];
     let request = request();
@@ -60,8 +63,10 @@ fn main() {
     for _ in 0..rounds {
         for ((_, chain), times) in lanes.iter().zip(&mut times) {
             let begun = Instant::now();
-            black_box(check(Request::Logs, &request)).expect("a sound request");
-            let passed = chain.as_ref().map(|chain| chain.otlp(Over::Logs, &request, &Table::default(), MAX));
+            black_box(check(RequestKind::Logs, &request)).expect("a sound request");
+            let passed = chain
+                .as_ref()
+                .map(|chain| chain.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), MAX));
             let body = passed.and_then(|passed| passed.expect("it stays small").body);
             log.clear();
             log.extend_from_slice(body.as_deref().unwrap_or(&request));

@@ -6,7 +6,7 @@
 //! remove a label), and the rules that a ServiceMonitor stands for. Lanes take turns in every round; look at the ratio, which is taken
 //! round by round.
 
-use model::labels::{Editor, Labels};
+use model::labels::{Labels, LabelsBuilder};
 use model::relabel::{Action, Rule, Rules};
 use regex::Regex;
 use std::collections::BTreeMap;
@@ -68,7 +68,7 @@ fn series() -> Vec<Labels> {
 
 fn targets() -> Vec<Labels> {
     let one = |at: usize| {
-        let mut labels = Editor::default();
+        let mut labels = LabelsBuilder::default();
         for label in 0..30 {
             labels.set(&format!("__meta_kubernetes_pod_label_{label}"), "some-value");
         }

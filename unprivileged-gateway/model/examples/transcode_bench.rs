@@ -10,9 +10,9 @@
 #[allow(dead_code, unused_imports, reason = "shared with the tests")]
 mod push;
 
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::loki::{Encoder, Options};
-use model::otlp::{Request, check};
+use model::otlp::{RequestKind, check};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as V;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
@@ -32,18 +32,18 @@ fn main() {
     let rounds = std::env::args().nth(1).and_then(|n| n.parse().ok()).unwrap_or(41);
     let payload = payload();
     let mut encoder = Encoder::new(Options::default());
-    let sidecar = Sidecar::default();
+    let intake_meta = IntakeMetadata::default();
     let mut bodies = [0; 2];
     let lanes: [(&str, &mut dyn FnMut() -> usize); 3] = [
         ("check (structural walk at the door)", &mut || {
             for _ in 0..REQUESTS {
-                black_box(check(Request::Logs, black_box(&payload)).expect("legal"));
+                black_box(check(RequestKind::Logs, black_box(&payload)).expect("legal"));
             }
             0
         }),
         ("walk (bytes to push, snappy included)", &mut || {
             for seq in 0..REQUESTS {
-                black_box(encoder.add(seq as u64, &sidecar, black_box(&payload)));
+                black_box(encoder.add(seq as u64, &intake_meta, black_box(&payload)));
             }
             let pushes = encoder.finish(&model::loki::Packing::default());
             pushes.iter().map(|p| p.raw_bytes).sum()

@@ -9,8 +9,8 @@
 #[allow(dead_code, reason = "shared with the tests")]
 mod official;
 
-use model::envelope::Sidecar;
-use model::translate::{Place, Translator};
+use model::envelope::IntakeMetadata;
+use model::translate::{ResumePoint, Translator};
 use official::{Label, Sample, TimeSeries, WriteRequest};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as V;
@@ -35,12 +35,13 @@ fn main() {
     let (mut bytes, mut series) = ([0; 2], 0);
     for round in 0..rounds + 5 {
         let payload = payload(round as u64 + 1);
-        let sidecar = Sidecar { received_at: (round as u64 + 1) * 1_000_000_000, ..Sidecar::default() };
+        let intake_meta =
+            IntakeMetadata { received_at: (round as u64 + 1) * 1_000_000_000, ..IntakeMetadata::default() };
         let begun = Instant::now();
-        let (mut from, mut out) = (Some(Place::default()), Vec::new());
+        let (mut from, mut out) = (Some(ResumePoint::default()), Vec::new());
         series = 0;
         while let Some(place) = from {
-            let sums = translator.request(black_box(&payload), &sidecar, place, &mut out).expect("legal");
+            let sums = translator.request(black_box(&payload), &intake_meta, place, &mut out).expect("legal");
             (from, series) = (sums.next, series + sums.items);
         }
         let walk = begun.elapsed().as_nanos() as f64;

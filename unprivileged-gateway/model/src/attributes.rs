@@ -1,9 +1,9 @@
 //! What the gateway adds to the resources of a request: the names of the pod behind each.
 //!
-//! They are encoded as `KeyValue`s at receipt and stored in a [`Table`] next to the request. On delivery [`splice`] inserts them,
+//! They are encoded as `KeyValue`s at receipt and stored in a [`ResourceAttributes`] next to the request. On delivery [`splice`] inserts them,
 //! without parsing any record. The sender's own attributes are never overwritten.
 
-use crate::wire::{Fault, Fields, Value, len_key, put_bytes, put_varint, varint_len};
+use crate::wire::{Fields, Value, WireError, len_key, put_bytes, put_varint, varint_len};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -46,7 +46,7 @@ fn field_len(content: usize) -> usize {
 /// The attributes known of each resource of a request, each set of them once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Table {
+pub struct ResourceAttributes {
     sets: Vec<Set>,
     /// Ascending: from this resource on (counted from 0) it is this set (counted from 1; 0: nothing is known).
     runs: Vec<(u32, u32)>,
@@ -56,7 +56,7 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Set(Vec<u8>);
 
-impl Table {
+impl ResourceAttributes {
     pub fn is_empty(&self) -> bool {
         self.sets.is_empty()
     }
@@ -80,16 +80,16 @@ impl Table {
     }
 }
 
-/// Writes a [`Table`], resource by resource.
+/// Writes a [`ResourceAttributes`], resource by resource.
 #[derive(Debug, Default)]
-pub struct TableWriter {
-    table: Table,
+pub struct ResourceAttributesBuilder {
+    table: ResourceAttributes,
     bytes: usize,
     next: u32,
     full: bool,
 }
 
-impl TableWriter {
+impl ResourceAttributesBuilder {
     /// Adds a set and gives its number; 0 if there is no room for it.
     pub fn add(&mut self, attributes: Vec<u8>) -> u32 {
         if attributes.is_empty() || self.bytes + attributes.len() > TABLE_BYTES_MAX {
@@ -112,8 +112,8 @@ impl TableWriter {
         self.table.runs.push((resource, if self.full { 0 } else { set }));
     }
 
-    pub fn finish(self) -> Table {
-        if self.table.runs.is_empty() { Table::default() } else { self.table }
+    pub fn finish(self) -> ResourceAttributes {
+        if self.table.runs.is_empty() { ResourceAttributes::default() } else { self.table }
     }
 }
 
@@ -141,7 +141,7 @@ impl<'de> Deserialize<'de> for Set {
 
 /// Where in a request to go on. Opaque; `Place::default()` is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct ResumePoint {
     at: usize,
     resource: usize,
 }
@@ -152,17 +152,17 @@ pub struct Place {
 /// taken. What is written is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then good for nothing.
 pub fn splice(
     request: &[u8],
-    table: &Table,
-    from: Place,
+    table: &ResourceAttributes,
+    from: ResumePoint,
     max: usize,
     out: &mut Vec<u8>,
-) -> Result<Option<Place>, Fault> {
-    let Place { mut at, mut resource } = from;
+) -> Result<Option<ResumePoint>, WireError> {
+    let ResumePoint { mut at, mut resource } = from;
     let start = out.len();
-    let mut fields = Fields(request.get(at..).ok_or(Fault::Short)?);
+    let mut fields = Fields(request.get(at..).ok_or(WireError::Short)?);
     while let Some(field) = fields.next() {
         let end = request.len() - fields.0.len();
-        let whole = request.get(at..end).ok_or(Fault::Short)?;
+        let whole = request.get(at..end).ok_or(WireError::Short)?;
         let (1, Value::Bytes(content)) = field? else {
             out.extend_from_slice(whole);
             at = end;
@@ -170,11 +170,11 @@ pub fn splice(
         };
         let extra = table.of(resource);
         if out.len() > start && out.len() - start + whole.len() + extra.len() > max {
-            return Ok(Some(Place { at, resource }));
+            return Ok(Some(ResumePoint { at, resource }));
         }
         match extra {
             [] => out.extend_from_slice(whole),
-            extra => tie(content, extra, out)?,
+            extra => add_attributes(content, extra, out)?,
         }
         (at, resource) = (end, resource + 1);
     }
@@ -182,7 +182,7 @@ pub fn splice(
 }
 
 /// One `Resource{Logs,Spans,Metrics}`: its resource is field 1, nearly always the first, and may be missing.
-fn tie(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(), Fault> {
+fn add_attributes(content: &[u8], extra: &[u8], out: &mut Vec<u8>) -> Result<(), WireError> {
     let mut fields = Fields(content);
     let mut before = 0;
     let (resource, behind) = loop {
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_table_says_what_is_known_of_each_resource() {
-        let mut writer = TableWriter::default();
+        let mut writer = ResourceAttributesBuilder::default();
         let (a, b) = (writer.add(b"a".to_vec()), writer.add(b"b".to_vec()));
         assert_eq!(writer.add(Vec::new()), 0);
         [0, a, a, b, 0, a, a].into_iter().for_each(|set| writer.next(set));
@@ -219,12 +219,12 @@ mod tests {
         let of: Vec<&[u8]> = (0..7).map(|resource| table.of(resource)).collect();
         assert_eq!(of, [&b""[..], b"a", b"a", b"b", b"", b"a", b"a"]);
         assert_eq!(table.runs.len(), 4);
-        assert_eq!(TableWriter::default().finish().of(3), b"");
+        assert_eq!(ResourceAttributesBuilder::default().finish().of(3), b"");
     }
 
     #[test]
     fn a_full_table_knows_nothing_of_the_rest() {
-        let mut writer = TableWriter::default();
+        let mut writer = ResourceAttributesBuilder::default();
         let (a, b) = (writer.add(vec![1; TABLE_BYTES_MAX / 2]), writer.add(vec![2; TABLE_BYTES_MAX / 4]));
         assert_eq!(writer.add(vec![3; TABLE_BYTES_MAX / 2]), 0);
         (0..200_000).for_each(|i| writer.next(if i % 2 == 0 { a } else { b }));

@@ -1,6 +1,6 @@
 //! Chunks of log files in the WAL, each with its position ([`FileRef`]).
 //!
-//! Readers derive lines ([`join`]), labels ([`Source`], [`FileLabels`]), a level ([`level`]), and the OTLP form ([`otlp`]).
+//! Readers derive lines ([`join`]), labels ([`LogFileInfo`], [`FileLabels`]), a level ([`level`]), and the OTLP form ([`otlp`]).
 //!
 //! A pod's names are parsed from its folder's name, from the right. A name that Kubernetes would not allow is shown in hex under the
 //! label `invalid`.
@@ -23,7 +23,7 @@ const SUBDOMAIN_BYTES_MAX: usize = 253;
 
 /// A container as its log's path names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pod {
+pub struct PodLogPath {
     pub namespace: String,
     pub pod: String,
     /// Of the API object; of a static pod, the hash of its manifest.
@@ -33,9 +33,9 @@ pub struct Pod {
     pub restart: u32,
 }
 
-impl Pod {
+impl PodLogPath {
     /// Reads `<namespace>_<pod>_<uid>/<container>/<restart>.log`, with or without what a rotation appends. None: any other path.
-    pub fn parse(path: &str) -> Option<Pod> {
+    pub fn parse(path: &str) -> Option<PodLogPath> {
         let (rest, file) = path.rsplit_once('/')?;
         let (folder, container) = rest.rsplit_once('/')?;
         let (rest, uid) = folder.rsplit_once('_')?;
@@ -45,7 +45,7 @@ impl Pod {
             return None;
         }
         let [namespace, pod, uid, container] = [namespace, pod, uid, container].map(str::to_owned);
-        Some(Pod { namespace, pod, uid, container, restart })
+        Some(PodLogPath { namespace, pod, uid, container, restart })
     }
 }
 
@@ -84,22 +84,22 @@ fn is_uid(uid: &str) -> bool {
 
 /// A file, as far as its lines need to know.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct LogFileInfo {
     pub root: String,
     pub path: String,
     pub id: [u8; 16],
     pub generation: u32,
     /// None: not beneath the pods' root, or a path that no runtime wrote.
-    pub pod: Option<Pod>,
+    pub pod: Option<PodLogPath>,
     /// As known at receipt.
     pub enrichment: Vec<(String, String)>,
     /// What the operator's rules say of its lines: see [`FileRef::labels`].
     pub written: Vec<(String, String)>,
 }
 
-impl Source {
-    pub fn new(file: &FileRef, enrichment: &[(String, String)]) -> Source {
-        let mut pod = if file.root == PODS { Pod::parse(&file.path) } else { None };
+impl LogFileInfo {
+    pub fn new(file: &FileRef, enrichment: &[(String, String)]) -> LogFileInfo {
+        let mut pod = if file.root == PODS { PodLogPath::parse(&file.path) } else { None };
         let mut enrichment = enrichment.to_vec();
         if let Some(pod) = &mut pod {
             // A static pod's folder is named by the kubelet before the API knows the pod.
@@ -115,7 +115,7 @@ impl Source {
         }
         let (root, path) = (file.root.clone(), file.path.clone());
         let written = file.labels.clone();
-        Source { root, path, id: file.id, generation: file.generation, pod, enrichment, written }
+        LogFileInfo { root, path, id: file.id, generation: file.generation, pod, enrichment, written }
     }
 
     /// Whether its lines are a container runtime's records.
@@ -173,7 +173,7 @@ pub struct FileLabels {
 
 impl FileLabels {
     /// Stream labels, and structured metadata that all lines of the stream have. No value is empty.
-    pub fn of(&self, source: &Source, stream: Option<Stream>) -> (Pairs, Pairs) {
+    pub fn of(&self, source: &LogFileInfo, stream: Option<Stream>) -> (Pairs, Pairs) {
         let (mut labels, mut metadata) = (Pairs::new(), Pairs::new());
         if source.is_pods() {
             self.pod(source, stream, &mut labels);
@@ -193,7 +193,7 @@ impl FileLabels {
         (labels, metadata)
     }
 
-    fn pod(&self, source: &Source, stream: Option<Stream>, labels: &mut Pairs) {
+    fn pod(&self, source: &LogFileInfo, stream: Option<Stream>, labels: &mut Pairs) {
         let mut add = |name: &str, value: Option<&str>| {
             let wanted = self.pods.is_empty() || self.pods.iter().any(|p| p == name);
             if let Some(value) = value.filter(|_| wanted) {
@@ -216,7 +216,7 @@ impl FileLabels {
         }
     }
 
-    fn file(&self, source: &Source, labels: &mut Pairs) {
+    fn file(&self, source: &LogFileInfo, labels: &mut Pairs) {
         let own = self.files.get(&source.root);
         if own.is_none_or(|own| !own.contains_key("job")) {
             labels.push(("job".into(), source.root.clone()));
@@ -249,7 +249,7 @@ mod tests {
 
     fn labels(root: &str, path: &str, enrichment: &[(&str, &str)]) -> String {
         let enrichment: Pairs = enrichment.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-        let source = Source::new(&file(root, path), &enrichment);
+        let source = LogFileInfo::new(&file(root, path), &enrichment);
         let config = BTreeMap::from([("job".to_owned(), "syslog".to_owned()), ("env".to_owned(), "prod".to_owned())]);
         let files = BTreeMap::from([("sys".to_owned(), config)]);
         let (mut labels, metadata) = FileLabels { pods: Vec::new(), files }.of(&source, Some(Stream::Stderr));
@@ -269,14 +269,15 @@ mod tests {
                  | filename={path} k8s.node.name=n1"
             )
         );
-        let pod = Pod::parse(&path).unwrap();
+        let pod = PodLogPath::parse(&path).unwrap();
         assert_eq!((pod.restart, &pod.uid[..]), (3, UID));
     }
 
     #[test]
     fn the_api_knows_a_static_pod_better_than_its_folder() {
         let known = [("k8s.pod.uid", UID), ("k8s.pod.name", "etcd-n1")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-        let source = Source::new(&file(PODS, "kube-system_etcd_0123456789abcdef0123456789abcdef/etcd/0.log"), &known);
+        let source =
+            LogFileInfo::new(&file(PODS, "kube-system_etcd_0123456789abcdef0123456789abcdef/etcd/0.log"), &known);
         let pod = source.pod.unwrap();
         assert_eq!((&pod.pod[..], &pod.uid[..]), ("etcd-n1", UID));
         assert_eq!(source.enrichment, []);
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn chosen_labels_are_the_only_ones() {
-        let source = Source::new(&file(PODS, &format!("a_b_{UID}/c/0.log")), &[]);
+        let source = LogFileInfo::new(&file(PODS, &format!("a_b_{UID}/c/0.log")), &[]);
         let chosen = FileLabels { pods: vec!["namespace".into(), "stream".into()], ..FileLabels::default() };
         let (labels, _) = chosen.of(&source, Some(Stream::Stdout));
         assert_eq!(labels, [("namespace".into(), "a".into()), ("stream".into(), "stdout".to_owned())]);
@@ -320,7 +321,7 @@ mod tests {
             String::new(),
         ];
         for path in names {
-            assert_eq!(Pod::parse(&path), None, "{path}");
+            assert_eq!(PodLogPath::parse(&path), None, "{path}");
             let shown = labels(PODS, &path, &[]);
             assert!(shown.starts_with(&format!("invalid={} stream=stderr", hex(&path))), "{shown}");
         }
@@ -328,7 +329,7 @@ mod tests {
 
     #[test]
     fn a_name_with_an_underscore_too_many_is_split_at_the_last_two() {
-        assert_eq!(Pod::parse(&format!("a_b_c_{UID}/d/0.log")), None, "the namespace would hold an underscore");
+        assert_eq!(PodLogPath::parse(&format!("a_b_c_{UID}/d/0.log")), None, "the namespace would hold an underscore");
     }
 
     proptest! {
@@ -336,7 +337,7 @@ mod tests {
 
         #[test]
         fn any_path_has_labels_and_no_bad_one(path in ".{0,300}", root in "(pods|sys|.{0,9})") {
-            let source = Source::new(&file(&root, &path), &[]);
+            let source = LogFileInfo::new(&file(&root, &path), &[]);
             let (labels, _) = FileLabels::default().of(&source, None);
             prop_assert!(root != PODS || !labels.is_empty());
             if source.is_pods() {
@@ -357,7 +358,7 @@ mod tests {
             rotated in prop::sample::select(vec!["", ".20260101-101010", ".20260101-101010.gz"]),
         ) {
             let path = format!("{namespace}_{pod}_{uid}/{container}/{restart}.log{rotated}");
-            prop_assert_eq!(Pod::parse(&path), Some(Pod { namespace, pod, uid, container, restart }));
+            prop_assert_eq!(PodLogPath::parse(&path), Some(PodLogPath { namespace, pod, uid, container, restart }));
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Both halves are whole requests. Resource, scope and metric of a record are copied into each half that has records of them; the order
 //! of records stays. Only requests that failed or are too large come here.
 
-use crate::otlp::{self, Request};
-use crate::wire::{Fault, Fields, LEN, Value, put_varint};
+use crate::otlp::{self, RequestKind};
+use crate::wire::{Fields, LEN, Value, WireError, put_varint};
 
 /// A part of a request, and the log records, spans or data points in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,14 +19,14 @@ const LOGS_OR_SPANS: [&[u32]; 3] = [&[1], &[2], &[2]];
 const POINTS: [&[u32]; 5] = [&[1], &[2], &[2], &[5, 7, 9, 10, 11], &[1]];
 
 /// Two requests that hold the records of this one, the first ones first. None: it holds one record, or is no such request.
-pub fn halves(kind: Request, request: &[u8]) -> Option<[Half; 2]> {
+pub fn halves(kind: RequestKind, request: &[u8]) -> Option<[Half; 2]> {
     let items = otlp::check(kind, request).ok()?.items;
     if items < 2 {
         return None;
     }
     let path = match kind {
-        Request::Logs | Request::Traces => &LOGS_OR_SPANS[..],
-        Request::Metrics => &POINTS[..],
+        RequestKind::Logs | RequestKind::Traces => &LOGS_OR_SPANS[..],
+        RequestKind::Metrics => &POINTS[..],
     };
     let mut left = items / 2;
     let (mut first, mut second) = (Vec::with_capacity(request.len() / 2), Vec::with_capacity(request.len() / 2));
@@ -44,7 +44,7 @@ fn divide(
     left: &mut u32,
     first: &mut Vec<u8>,
     second: &mut Vec<u8>,
-) -> Result<(bool, bool), Fault> {
+) -> Result<(bool, bool), WireError> {
     let Some((numbers, below)) = path.split_first() else { return Ok((false, false)) };
     let (mut fields, mut got) = (Fields(message), (false, false));
     loop {
@@ -118,7 +118,7 @@ mod tests {
         let whole = logs(&[&[1, 2, 3], &[4], &[5, 6, 7, 8, 9]]);
         let (mut open, mut single) = (vec![whole.encode_to_vec()], Vec::new());
         while let Some(body) = open.pop() {
-            match halves(Request::Logs, &body) {
+            match halves(RequestKind::Logs, &body) {
                 Some([first, second]) => open.extend([second.body, first.body]),
                 None => single.push(ExportLogsServiceRequest::decode(&body[..]).expect("a request")),
             }
@@ -137,7 +137,7 @@ mod tests {
         let scope = ScopeMetrics { metrics: vec![gauge, sum], ..ScopeMetrics::default() };
         let resource = ResourceMetrics { scope_metrics: vec![scope], ..ResourceMetrics::default() };
         let whole = ExportMetricsServiceRequest { resource_metrics: vec![resource] }.encode_to_vec();
-        let [first, second] = halves(Request::Metrics, &whole).expect("four points");
+        let [first, second] = halves(RequestKind::Metrics, &whole).expect("four points");
         assert_eq!((first.items, second.items), (2, 2));
         let second = ExportMetricsServiceRequest::decode(&second.body[..]).expect("a request");
         let metrics = &second.resource_metrics[0].scope_metrics[0].metrics;
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_divided_is_left_whole() {
-        assert_eq!(halves(Request::Logs, &logs(&[&[1]]).encode_to_vec()), None);
-        assert_eq!(halves(Request::Logs, b"no request"), None);
-        assert_eq!(halves(Request::Traces, b""), None);
+        assert_eq!(halves(RequestKind::Logs, &logs(&[&[1]]).encode_to_vec()), None);
+        assert_eq!(halves(RequestKind::Logs, b"no request"), None);
+        assert_eq!(halves(RequestKind::Traces, b""), None);
     }
 }

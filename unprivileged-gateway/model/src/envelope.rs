@@ -1,22 +1,22 @@
 //! The payload of a WAL frame: its kind, the intake metadata, and the received bytes unchanged.
 //!
 //! ```text
-//! kind u8 | version u8 | sidecar_len u16 LE | sidecar: MessagePack map | raw bytes as received
+//! kind u8 | version u8 | sidecar_len u16 LE | intake metadata: MessagePack map | raw bytes as received
 //! ```
 //!
-//! [`header`] writes what precedes the raw bytes, so that these are never copied to be wrapped. [`open`] reads it back and
-//! borrows the raw bytes. The sidecar's keys are names, so that a later version may add one and an earlier one still reads
+//! [`header`] writes what precedes the raw bytes, so that these are never copied to be wrapped. [`decode`] reads it back and
+//! borrows the raw bytes. The intake metadata's keys are names, so that a later version may add one and an earlier one still reads
 //! the rest. A request with resources of hundreds of pods needs more than 16 bits of length and is written as version 2, with four
 //! bytes more:
 //!
 //! ```text
-//! kind u8 | 2 | 0 u16 | sidecar_len u32 LE | sidecar | raw bytes
+//! kind u8 | 2 | 0 u16 | sidecar_len u32 LE | intake metadata | raw bytes
 //! ```
 //!
 //! Limitation: pairs of enrichment that do not fit into 16 bits are left out, the last ones first.
 
 use crate::Malformed;
-use crate::attributes::{self, TABLE_BYTES_MAX, Table};
+use crate::attributes::{self, ResourceAttributes, TABLE_BYTES_MAX};
 use serde::{Deserialize, Serialize};
 
 /// What the raw bytes are.
@@ -31,7 +31,7 @@ pub enum Kind {
     Pprof = 6,
     Quarantined = 7,
     /// What somebody sent to `/ingest`, in whatever form.
-    Ingest = 8,
+    PyroscopeIngest = 8,
 }
 
 impl Kind {
@@ -43,7 +43,7 @@ impl Kind {
         Kind::Series,
         Kind::Pprof,
         Kind::Quarantined,
-        Kind::Ingest,
+        Kind::PyroscopeIngest,
     ];
 
     fn from_byte(byte: u8) -> Option<Kind> {
@@ -54,7 +54,7 @@ impl Kind {
 /// What was known when the bytes came in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Sidecar {
+pub struct IntakeMetadata {
     /// Unix nanoseconds.
     pub received_at: u64,
     /// Address of the sender. At most [`PEER_BYTES_MAX`] bytes of it are kept.
@@ -62,14 +62,14 @@ pub struct Sidecar {
     /// Known of everything in the frame; of an OTLP request, weaker than what its resources say.
     pub enrichment: Vec<(String, String)>,
     /// Known of each resource of an OTLP request, without what the resource says itself.
-    #[serde(skip_serializing_if = "Table::is_empty")]
-    pub resources: Table,
+    #[serde(skip_serializing_if = "ResourceAttributes::is_empty")]
+    pub resources: ResourceAttributes,
     /// For bytes of a log file: which file, and where in it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileRef>,
 }
 
-impl Sidecar {
+impl IntakeMetadata {
     /// What was known at receipt of a resource of an OTLP request, counted from 0, as names and values: the weakest first, and all of it
     /// weaker than what the resource says itself.
     pub fn known_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
@@ -103,22 +103,22 @@ pub struct FileRef {
     pub labels: Vec<(String, String)>,
 }
 
-/// The layout that is written wherever the sidecar fits.
+/// The layout that is written wherever the intake metadata fits.
 pub const VERSION: u8 = 1;
 /// The layout with a longer length.
 const VERSION_WIDE: u8 = 2;
-/// Bytes before the sidecar; in the wide layout before its length.
+/// Bytes before the intake metadata; in the wide layout before its length.
 pub const FIXED_BYTES: usize = 4;
 const LENGTH_BYTES: usize = size_of::<u32>();
 /// Bytes of a peer's name that are kept; an address with port and zone needs fewer than 80.
 pub const PEER_BYTES_MAX: usize = 256;
 /// Bytes of a log file's path that are kept; Linux allows no longer one.
 pub const PATH_BYTES_MAX: usize = 4096;
-/// Bytes that a sidecar may take without the table of resources: its length is 16 bits.
-pub const SIDECAR_BYTES_MAX: usize = u16::MAX as usize;
-/// Bytes that any sidecar may take.
-const SIDECAR_WIDE_BYTES_MAX: usize = SIDECAR_BYTES_MAX + 3 * TABLE_BYTES_MAX;
-/// Levels of MessagePack that are followed. The sidecar needs three; a stranger's nesting must not eat the stack.
+/// Bytes that the intake metadata may take without the table of resources: its length is 16 bits.
+pub const INTAKE_META_BYTES_MAX: usize = u16::MAX as usize;
+/// Bytes that any intake metadata may take.
+const INTAKE_META_WIDE_BYTES_MAX: usize = INTAKE_META_BYTES_MAX + 3 * TABLE_BYTES_MAX;
+/// Levels of MessagePack that are followed. The intake metadata needs three; a stranger's nesting must not eat the stack.
 const DEPTH_MAX: usize = 16;
 /// Bytes of names and values that rules may say of a piece of a log file.
 pub const LABELS_BYTES_MAX: usize = 16 << 10;
@@ -134,24 +134,24 @@ const PAIR_OVERHEAD_BYTES: usize = 11;
 ///
 /// Shape: see the module. Errors: none; a peer's name and enrichment beyond the limits above are cut off, so that a pod
 /// with absurd labels still has its logs accepted. One allocation.
-pub fn header(kind: Kind, sidecar: &Sidecar) -> Vec<u8> {
-    let peer = floor_char(&sidecar.peer, PEER_BYTES_MAX);
-    let file = sidecar.file.as_ref().map(WrittenFile::new);
+pub fn header(kind: Kind, intake_meta: &IntakeMetadata) -> Vec<u8> {
+    let peer = floor_char(&intake_meta.peer, PEER_BYTES_MAX);
+    let file = intake_meta.file.as_ref().map(WrittenFile::new);
     let file_bytes = file.as_ref().map_or(0, |f| FILE_OVERHEAD_BYTES + f.path.len() + f.labels_bytes);
-    let mut room = SIDECAR_BYTES_MAX - MAP_OVERHEAD_BYTES - peer.len() - file_bytes;
+    let mut room = INTAKE_META_BYTES_MAX - MAP_OVERHEAD_BYTES - peer.len() - file_bytes;
     let mut used = FIXED_BYTES + MAP_OVERHEAD_BYTES + peer.len() + file_bytes;
-    let fits = sidecar.enrichment.iter().take_while(|(name, value)| {
+    let fits = intake_meta.enrichment.iter().take_while(|(name, value)| {
         let bytes = PAIR_OVERHEAD_BYTES.saturating_add(name.len()).saturating_add(value.len());
         let left = room.checked_sub(bytes);
         room = left.unwrap_or(room);
         used += if left.is_some() { bytes } else { 0 };
         left.is_some()
     });
-    let enrichment = &sidecar.enrichment[..fits.count()];
-    let resources = &sidecar.resources;
-    let kept = Written { received_at: sidecar.received_at, peer, enrichment, resources, file };
+    let enrichment = &intake_meta.enrichment[..fits.count()];
+    let resources = &intake_meta.resources;
+    let kept = EncodedMetadata { received_at: intake_meta.received_at, peer, enrichment, resources, file };
     let table = if resources.is_empty() { 0 } else { resources.written_max() };
-    let wide = used + table > SIDECAR_BYTES_MAX && table > 0;
+    let wide = used + table > INTAKE_META_BYTES_MAX && table > 0;
     let fixed = FIXED_BYTES + if wide { LENGTH_BYTES } else { 0 };
 
     let mut out = Vec::with_capacity(used + table + LENGTH_BYTES);
@@ -160,7 +160,10 @@ pub fn header(kind: Kind, sidecar: &Sidecar) -> Vec<u8> {
     let written = kept.serialize(&mut rmp_serde::Serializer::new(&mut out).with_struct_map());
     debug_assert!(written.is_ok(), "writing into a Vec does not fail");
     let len = out.len() - fixed;
-    debug_assert!(len <= if wide { SIDECAR_WIDE_BYTES_MAX } else { SIDECAR_BYTES_MAX }, "the room was counted above");
+    debug_assert!(
+        len <= if wide { INTAKE_META_WIDE_BYTES_MAX } else { INTAKE_META_BYTES_MAX },
+        "the room was counted above"
+    );
     match wide {
         true => out[FIXED_BYTES..fixed].copy_from_slice(&(len as u32).to_le_bytes()),
         false => out[2..FIXED_BYTES].copy_from_slice(&(len as u16).to_le_bytes()),
@@ -168,14 +171,14 @@ pub fn header(kind: Kind, sidecar: &Sidecar) -> Vec<u8> {
     out
 }
 
-/// [`Sidecar`] as it is written: same names, nothing owned.
+/// [`IntakeMetadata`] as it is written: same names, nothing owned.
 #[derive(Serialize)]
-struct Written<'a> {
+struct EncodedMetadata<'a> {
     received_at: u64,
     peer: &'a str,
     enrichment: &'a [(String, String)],
-    #[serde(skip_serializing_if = "Table::is_empty")]
-    resources: &'a Table,
+    #[serde(skip_serializing_if = "ResourceAttributes::is_empty")]
+    resources: &'a ResourceAttributes,
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<WrittenFile<'a>>,
 }
@@ -228,9 +231,9 @@ fn floor_char(s: &str, max: usize) -> &str {
 
 /// Takes a frame's payload apart; the raw bytes are borrowed.
 ///
-/// Errors: [`Malformed`] for a kind or version this build does not know, a length beyond the end, or a sidecar that is not
+/// Errors: [`Malformed`] for a kind or version this build does not know, a length beyond the end, or the intake metadata that is not
 /// the map above. Never panics, whatever the bytes.
-pub fn open(payload: &[u8]) -> Result<(Kind, Sidecar, &[u8]), Malformed> {
+pub fn decode(payload: &[u8]) -> Result<(Kind, IntakeMetadata, &[u8]), Malformed> {
     let bad = |what, at| Malformed { part: "frame envelope", what, at };
     let Some((&[kind, version, low, high], rest)) = payload.split_first_chunk() else {
         return Err(bad("shorter than four bytes", payload.len()));
@@ -245,18 +248,19 @@ pub fn open(payload: &[u8]) -> Result<(Kind, Sidecar, &[u8]), Malformed> {
         }
         _ => return Err(bad("unknown version; written by a later version?", 1)),
     };
-    let (sidecar, raw) = rest.split_at_checked(len).ok_or(bad("the sidecar is longer than the frame", 2))?;
-    let mut reader = sidecar;
+    let (intake_meta, raw) = rest.split_at_checked(len).ok_or(bad("the sidecar is longer than the frame", 2))?;
+    let mut reader = intake_meta;
     let mut decoder = rmp_serde::Deserializer::new(&mut reader);
     decoder.set_max_depth(DEPTH_MAX);
-    let known = Sidecar::deserialize(&mut decoder).map_err(|_| bad("the sidecar is not a MessagePack map", fixed))?;
+    let known =
+        IntakeMetadata::deserialize(&mut decoder).map_err(|_| bad("the sidecar is not a MessagePack map", fixed))?;
     if !reader.is_empty() {
         return Err(bad("bytes follow the sidecar's map", fixed + len - reader.len()));
     }
     Ok((kind, known, raw))
 }
 
-/// Names under which the sidecar keeps what the body cannot say itself.
+/// Names under which the intake metadata keeps what the body cannot say itself.
 pub const QUERY: &str = "query";
 
 pub const CONTENT_TYPE: &str = "content_type";
@@ -264,13 +268,13 @@ pub const CONTENT_TYPE: &str = "content_type";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::attributes::TableWriter;
+    use crate::attributes::ResourceAttributesBuilder;
     use proptest::prelude::*;
 
-    fn sidecars() -> impl Strategy<Value = Sidecar> {
+    fn intake_metas() -> impl Strategy<Value = IntakeMetadata> {
         let enrichment = prop::collection::vec((".{0,20}", ".{0,200}"), 0..12);
         (any::<u64>(), ".{0,40}", enrichment, tables(), prop::option::of(files())).prop_map(
-            |(received_at, peer, enrichment, resources, file)| Sidecar {
+            |(received_at, peer, enrichment, resources, file)| IntakeMetadata {
                 received_at,
                 peer,
                 enrichment,
@@ -281,10 +285,10 @@ mod tests {
     }
 
     /// Some as large as hundreds of pods make them.
-    fn tables() -> impl Strategy<Value = Table> {
+    fn tables() -> impl Strategy<Value = ResourceAttributes> {
         let sets = prop::collection::vec((1..40usize).prop_map(|n| vec![7; n * n * n]), 0..4);
         (sets, prop::collection::vec(0..5u32, 0..9)).prop_map(|(sets, of)| {
-            let mut writer = TableWriter::default();
+            let mut writer = ResourceAttributesBuilder::default();
             let numbers: Vec<u32> = sets.into_iter().map(|set| writer.add(set)).collect();
             of.into_iter().for_each(|n| writer.next(numbers.get(n as usize).copied().unwrap_or_default()));
             writer.finish()
@@ -313,14 +317,14 @@ mod tests {
 
         #[test]
         fn what_is_wrapped_is_opened(
-            sidecar in sidecars(),
+            intake_meta in intake_metas(),
             raw in prop::collection::vec(any::<u8>(), 0..100),
             kind in prop::sample::select(Kind::ALL.to_vec()),
         ) {
-            let mut payload = header(kind, &sidecar);
+            let mut payload = header(kind, &intake_meta);
             prop_assert!(payload.len() <= payload.capacity());
             payload.extend_from_slice(&raw);
-            prop_assert_eq!(open(&payload), Ok((kind, sidecar, &raw[..])));
+            prop_assert_eq!(decode(&payload), Ok((kind, intake_meta, &raw[..])));
         }
 
         #[test]
@@ -333,18 +337,18 @@ mod tests {
                 bytes[..2].copy_from_slice(&[1, VERSION]);
                 bytes[2..4].copy_from_slice(&len.to_le_bytes());
             }
-            let _ = open(&bytes);
+            let _ = decode(&bytes);
         }
 
         #[test]
         fn a_damaged_header_is_refused_or_read_but_never_panics(
-            sidecar in sidecars(), at in any::<prop::sample::Index>(), bit in 0..8u32,
+            intake_meta in intake_metas(), at in any::<prop::sample::Index>(), bit in 0..8u32,
         ) {
-            let mut payload = header(Kind::OtlpLogs, &sidecar);
+            let mut payload = header(Kind::OtlpLogs, &intake_meta);
             let at = at.index(payload.len());
             payload[at] ^= 1 << bit;
-            let _ = open(&payload);
-            let _ = open(&payload[..at]);
+            let _ = decode(&payload);
+            let _ = decode(&payload[..at]);
         }
     }
 
@@ -352,23 +356,23 @@ mod tests {
     fn nesting_does_not_eat_the_stack() {
         let mut payload = vec![1, VERSION, 0xff, 0xff];
         payload.extend_from_slice(b"\x81\xa1x"); // a map with one unknown key, whose value nests without end
-        payload.resize(FIXED_BYTES + SIDECAR_BYTES_MAX, 0x91);
-        assert_eq!(open(&payload).unwrap_err().at, FIXED_BYTES);
+        payload.resize(FIXED_BYTES + INTAKE_META_BYTES_MAX, 0x91);
+        assert_eq!(decode(&payload).unwrap_err().at, FIXED_BYTES);
     }
 
     #[test]
     fn enrichment_that_does_not_fit_is_left_out_and_the_rest_is_kept() {
         let pair = |n: usize| (format!("name-{n}"), "é".repeat(1_000));
-        let sidecar = Sidecar {
+        let intake_meta = IntakeMetadata {
             received_at: u64::MAX,
             peer: "ü".repeat(400),
             enrichment: (0..100).map(pair).collect(),
-            ..Sidecar::default()
+            ..IntakeMetadata::default()
         };
-        let written = header(Kind::OtlpTraces, &sidecar);
-        let (_, read, raw) = open(&written).unwrap();
+        let written = header(Kind::OtlpTraces, &intake_meta);
+        let (_, read, raw) = decode(&written).unwrap();
         assert_eq!(read.peer, "ü".repeat(PEER_BYTES_MAX / 2));
-        assert_eq!(read.enrichment, sidecar.enrichment[..read.enrichment.len()]);
+        assert_eq!(read.enrichment, intake_meta.enrichment[..read.enrichment.len()]);
         assert_eq!(read.enrichment.len(), 32);
         assert!(raw.is_empty());
     }
@@ -378,15 +382,15 @@ mod tests {
         let mut payload = b"\x02\x01\x33\x00\x83\xabreceived_at\x07\xa4peer\xa1p\xaaenrichment\x91\x92".to_vec();
         payload.extend_from_slice(b"\xa9host.name\xa1hraw");
         payload[2] = (payload.len() - FIXED_BYTES - 3) as u8;
-        let sidecar = Sidecar {
+        let intake_meta = IntakeMetadata {
             received_at: 7,
             peer: "p".into(),
             enrichment: vec![("host.name".into(), "h".into())],
-            ..Sidecar::default()
+            ..IntakeMetadata::default()
         };
-        assert_eq!(open(&payload), Ok((Kind::OtlpTraces, sidecar.clone(), &b"raw"[..])));
+        assert_eq!(decode(&payload), Ok((Kind::OtlpTraces, intake_meta.clone(), &b"raw"[..])));
         assert_eq!(
-            header(Kind::OtlpTraces, &sidecar),
+            header(Kind::OtlpTraces, &intake_meta),
             payload[..payload.len() - 3],
             "without names of pods it is written so still"
         );
@@ -397,15 +401,15 @@ mod tests {
         let mut payload = vec![Kind::Pprof as u8, VERSION, 0, 0];
         payload.extend_from_slice(b"\x82\xa4next\x93\x01\x02\x03\xabreceived_at\x07raw");
         payload[2] = (payload.len() - FIXED_BYTES - 3) as u8;
-        let (kind, sidecar, raw) = open(&payload).unwrap();
-        assert_eq!((kind, sidecar.received_at, raw), (Kind::Pprof, 7, &b"raw"[..]));
+        let (kind, intake_meta, raw) = decode(&payload).unwrap();
+        assert_eq!((kind, intake_meta.received_at, raw), (Kind::Pprof, 7, &b"raw"[..]));
     }
 
     #[test]
     fn a_later_kind_or_version_is_named() {
-        assert!(open(&[9, 1, 0, 0]).unwrap_err().to_string().contains("kind"));
-        assert!(open(&[1, 3, 0, 0]).unwrap_err().to_string().contains("version"));
-        assert!(open(&[1, 2, 0, 0]).unwrap_err().to_string().contains("length"));
-        assert!(open(&[1, 1]).unwrap_err().to_string().contains("four bytes"));
+        assert!(decode(&[9, 1, 0, 0]).unwrap_err().to_string().contains("kind"));
+        assert!(decode(&[1, 3, 0, 0]).unwrap_err().to_string().contains("version"));
+        assert!(decode(&[1, 2, 0, 0]).unwrap_err().to_string().contains("length"));
+        assert!(decode(&[1, 1]).unwrap_err().to_string().contains("four bytes"));
     }
 }

@@ -32,7 +32,7 @@ fn base64(bytes: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::otlp::{self, Repair, Request};
+    use crate::otlp::{self, Repair, RequestKind};
     use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
@@ -44,15 +44,15 @@ mod tests {
     const HEX: &[u8] = b"0af7651916cd43dd8448eb211c80319c";
 
     #[derive(Debug, PartialEq)]
-    struct Mended {
+    struct Repaired {
         body: Vec<u8>,
         left_out: u32,
     }
 
-    fn mended(kind: Request, request: &[u8]) -> Option<Mended> {
+    fn repaired(kind: RequestKind, request: &[u8]) -> Option<Repaired> {
         let mut repair = Repair::default();
         let body = otlp::repaired(kind, request, 1 << 20, &mut repair)?;
-        Some(Mended { body, left_out: repair.without_id })
+        Some(Repaired { body, left_out: repair.without_id })
     }
 
     #[test]
@@ -93,17 +93,17 @@ mod tests {
             span(&ID, &[]),
         ];
         let clean = traces(vec![good.clone()]);
-        assert!(!otlp::check(Request::Traces, &clean).expect("a request").odd_ids);
+        assert!(!otlp::check(RequestKind::Traces, &clean).expect("a request").odd_ids);
         for span in &odd {
             assert!(
-                otlp::check(Request::Traces, &traces(vec![good.clone(), span.clone()])).expect("a request").odd_ids,
+                otlp::check(RequestKind::Traces, &traces(vec![good.clone(), span.clone()])).expect("a request").odd_ids,
                 "{span:?}"
             );
         }
         let all = traces([&[good.clone()][..], &odd].concat());
-        let mended = mended(Request::Traces, &all).expect("a request");
+        let repaired = repaired(RequestKind::Traces, &all).expect("a request");
         let eight = span(&[&[0; 8], &ID[..8]].concat(), own);
-        assert_eq!((mended.left_out, mended.body), (5, traces(vec![good, eight])));
+        assert_eq!((repaired.left_out, repaired.body), (5, traces(vec![good, eight])));
     }
 
     #[test]
@@ -114,10 +114,10 @@ mod tests {
             ExportLogsServiceRequest { resource_logs: vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }] }
                 .encode_to_vec()
         };
-        assert!(!otlp::check(Request::Logs, &logs(&[])).expect("a request").odd_ids);
+        assert!(!otlp::check(RequestKind::Logs, &logs(&[])).expect("a request").odd_ids);
         for (given, expected) in [(&[7; 20][..], &[][..]), (HEX, &ID)] {
-            assert!(otlp::check(Request::Logs, &logs(given)).expect("a request").odd_ids);
-            assert_eq!(mended(Request::Logs, &logs(given)), Some(Mended { body: logs(expected), left_out: 0 }));
+            assert!(otlp::check(RequestKind::Logs, &logs(given)).expect("a request").odd_ids);
+            assert_eq!(repaired(RequestKind::Logs, &logs(given)), Some(Repaired { body: logs(expected), left_out: 0 }));
         }
     }
 }

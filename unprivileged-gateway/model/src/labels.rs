@@ -1,6 +1,6 @@
 //! A label set: sorted names with their values, in one piece of memory.
 //!
-//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on an [`Editor`]. Names are unique, no value is empty (an
+//! [`Labels`] is immutable: one text and one list of ends. Relabelling works on an [`LabelsBuilder`]. Names are unique, no value is empty (an
 //! empty label is no label), order is by name, byte by byte, as receivers of remote write demand. Lookup is linear.
 
 mod text;
@@ -13,7 +13,7 @@ use xxhash_rust::xxh64::Xxh64;
 /// The label that holds a series' name.
 pub const NAME: &str = "__name__";
 
-/// A sorted label set. Cheap to hold, dear to change: see [`Editor`].
+/// A sorted label set. Cheap to hold, dear to change: see [`LabelsBuilder`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Labels {
     text: Box<str>,
@@ -24,7 +24,7 @@ pub struct Labels {
 impl Labels {
     /// Sorts; of a name given twice the last value counts; empty values are left out.
     pub fn new<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Labels {
-        let mut editor = Editor::default();
+        let mut editor = LabelsBuilder::default();
         pairs.into_iter().for_each(|(name, value)| editor.set(name, value));
         editor.finish()
     }
@@ -53,7 +53,7 @@ impl Labels {
         self.ends.is_empty()
     }
 
-    /// xxHash64 over name, 0xFF, value, 0xFF of each label that `counts` (alloy-parity 8.2): the same on every node and in every version.
+    /// xxHash64 over name, 0xFF, value, 0xFF of each label that `counts`: the same on every node and in every version.
     pub fn hash_of(&self, counts: impl Fn(&str) -> bool) -> u64 {
         let mut hash = Xxh64::new(0);
         for (name, value) in self.iter().filter(|(name, _)| counts(name)) {
@@ -66,15 +66,15 @@ impl Labels {
     }
 
     /// The open ring with the same keys.
-    pub fn edit(&self) -> Editor {
+    pub fn edit(&self) -> LabelsBuilder {
         let mut from = 0;
         let mut stretch = |to: u32| {
-            let stretch = Stretch { from, to: to as usize };
+            let stretch = TextRange { from, to: to as usize };
             from = stretch.to;
             stretch
         };
         let pair = |ends: &[u32]| Pair { name: stretch(ends[0]), value: stretch(ends[1]) };
-        Editor { text: self.text.to_string(), pairs: self.ends.chunks_exact(2).map(pair).collect(), garbage: 0 }
+        LabelsBuilder { text: self.text.to_string(), pairs: self.ends.chunks_exact(2).map(pair).collect(), garbage: 0 }
     }
 }
 
@@ -83,29 +83,29 @@ const GARBAGE_BYTES_MAX: usize = 4096;
 
 /// A label set that is being changed: sorted, unique names, no empty values.
 ///
-/// All texts lie in one string, new ones at its end, so that a change costs no allocation of its own. [`Editor::clear`] keeps the memory.
+/// All texts lie in one string, new ones at its end, so that a change costs no allocation of its own. [`LabelsBuilder::clear`] keeps the memory.
 #[derive(Clone, Default)]
-pub struct Editor {
+pub struct LabelsBuilder {
     text: String,
     pairs: Vec<Pair>,
     /// Bytes of `text` that no pair points at.
     garbage: usize,
 }
 
-/// A name and a value as stretches of [`Editor::text`].
+/// A name and a value as stretches of [`LabelsBuilder::text`].
 #[derive(Clone, Copy)]
 struct Pair {
-    name: Stretch,
-    value: Stretch,
+    name: TextRange,
+    value: TextRange,
 }
 
 #[derive(Clone, Copy)]
-struct Stretch {
+struct TextRange {
     from: usize,
     to: usize,
 }
 
-impl Stretch {
+impl TextRange {
     fn of(self, text: &str) -> &str {
         text.get(self.from..self.to).unwrap_or_default()
     }
@@ -115,7 +115,7 @@ impl Stretch {
     }
 }
 
-impl Editor {
+impl LabelsBuilder {
     /// The value; empty if there is no such label.
     pub fn get(&self, name: &str) -> &str {
         self.place(name).map_or("", |at| self.pairs[at].value.of(&self.text))
@@ -198,10 +198,10 @@ impl Editor {
         self.pairs.binary_search_by(|pair| pair.name.of(&self.text).cmp(name))
     }
 
-    fn push(&mut self, text: &str) -> Stretch {
+    fn push(&mut self, text: &str) -> TextRange {
         let from = self.text.len();
         self.text.push_str(text);
-        Stretch { from, to: self.text.len() }
+        TextRange { from, to: self.text.len() }
     }
 
     fn sweep(&mut self) {
@@ -214,15 +214,15 @@ impl Editor {
     }
 }
 
-impl PartialEq for Editor {
-    fn eq(&self, other: &Editor) -> bool {
+impl PartialEq for LabelsBuilder {
+    fn eq(&self, other: &LabelsBuilder) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Editor {}
+impl Eq for LabelsBuilder {}
 
-impl fmt::Debug for Editor {
+impl fmt::Debug for LabelsBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }

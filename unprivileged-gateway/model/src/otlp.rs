@@ -14,11 +14,11 @@ mod repair;
 pub use repair::{Repair, repaired};
 
 use crate::Malformed;
-use crate::wire::{self, FIXED32, FIXED64, Fault, LEN, NESTING_MAX, VARINT};
+use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError};
 
 /// Which request the bytes are said to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Request {
+pub enum RequestKind {
     Logs,
     Traces,
     Metrics,
@@ -36,21 +36,21 @@ pub struct Counts {
 ///
 /// Errors: [`Malformed`] where prost would refuse too; the sender should be told that the request is invalid and must not
 /// be sent again. Never panics. Source: opentelemetry-proto 1.x, prost 0.14 `encoding.rs`.
-pub fn check(kind: Request, bytes: &[u8]) -> Result<Counts, Malformed> {
+pub fn check(kind: RequestKind, bytes: &[u8]) -> Result<Counts, Malformed> {
     check_message(kind.shape(), bytes, NESTING_MAX)
 }
 
-impl Request {
-    fn shape(self) -> &'static Shape {
+impl RequestKind {
+    fn shape(self) -> &'static MessageSchema {
         match self {
-            Request::Logs => &LOGS_REQUEST,
-            Request::Traces => &TRACES_REQUEST,
-            Request::Metrics => &METRICS_REQUEST,
+            RequestKind::Logs => &LOGS_REQUEST,
+            RequestKind::Traces => &TRACES_REQUEST,
+            RequestKind::Metrics => &METRICS_REQUEST,
         }
     }
 }
 
-fn check_message(shape: &'static Shape, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
+fn check_message(shape: &'static MessageSchema, bytes: &[u8], levels: u32) -> Result<Counts, Malformed> {
     let mut walk = Walk { stopped: None, odd_ids: false, ids: 0 };
     match walk.message(bytes, shape, levels) {
         Ok(items) => Ok(Counts { items, odd_ids: walk.odd_ids }),
@@ -71,7 +71,7 @@ struct Walk {
 
 impl Walk {
     /// Walks one message. `levels` is prost's `recurse_count`: messages and unknown fields need one, known scalars none.
-    fn message(&mut self, mut b: &[u8], shape: &'static Shape, levels: u32) -> Result<u32, Fault> {
+    fn message(&mut self, mut b: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<u32, WireError> {
         let mut items = u32::from(shape.item);
         let mut chosen = 0;
         if shape.ids > 0 {
@@ -96,19 +96,19 @@ impl Walk {
     }
 
     #[inline(always)]
-    fn field(&mut self, b: &mut &[u8], shape: &'static Shape, levels: u32) -> Result<(u32, u32), Fault> {
+    fn field(&mut self, b: &mut &[u8], shape: &'static MessageSchema, levels: u32) -> Result<(u32, u32), WireError> {
         let (number, wire) = wire::key(b)?;
         let mut items = 0;
         match (shape.fields.get(number as usize).unwrap_or(&Type::Unknown), wire) {
             (Type::Message(inner), LEN) => {
                 if levels == 0 {
-                    return Err(Fault::Depth);
+                    return Err(WireError::Depth);
                 }
                 let start = *b;
                 let content = wire::bytes(b)?;
                 items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
             }
-            (Type::Text, LEN) => drop(str::from_utf8(wire::bytes(b)?).map_err(|_| Fault::Text)?),
+            (Type::Text, LEN) => drop(str::from_utf8(wire::bytes(b)?).map_err(|_| WireError::Text)?),
             (Type::Bytes, LEN) => drop(wire::bytes(b)?),
             (Type::Id(length), LEN) => {
                 let id = wire::bytes(b)?;
@@ -128,11 +128,11 @@ impl Walk {
             }
             (Type::Fixed64s, LEN) => {
                 if !wire::bytes(b)?.len().is_multiple_of(8) {
-                    return Err(Fault::Short);
+                    return Err(WireError::Short);
                 }
             }
             (Type::Unknown, _) => wire::skip(b, number, wire, levels)?,
-            _ => return Err(Fault::Type),
+            _ => return Err(WireError::Type),
         }
         Ok((number, items))
     }
@@ -152,14 +152,14 @@ enum Type {
     /// Repeated numbers, packed or one by one.
     Varints,
     Fixed64s,
-    Message(&'static Shape),
+    Message(&'static MessageSchema),
 }
 
 /// The highest field number of any OTLP message below (`Span.flags`).
 const NUMBER_MAX: usize = 16;
 
 /// One message: its fields by number, and whether it is what [`Counts`] counts.
-struct Shape {
+struct MessageSchema {
     name: &'static str,
     fields: [Type; NUMBER_MAX + 1],
     item: bool,
@@ -173,43 +173,43 @@ struct Shape {
     ids: u32,
 }
 
-impl Shape {
+impl MessageSchema {
     fn knows(&self, number: u32) -> bool {
         !matches!(self.fields.get(number as usize), None | Some(Type::Unknown))
     }
 }
 
-const fn shape(name: &'static str, fields: &[(usize, Type)]) -> Shape {
+const fn shape(name: &'static str, fields: &[(usize, Type)]) -> MessageSchema {
     let mut by_number = [Type::Unknown; NUMBER_MAX + 1];
     let mut i = 0;
     while i < fields.len() {
         by_number[fields[i].0] = fields[i].1;
         i += 1;
     }
-    Shape { name, fields: by_number, item: false, oneof: false, singular: 0, choice: false, ids: 0 }
+    MessageSchema { name, fields: by_number, item: false, oneof: false, singular: 0, choice: false, ids: 0 }
 }
 
-const fn item(mut shape: Shape) -> Shape {
+const fn item(mut shape: MessageSchema) -> MessageSchema {
     shape.item = true;
     shape
 }
 
-const fn oneof(mut shape: Shape) -> Shape {
+const fn oneof(mut shape: MessageSchema) -> MessageSchema {
     shape.oneof = true;
     shape
 }
 
-const fn singular(mut shape: Shape, number: u32) -> Shape {
+const fn singular(mut shape: MessageSchema, number: u32) -> MessageSchema {
     shape.singular |= 1 << number;
     shape
 }
 
-const fn identified(mut shape: Shape, ids: u32) -> Shape {
+const fn identified(mut shape: MessageSchema, ids: u32) -> MessageSchema {
     shape.ids = ids;
     shape
 }
 
-const fn choice(mut shape: Shape) -> Shape {
+const fn choice(mut shape: MessageSchema) -> MessageSchema {
     shape.choice = true;
     shape
 }
@@ -217,7 +217,7 @@ const fn choice(mut shape: Shape) -> Shape {
 use Type::{Bytes, Fixed32 as F32, Fixed64 as F64, Fixed64s as F64s, Id, Message as M, Text, Varint, Varints};
 
 // opentelemetry.proto.common.v1 and resource.v1
-static ANY_VALUE: Shape = choice(singular(
+static ANY_VALUE: MessageSchema = choice(singular(
     singular(
         shape(
             "AnyValue",
@@ -236,18 +236,18 @@ static ANY_VALUE: Shape = choice(singular(
     ),
     6,
 ));
-static ARRAY_VALUE: Shape = shape("ArrayValue", &[(1, M(&ANY_VALUE))]);
-static KEY_VALUE_LIST: Shape = shape("KeyValueList", &[(1, M(&KEY_VALUE))]);
-static KEY_VALUE: Shape = singular(shape("KeyValue", &[(1, Text), (2, M(&ANY_VALUE)), (3, Varint)]), 2);
-static SCOPE: Shape = shape("InstrumentationScope", &[(1, Text), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
-static ENTITY_REF: Shape = shape("EntityRef", &[(1, Text), (2, Text), (3, Text), (4, Text)]);
-static RESOURCE: Shape = shape("Resource", &[(1, M(&KEY_VALUE)), (2, Varint), (3, M(&ENTITY_REF))]);
+static ARRAY_VALUE: MessageSchema = shape("ArrayValue", &[(1, M(&ANY_VALUE))]);
+static KEY_VALUE_LIST: MessageSchema = shape("KeyValueList", &[(1, M(&KEY_VALUE))]);
+static KEY_VALUE: MessageSchema = singular(shape("KeyValue", &[(1, Text), (2, M(&ANY_VALUE)), (3, Varint)]), 2);
+static SCOPE: MessageSchema = shape("InstrumentationScope", &[(1, Text), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
+static ENTITY_REF: MessageSchema = shape("EntityRef", &[(1, Text), (2, Text), (3, Text), (4, Text)]);
+static RESOURCE: MessageSchema = shape("Resource", &[(1, M(&KEY_VALUE)), (2, Varint), (3, M(&ENTITY_REF))]);
 
 // opentelemetry.proto.logs.v1
-static LOGS_REQUEST: Shape = shape("ExportLogsServiceRequest", &[(1, M(&RESOURCE_LOGS))]);
-static RESOURCE_LOGS: Shape = shape("ResourceLogs", &[(1, M(&RESOURCE)), (2, M(&SCOPE_LOGS)), (3, Text)]);
-static SCOPE_LOGS: Shape = shape("ScopeLogs", &[(1, M(&SCOPE)), (2, M(&LOG_RECORD)), (3, Text)]);
-static LOG_RECORD: Shape = item(singular(
+static LOGS_REQUEST: MessageSchema = shape("ExportLogsServiceRequest", &[(1, M(&RESOURCE_LOGS))]);
+static RESOURCE_LOGS: MessageSchema = shape("ResourceLogs", &[(1, M(&RESOURCE)), (2, M(&SCOPE_LOGS)), (3, Text)]);
+static SCOPE_LOGS: MessageSchema = shape("ScopeLogs", &[(1, M(&SCOPE)), (2, M(&LOG_RECORD)), (3, Text)]);
+static LOG_RECORD: MessageSchema = item(singular(
     shape(
         "LogRecord",
         &[
@@ -268,10 +268,10 @@ static LOG_RECORD: Shape = item(singular(
 ));
 
 // opentelemetry.proto.trace.v1
-static TRACES_REQUEST: Shape = shape("ExportTraceServiceRequest", &[(1, M(&RESOURCE_SPANS))]);
-static RESOURCE_SPANS: Shape = shape("ResourceSpans", &[(1, M(&RESOURCE)), (2, M(&SCOPE_SPANS)), (3, Text)]);
-static SCOPE_SPANS: Shape = shape("ScopeSpans", &[(1, M(&SCOPE)), (2, M(&SPAN)), (3, Text)]);
-static SPAN: Shape = identified(
+static TRACES_REQUEST: MessageSchema = shape("ExportTraceServiceRequest", &[(1, M(&RESOURCE_SPANS))]);
+static RESOURCE_SPANS: MessageSchema = shape("ResourceSpans", &[(1, M(&RESOURCE)), (2, M(&SCOPE_SPANS)), (3, Text)]);
+static SCOPE_SPANS: MessageSchema = shape("ScopeSpans", &[(1, M(&SCOPE)), (2, M(&SPAN)), (3, Text)]);
+static SPAN: MessageSchema = identified(
     item(shape(
         "Span",
         &[
@@ -295,16 +295,17 @@ static SPAN: Shape = identified(
     )),
     1 << 1 | 1 << 2,
 );
-static EVENT: Shape = shape("Span.Event", &[(1, F64), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
-static LINK: Shape =
+static EVENT: MessageSchema = shape("Span.Event", &[(1, F64), (2, Text), (3, M(&KEY_VALUE)), (4, Varint)]);
+static LINK: MessageSchema =
     shape("Span.Link", &[(1, Id(16)), (2, Id(8)), (3, Text), (4, M(&KEY_VALUE)), (5, Varint), (6, F32)]);
-static STATUS: Shape = shape("Status", &[(2, Text), (3, Varint)]);
+static STATUS: MessageSchema = shape("Status", &[(2, Text), (3, Varint)]);
 
 // opentelemetry.proto.metrics.v1
-static METRICS_REQUEST: Shape = shape("ExportMetricsServiceRequest", &[(1, M(&RESOURCE_METRICS))]);
-static RESOURCE_METRICS: Shape = shape("ResourceMetrics", &[(1, M(&RESOURCE)), (2, M(&SCOPE_METRICS)), (3, Text)]);
-static SCOPE_METRICS: Shape = shape("ScopeMetrics", &[(1, M(&SCOPE)), (2, M(&METRIC)), (3, Text)]);
-static METRIC: Shape = oneof(shape(
+static METRICS_REQUEST: MessageSchema = shape("ExportMetricsServiceRequest", &[(1, M(&RESOURCE_METRICS))]);
+static RESOURCE_METRICS: MessageSchema =
+    shape("ResourceMetrics", &[(1, M(&RESOURCE)), (2, M(&SCOPE_METRICS)), (3, Text)]);
+static SCOPE_METRICS: MessageSchema = shape("ScopeMetrics", &[(1, M(&SCOPE)), (2, M(&METRIC)), (3, Text)]);
+static METRIC: MessageSchema = oneof(shape(
     "Metric",
     &[
         (1, Text),
@@ -318,16 +319,16 @@ static METRIC: Shape = oneof(shape(
         (12, M(&KEY_VALUE)),
     ],
 ));
-static GAUGE: Shape = shape("Gauge", &[(1, M(&NUMBER_POINT))]);
-static SUM: Shape = shape("Sum", &[(1, M(&NUMBER_POINT)), (2, Varint), (3, Varint)]);
-static HISTOGRAM: Shape = shape("Histogram", &[(1, M(&HISTOGRAM_POINT)), (2, Varint)]);
-static EXPONENTIAL_HISTOGRAM: Shape = shape("ExponentialHistogram", &[(1, M(&EXPONENTIAL_POINT)), (2, Varint)]);
-static SUMMARY: Shape = shape("Summary", &[(1, M(&SUMMARY_POINT))]);
-static NUMBER_POINT: Shape = item(shape(
+static GAUGE: MessageSchema = shape("Gauge", &[(1, M(&NUMBER_POINT))]);
+static SUM: MessageSchema = shape("Sum", &[(1, M(&NUMBER_POINT)), (2, Varint), (3, Varint)]);
+static HISTOGRAM: MessageSchema = shape("Histogram", &[(1, M(&HISTOGRAM_POINT)), (2, Varint)]);
+static EXPONENTIAL_HISTOGRAM: MessageSchema = shape("ExponentialHistogram", &[(1, M(&EXPONENTIAL_POINT)), (2, Varint)]);
+static SUMMARY: MessageSchema = shape("Summary", &[(1, M(&SUMMARY_POINT))]);
+static NUMBER_POINT: MessageSchema = item(shape(
     "NumberDataPoint",
     &[(2, F64), (3, F64), (4, F64), (5, M(&EXEMPLAR)), (6, F64), (7, M(&KEY_VALUE)), (8, Varint)],
 ));
-static HISTOGRAM_POINT: Shape = item(shape(
+static HISTOGRAM_POINT: MessageSchema = item(shape(
     "HistogramDataPoint",
     &[
         (2, F64),
@@ -343,7 +344,7 @@ static HISTOGRAM_POINT: Shape = item(shape(
         (12, F64),
     ],
 ));
-static EXPONENTIAL_POINT: Shape = item(shape(
+static EXPONENTIAL_POINT: MessageSchema = item(shape(
     "ExponentialHistogramDataPoint",
     &[
         (1, M(&KEY_VALUE)),
@@ -362,45 +363,45 @@ static EXPONENTIAL_POINT: Shape = item(shape(
         (14, F64),
     ],
 ));
-static BUCKETS: Shape = shape("Buckets", &[(1, Varint), (2, Varints)]);
-static SUMMARY_POINT: Shape = item(shape(
+static BUCKETS: MessageSchema = shape("Buckets", &[(1, Varint), (2, Varints)]);
+static SUMMARY_POINT: MessageSchema = item(shape(
     "SummaryDataPoint",
     &[(2, F64), (3, F64), (4, F64), (5, F64), (6, M(&QUANTILE)), (7, M(&KEY_VALUE)), (8, Varint)],
 ));
-static QUANTILE: Shape = shape("ValueAtQuantile", &[(1, F64), (2, F64)]);
-static EXEMPLAR: Shape =
+static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)]);
+static EXEMPLAR: MessageSchema =
     shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
 /// A log record in which every singular field is there once, merged as protobuf says. Slow; for what no encoder writes.
-pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &LOG_RECORD, NESTING_MAX)
 }
 
 /// The same for a resource.
-pub(crate) fn merged_resource(bytes: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn merged_resource(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &RESOURCE, NESTING_MAX)
 }
 
 /// The same for an instrumentation scope.
-pub(crate) fn merged_scope(bytes: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn merged_scope(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &SCOPE, NESTING_MAX)
 }
 
 /// The same for an attribute.
-pub(crate) fn merged_attribute(bytes: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn merged_attribute(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &KEY_VALUE, NESTING_MAX)
 }
 
 /// The same for an `AnyValue`.
-pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &ANY_VALUE, NESTING_MAX)
 }
 
 /// Copies a message and merges what appears twice: encodings of one message laid end to end are that message merged.
 ///
 /// Of a oneof only what came last stays, together with the run of the same variant before it.
-fn merged(bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<Vec<u8>, Fault> {
-    let levels = levels.checked_sub(1).ok_or(Fault::Depth)?;
+fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Vec<u8>, WireError> {
+    let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
     let mut fields = Vec::new();
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -430,7 +431,7 @@ fn merged(bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<Vec<u8>, F
             continue;
         };
         if wire != LEN {
-            return Err(Fault::Type);
+            return Err(WireError::Type);
         }
         let content = match shape.singular >> number & 1 {
             0 => merged(content, inner, levels)?,

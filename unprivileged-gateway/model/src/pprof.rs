@@ -1,7 +1,7 @@
 //! Profiles in pprof's own form: written from folded stacks, read back for the local view.
 //!
-//! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build`] interns names, functions,
-//! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read`] borrows from its input.
+//! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build()`] interns names, functions,
+//! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read()`] borrows from its input.
 //!
 //! What the form has no field for stands where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the
 //! process and how its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`).
@@ -15,11 +15,11 @@ mod external;
 mod read;
 
 use crate::Malformed;
-use crate::wire::{Fault, Value, varint};
+use crate::wire::{Value, WireError, varint};
 
-pub use build::{Limits, Location, Mapping, Piece, Shape, Stack, Tables, build};
-pub use cumulative::Before;
-pub use external::Foreign;
+pub use build::{EncodedProfile, Limits, Location, Mapping, ProfileHeader, Stack, Tables, build};
+pub use cumulative::PreviousProfile;
+pub use external::ExternalProfile;
 pub use read::{Frame, PROFILE_BYTES_MAX, Profile, Sample, read};
 
 /// What a frame is.
@@ -57,7 +57,7 @@ fn bad(what: &'static str) -> Malformed {
     Malformed { part: "pprof", what, at: 0 }
 }
 
-fn fault(fault: Fault) -> Malformed {
+fn fault(fault: WireError) -> Malformed {
     bad(fault.text())
 }
 
@@ -70,7 +70,7 @@ fn repeated(value: Value<'_>, to: &mut Vec<u64>) -> Result<(), Malformed> {
                 to.push(varint(&mut b).map_err(fault)?);
             }
         }
-        _ => return Err(fault(Fault::Type)),
+        _ => return Err(fault(WireError::Type)),
     }
     Ok(())
 }

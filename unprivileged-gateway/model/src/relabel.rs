@@ -1,8 +1,7 @@
 //! Relabelling as Prometheus does it: a list of rules, each of which may change a label set or drop it.
 //!
-//! A sorting line with stamps and trapdoors: the set travels along, each station reads some labels, joined by its separator, and stamps
-//! another label or opens the door below. [`Rules::new`] checks and compiles the stations once, [`Rules::apply`] sends one set through.
-//! A station whose labels are all absent knows beforehand what it would do and does not look.
+//! [`Rules::new`] checks and compiles the rules once; [`Rules::apply`] runs them on one label set. The result of a rule whose source
+//! labels are all absent is precomputed.
 //!
 //! Results are Prometheus 3's; `tests/relabel.yaml` holds what a real one answered. Where ours differ, and why:
 //!
@@ -21,7 +20,7 @@ mod template;
 
 pub use pattern::{Budget, Pattern, Search};
 
-use crate::labels::Editor;
+use crate::labels::LabelsBuilder;
 use template::Template;
 
 /// Largest set that a rule may leave behind: names and values in bytes, and their number.
@@ -110,7 +109,7 @@ impl Default for Rule {
 /// A rule that cannot be used, and what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rule {}: {why}", at + 1)]
-pub struct BadRule {
+pub struct RuleError {
     /// Counts from 0; people read it from 1.
     pub at: usize,
     pub why: String,
@@ -118,10 +117,10 @@ pub struct BadRule {
 
 /// Compiled rules. Cheap to use, dear to make: keep them.
 #[derive(Clone, Debug, Default)]
-pub struct Rules(Vec<Station>);
+pub struct Rules(Vec<CompiledRule>);
 
 #[derive(Clone, Debug)]
-struct Station {
+struct CompiledRule {
     action: Action,
     source_labels: Vec<String>,
     separator: String,
@@ -145,9 +144,9 @@ struct Scratch {
 
 impl Rules {
     /// The first rule that cannot be used is the error.
-    pub fn new(rules: &[Rule]) -> Result<Rules, BadRule> {
+    pub fn new(rules: &[Rule]) -> Result<Rules, RuleError> {
         let mut budget = Budget::default();
-        let compile = |(at, rule)| Station::new(rule, &mut budget).map_err(|why| BadRule { at, why });
+        let compile = |(at, rule)| CompiledRule::new(rule, &mut budget).map_err(|why| RuleError { at, why });
         rules.iter().enumerate().map(compile).collect::<Result<_, _>>().map(Rules)
     }
 
@@ -160,26 +159,26 @@ impl Rules {
     }
 
     /// Sends one set through. False: it is dropped, and what is left of it means nothing.
-    pub fn apply(&self, labels: &mut Editor) -> bool {
+    pub fn apply(&self, labels: &mut LabelsBuilder) -> bool {
         let mut scratch = Scratch::default();
         self.0.iter().all(|station| station.apply(labels, &mut scratch))
     }
 
     /// Sends one set through a single rule; true if there is no such rule.
-    pub fn step(&self, at: usize, labels: &mut Editor) -> bool {
+    pub fn apply_one(&self, at: usize, labels: &mut LabelsBuilder) -> bool {
         self.0.get(at).is_none_or(|station| station.apply(labels, &mut Scratch::default()))
     }
 }
 
-impl Station {
-    fn new(rule: &Rule, budget: &mut Budget) -> Result<Station, String> {
+impl CompiledRule {
+    fn new(rule: &Rule, budget: &mut Budget) -> Result<CompiledRule, String> {
         check::check(rule)?;
         let excerpt = || rule.regex.chars().take(60).collect::<String>();
         let pattern = Pattern::new(&rule.regex, budget).map_err(|why| format!("the regex `{}` {why}", excerpt()))?;
         let absent = rule.separator.repeat(rule.source_labels.len().saturating_sub(1));
         let (target, replacement) =
             (Template::new(&rule.target_label, &pattern), Template::new(&rule.replacement, &pattern));
-        Ok(Station {
+        Ok(CompiledRule {
             action: rule.action,
             source_labels: rule.source_labels.clone(),
             separator: rule.separator.clone(),
@@ -193,7 +192,7 @@ impl Station {
     }
 
     /// False: the set is dropped.
-    fn apply(&self, labels: &mut Editor, scratch: &mut Scratch) -> bool {
+    fn apply(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
         match self.action {
             Action::LabelDrop => labels.retain(|name| !self.pattern.is_match(name)),
             Action::LabelKeep => labels.retain(|name| self.pattern.is_match(name)),
@@ -204,7 +203,7 @@ impl Station {
     }
 
     /// The actions that read values.
-    fn judge(&self, labels: &mut Editor, scratch: &mut Scratch) -> bool {
+    fn judge(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
         let Scratch { joined, name, value } = scratch;
         let (text, absent) = match self.source_labels.as_slice() {
             [] => ("", true),
@@ -257,7 +256,7 @@ impl Station {
         true
     }
 
-    fn map(&self, labels: &mut Editor) {
+    fn map(&self, labels: &mut LabelsBuilder) {
         let (mut copies, mut bytes) = (Vec::new(), labels.bytes());
         for (name, value) in labels.iter() {
             let Some(groups) = self.pattern.groups(name, self.wants_groups) else { continue };
@@ -273,7 +272,7 @@ impl Station {
 }
 
 /// Sets a label, unless the set would become too large.
-fn write(labels: &mut Editor, name: &str, value: &str) {
+fn write(labels: &mut LabelsBuilder, name: &str, value: &str) {
     if labels.bytes() + name.len() + value.len() <= SET_BYTES_MAX && labels.len() < LABELS_MAX || value.is_empty() {
         labels.set(name, value);
     }

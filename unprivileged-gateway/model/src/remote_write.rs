@@ -16,10 +16,10 @@ mod families;
 mod v2;
 
 use crate::Malformed;
-use crate::labels::Editor;
+use crate::labels::LabelsBuilder;
 use crate::relabel::Rules;
 use crate::snappy::Snappy;
-use crate::wire::{self, Fault, Fields, Value};
+use crate::wire::{self, Fields, Value, WireError};
 use std::collections::{BTreeMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -60,7 +60,7 @@ pub struct Options {
 
 /// What is in a part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct ItemCounts {
     pub samples: u32,
     pub histograms: u32,
     pub exemplars: u32,
@@ -68,15 +68,15 @@ pub struct Tally {
     pub families: u32,
 }
 
-impl Tally {
+impl ItemCounts {
     /// What the log counts: samples and histograms.
     pub fn items(self) -> u32 {
         self.samples + self.histograms
     }
 }
 
-impl std::ops::AddAssign for Tally {
-    fn add_assign(&mut self, other: Tally) {
+impl std::ops::AddAssign for ItemCounts {
+    fn add_assign(&mut self, other: ItemCounts) {
         self.samples += other.samples;
         self.histograms += other.histograms;
         self.exemplars += other.exemplars;
@@ -90,7 +90,7 @@ pub struct Part {
     /// Snappy elements, without the length that a message begins with.
     packed: Vec<u8>,
     raw_bytes: usize,
-    pub tally: Tally,
+    pub tally: ItemCounts,
     /// A hash of each series, where the record was cut so that none stands twice in a part.
     pub series: Vec<u64>,
     /// Why a receiver may refuse its series; such a part belongs into a request of its own.
@@ -128,7 +128,7 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
 
 /// How one record is to be cut.
 #[derive(Clone, Copy, Default)]
-pub struct Cut<'a> {
+pub struct SplitOptions<'a> {
     /// No series stands twice in a part.
     pub once: bool,
     /// Whether a series belongs into a part apart from the others, by its [`identity`] as the receiver knows it.
@@ -139,14 +139,14 @@ pub struct Cut<'a> {
 
 /// A record, cut.
 #[derive(Debug, Default)]
-pub struct Cuts {
+pub struct SplitRecord {
     /// In order; each is to be stored before the next is sent.
     pub parts: Vec<Part>,
     /// Samples and histograms left out, by rule.
     pub dropped: BTreeMap<&'static str, u32>,
 }
 
-impl Cuts {
+impl SplitRecord {
     fn leave_out(&mut self, what: Option<(&'static str, u32)>) {
         if let Some((rule, count)) = what {
             *self.dropped.entry(rule).or_default() += count;
@@ -184,7 +184,7 @@ pub struct Encoder {
     apart: Vec<u8>,
 }
 
-/// What became of a series that had to be written anew.
+/// What became of a series that had to be written again.
 enum Written {
     Yes,
     /// A rule drops it.
@@ -196,16 +196,16 @@ enum Written {
 #[derive(Default)]
 struct Open {
     raw: Vec<u8>,
-    tally: Tally,
+    tally: ItemCounts,
     series: Vec<u64>,
     known: HashSet<u64>,
 }
 
 /// What a look at a series showed.
 #[derive(Default)]
-struct Glance {
+struct SeriesSummary {
     /// Without what is left out.
-    tally: Tally,
+    tally: ItemCounts,
     /// Histograms that are left out, and why.
     unfit: Option<(&'static str, u32)>,
     /// Where its labels end.
@@ -239,8 +239,8 @@ impl Encoder {
     }
 
     /// Cuts a `prometheus.WriteRequest`. Errors: it is none; nothing of it may be sent then.
-    pub fn cut(&mut self, record: &[u8], how: Cut<'_>) -> Result<Cuts, Malformed> {
-        let mut cuts = Cuts::default();
+    pub fn split(&mut self, record: &[u8], how: SplitOptions<'_>) -> Result<SplitRecord, Malformed> {
+        let mut cuts = SplitRecord::default();
         if self.options.protocol == Protocol::Two && !how.late {
             self.symbols.begin(record);
         }
@@ -252,21 +252,21 @@ impl Encoder {
         if !self.apart.is_empty() {
             let apart = std::mem::take(&mut self.apart);
             let first = cuts.parts.len();
-            self.walk(&apart, Cut { apart: None, ..how }, &mut cuts)?;
+            self.walk(&apart, SplitOptions { apart: None, ..how }, &mut cuts)?;
             cuts.parts[first..].iter_mut().for_each(|part| part.doubt = Some(Doubt::Refused));
             self.apart = apart;
         }
         Ok(cuts)
     }
 
-    fn walk(&mut self, record: &[u8], how: Cut<'_>, cuts: &mut Cuts) -> Result<(), Malformed> {
+    fn walk(&mut self, record: &[u8], how: SplitOptions<'_>, cuts: &mut SplitRecord) -> Result<(), Malformed> {
         let mut fields = Fields(record);
         loop {
             let (before, at) = (fields.0, record.len() - fields.0.len());
             let Some(field) = fields.next() else { break };
             let whole = &before[..before.len() - fields.0.len()];
             if let Err(fault) = field.and_then(|field| self.field(field, whole, how, cuts)) {
-                self.close(&mut Cuts::default());
+                self.close(&mut SplitRecord::default());
                 return Err(Malformed { part: "remote-write request", what: fault.text(), at });
             }
         }
@@ -274,7 +274,13 @@ impl Encoder {
         Ok(())
     }
 
-    fn field(&mut self, field: (u32, Value<'_>), whole: &[u8], how: Cut<'_>, cuts: &mut Cuts) -> Result<(), Fault> {
+    fn field(
+        &mut self,
+        field: (u32, Value<'_>),
+        whole: &[u8],
+        how: SplitOptions<'_>,
+        cuts: &mut SplitRecord,
+    ) -> Result<(), WireError> {
         match field {
             (1, Value::Bytes(series)) => self.series(series, whole, how, cuts),
             (3, Value::Bytes(_)) => {
@@ -283,12 +289,18 @@ impl Encoder {
                 }
                 Ok(())
             }
-            (1 | 3, _) => Err(Fault::Type),
+            (1 | 3, _) => Err(WireError::Type),
             _ => Ok(()),
         }
     }
 
-    fn series(&mut self, series: &[u8], whole: &[u8], how: Cut<'_>, cuts: &mut Cuts) -> Result<(), Fault> {
+    fn series(
+        &mut self,
+        series: &[u8],
+        whole: &[u8],
+        how: SplitOptions<'_>,
+        cuts: &mut SplitRecord,
+    ) -> Result<(), WireError> {
         let glance = look(&self.options, series)?;
         let tally = glance.tally;
         // Exemplars alone: of a histogram that is left out, or not allowed by protocol 2.
@@ -335,7 +347,7 @@ impl Encoder {
     }
 
     /// Writes a series with the labels that this destination wants, unless it belongs `apart`.
-    fn rewrite(&mut self, series: &[u8], apart: Option<&dyn Fn(u64) -> bool>) -> Result<Written, Fault> {
+    fn rewrite(&mut self, series: &[u8], apart: Option<&dyn Fn(u64) -> bool>) -> Result<Written, WireError> {
         let Encoder { options, open, symbols, .. } = self;
         let mut labels = Vec::new();
         for field in Fields(series) {
@@ -351,7 +363,7 @@ impl Encoder {
             }
         }
         labels.sort_unstable();
-        let mut editor = Editor::default();
+        let mut editor = LabelsBuilder::default();
         if !options.relabel.is_empty() {
             labels.iter().for_each(|(name, value)| editor.set(name, value));
             if !options.relabel.apply(&mut editor) {
@@ -377,7 +389,7 @@ impl Encoder {
     }
 
     /// Ends the part that is being written, if there is anything in it.
-    fn close(&mut self, cuts: &mut Cuts) {
+    fn close(&mut self, cuts: &mut SplitRecord) {
         let Open { raw, tally, series, known } = &mut self.open;
         let symbols = self.symbols.take();
         if !raw.is_empty() {
@@ -390,12 +402,12 @@ impl Encoder {
         }
         raw.clear();
         known.clear();
-        *tally = Tally::default();
+        *tally = ItemCounts::default();
     }
 }
 
-fn look(options: &Options, series: &[u8]) -> Result<Glance, Fault> {
-    let mut glance = Glance::default();
+fn look(options: &Options, series: &[u8]) -> Result<SeriesSummary, WireError> {
+    let mut glance = SeriesSummary::default();
     let mut fields = Fields(series);
     while let Some(field) = fields.next() {
         match field? {
@@ -406,7 +418,7 @@ fn look(options: &Options, series: &[u8]) -> Result<Glance, Fault> {
                 Ok(()) => glance.tally.histograms += 1,
                 Err(rule) => glance.unfit = Some((rule, glance.unfit.map_or(1, |(_, count)| count + 1))),
             },
-            (1..=4, _) => return Err(Fault::Type),
+            (1..=4, _) => return Err(WireError::Type),
             _ => {}
         }
     }
@@ -414,7 +426,7 @@ fn look(options: &Options, series: &[u8]) -> Result<Glance, Fault> {
 }
 
 /// Whether a histogram can go; if not, the rule that keeps it back.
-fn fits(options: &Options, histogram: &[u8]) -> Result<Result<(), &'static str>, Fault> {
+fn fits(options: &Options, histogram: &[u8]) -> Result<Result<(), &'static str>, WireError> {
     if !options.native_histograms {
         return Ok(Err(HISTOGRAMS_OFF));
     }
@@ -430,7 +442,7 @@ fn fits(options: &Options, histogram: &[u8]) -> Result<Result<(), &'static str>,
 }
 
 /// One `prometheus.TimeSeries` with other labels; the rest is copied.
-fn write_one(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], options: &Options) -> Result<(), Fault> {
+fn write_one(out: &mut Vec<u8>, labels: &[(&str, &str)], series: &[u8], options: &Options) -> Result<(), WireError> {
     let at = wire::open(out, 1);
     labels.iter().for_each(|(name, value)| put_label(out, name, value));
     for field in Fields(series) {
@@ -453,21 +465,21 @@ fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     wire::put_bytes(out, 2, value.as_bytes());
 }
 
-fn read_label(raw: &[u8]) -> Result<(&str, &str), Fault> {
+fn read_label(raw: &[u8]) -> Result<(&str, &str), WireError> {
     let (mut name, mut value) = ("", "");
     for field in Fields(raw) {
         match field? {
             (1, Value::Bytes(bytes)) => name = text(bytes)?,
             (2, Value::Bytes(bytes)) => value = text(bytes)?,
-            (1 | 2, _) => return Err(Fault::Type),
+            (1 | 2, _) => return Err(WireError::Type),
             _ => {}
         }
     }
     Ok((name, value))
 }
 
-fn text(bytes: &[u8]) -> Result<&str, Fault> {
-    std::str::from_utf8(bytes).map_err(|_| Fault::Text)
+fn text(bytes: &[u8]) -> Result<&str, WireError> {
+    std::str::from_utf8(bytes).map_err(|_| WireError::Text)
 }
 
 #[cfg(test)]

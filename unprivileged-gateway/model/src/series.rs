@@ -1,6 +1,6 @@
 //! One scrape as a remote-write request, and back.
 //!
-//! [`Writer`] encodes series with samples, native histograms, exemplars and metadata as an uncompressed `prometheus.WriteRequest` of
+//! [`SeriesWriter`] encodes series with samples, native histograms, exemplars and metadata as an uncompressed `prometheus.WriteRequest` of
 //! protocol 1.0; [`parts`] iterates over one. Labels are sorted by name, as receivers demand; times are Unix milliseconds. Labels
 //! repeat in every scrape, which compression mostly removes.
 
@@ -80,7 +80,7 @@ impl Type {
 
 /// Writes one scrape of one target.
 #[derive(Debug)]
-pub struct Writer {
+pub struct SeriesWriter {
     out: Vec<u8>,
     /// Of the target: put on every series, over a label of the same name.
     target: Vec<(String, String)>,
@@ -88,11 +88,11 @@ pub struct Writer {
     cut: u32,
 }
 
-impl Writer {
+impl SeriesWriter {
     /// `target`: labels of the target, such as `job` and `instance`.
-    pub fn new(target: &[(&str, &str)]) -> Writer {
+    pub fn new(target: &[(&str, &str)]) -> SeriesWriter {
         let target = target.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        Writer { out: Vec::new(), target, samples: 0, cut: 0 }
+        SeriesWriter { out: Vec::new(), target, samples: 0, cut: 0 }
     }
 
     /// What the series of a family are; `help` is a sentence for people.
@@ -104,7 +104,7 @@ impl Writer {
     }
 
     /// One series with one sample. A label that the target has too is kept as `exported_NAME`; an empty one is no label. What does
-    /// not fit the limits above is left out and counted by [`Writer::cut`].
+    /// not fit the limits above is left out and counted by [`SeriesWriter::cut`].
     pub fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: f64, at_ms: i64) {
         let renamed: Vec<String> = labels
             .iter()

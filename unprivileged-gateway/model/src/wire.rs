@@ -7,7 +7,7 @@
 
 /// Why a walk ended early. One byte, so that the hot path returns it in a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum WireError {
     Varint,
     Key,
     WireType,
@@ -18,18 +18,18 @@ pub enum Fault {
     Type,
 }
 
-impl Fault {
+impl WireError {
     /// For people: what is wrong, without the place.
     pub fn text(self) -> &'static str {
         match self {
-            Fault::Varint => "a number is cut off, longer than ten bytes or larger than 64 bits",
-            Fault::Key => "a field has the number 0 or one beyond 32 bits",
-            Fault::WireType => "a field has a wire type that protobuf does not define",
-            Fault::Short => "a field says it is longer than what is left",
-            Fault::Group => "a group is closed that was not opened",
-            Fault::Depth => "messages are nested deeper than 100 levels",
-            Fault::Text => "a text field is not UTF-8",
-            Fault::Type => "a known field has the wrong wire type",
+            WireError::Varint => "a number is cut off, longer than ten bytes or larger than 64 bits",
+            WireError::Key => "a field has the number 0 or one beyond 32 bits",
+            WireError::WireType => "a field has a wire type that protobuf does not define",
+            WireError::Short => "a field says it is longer than what is left",
+            WireError::Group => "a group is closed that was not opened",
+            WireError::Depth => "messages are nested deeper than 100 levels",
+            WireError::Text => "a text field is not UTF-8",
+            WireError::Type => "a known field has the wrong wire type",
         }
     }
 }
@@ -49,7 +49,7 @@ pub const FIXED32: u8 = 5;
 
 /// Reads a varint and moves past it. Same verdict as prost: ten bytes at most, and the tenth may only be 0 or 1.
 #[inline(always)]
-pub fn varint(b: &mut &[u8]) -> Result<u64, Fault> {
+pub fn varint(b: &mut &[u8]) -> Result<u64, WireError> {
     match b.split_first() {
         Some((&first, rest)) if first < 0x80 => {
             *b = rest; // one-byte keys and lengths are nearly all there is
@@ -59,67 +59,67 @@ pub fn varint(b: &mut &[u8]) -> Result<u64, Fault> {
     }
 }
 
-fn long_varint(b: &mut &[u8]) -> Result<u64, Fault> {
+fn long_varint(b: &mut &[u8]) -> Result<u64, WireError> {
     let mut value = 0;
     for (i, &c) in b.iter().take(VARINT_BYTES_MAX).enumerate() {
         value |= u64::from(c & 0x7f) << (7 * i);
         if c < 0x80 {
             if i == VARINT_BYTES_MAX - 1 && c > 1 {
-                return Err(Fault::Varint);
+                return Err(WireError::Varint);
             }
-            *b = b.get(i + 1..).ok_or(Fault::Varint)?;
+            *b = b.get(i + 1..).ok_or(WireError::Varint)?;
             return Ok(value);
         }
     }
-    Err(Fault::Varint)
+    Err(WireError::Varint)
 }
 
 /// Number and wire type of the next field.
 #[inline(always)]
-pub fn key(b: &mut &[u8]) -> Result<(u32, u8), Fault> {
-    let key = u32::try_from(varint(b)?).map_err(|_| Fault::Key)?;
+pub fn key(b: &mut &[u8]) -> Result<(u32, u8), WireError> {
+    let key = u32::try_from(varint(b)?).map_err(|_| WireError::Key)?;
     let wire = (key & 7) as u8;
     if wire > FIXED32 {
-        return Err(Fault::WireType);
+        return Err(WireError::WireType);
     }
     if key < 8 {
-        return Err(Fault::Key);
+        return Err(WireError::Key);
     }
     Ok((key >> 3, wire))
 }
 
 #[inline(always)]
-pub fn take<'a>(b: &mut &'a [u8], n: u64) -> Result<&'a [u8], Fault> {
-    let n = usize::try_from(n).map_err(|_| Fault::Short)?;
-    let (head, rest) = b.split_at_checked(n).ok_or(Fault::Short)?;
+pub fn take<'a>(b: &mut &'a [u8], n: u64) -> Result<&'a [u8], WireError> {
+    let n = usize::try_from(n).map_err(|_| WireError::Short)?;
+    let (head, rest) = b.split_at_checked(n).ok_or(WireError::Short)?;
     *b = rest;
     Ok(head)
 }
 
 #[inline(always)]
-pub fn fixed64(b: &mut &[u8]) -> Result<u64, Fault> {
-    let (head, rest) = b.split_first_chunk().ok_or(Fault::Short)?;
+pub fn fixed64(b: &mut &[u8]) -> Result<u64, WireError> {
+    let (head, rest) = b.split_first_chunk().ok_or(WireError::Short)?;
     *b = rest;
     Ok(u64::from_le_bytes(*head))
 }
 
 #[inline(always)]
-pub fn fixed32(b: &mut &[u8]) -> Result<u32, Fault> {
-    let (head, rest) = b.split_first_chunk().ok_or(Fault::Short)?;
+pub fn fixed32(b: &mut &[u8]) -> Result<u32, WireError> {
+    let (head, rest) = b.split_first_chunk().ok_or(WireError::Short)?;
     *b = rest;
     Ok(u32::from_le_bytes(*head))
 }
 
 #[inline(always)]
-pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], Fault> {
+pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
     let len = varint(b)?;
     take(b, len)
 }
 
 /// Steps over a field that nobody asked for. `levels` is what is left of [`NESTING_MAX`]; groups use it up as in prost.
-pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), Fault> {
+pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), WireError> {
     if levels == 0 {
-        return Err(Fault::Depth);
+        return Err(WireError::Depth);
     }
     match wire {
         VARINT => varint(b).map(drop),
@@ -129,11 +129,11 @@ pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), Fau
         GROUP => loop {
             match key(b)? {
                 (inner, GROUP_END) if inner == number => return Ok(()),
-                (_, GROUP_END) => return Err(Fault::Group),
+                (_, GROUP_END) => return Err(WireError::Group),
                 (inner, wire) => skip(b, inner, wire, levels - 1)?,
             }
         },
-        _ => Err(Fault::Group),
+        _ => Err(WireError::Group),
     }
 }
 
@@ -154,7 +154,7 @@ pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Fields<'a> {
     #[inline(always)]
-    fn field(&mut self) -> Result<(u32, Value<'a>), Fault> {
+    fn field(&mut self) -> Result<(u32, Value<'a>), WireError> {
         let b = &mut self.0;
         let (number, wire) = key(b)?;
         let value = match wire {
@@ -172,7 +172,7 @@ impl<'a> Fields<'a> {
 }
 
 impl<'a> Iterator for Fields<'a> {
-    type Item = Result<(u32, Value<'a>), Fault>;
+    type Item = Result<(u32, Value<'a>), WireError>;
 
     #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
@@ -312,7 +312,7 @@ mod tests {
         let fields: Vec<_> = Fields(&nested).map(Result::unwrap).collect();
         assert_eq!(fields, [(1, Value::Group), (2, Value::Varint(1))]);
         let endless = vec![0x0b; 1 << 20];
-        assert_eq!(Fields(&endless).last(), Some(Err(Fault::Depth)));
-        assert_eq!(Fields(&[0x0b, 0x14]).last(), Some(Err(Fault::Group)));
+        assert_eq!(Fields(&endless).last(), Some(Err(WireError::Depth)));
+        assert_eq!(Fields(&[0x0b, 0x14]).last(), Some(Err(WireError::Group)));
     }
 }

@@ -2,9 +2,9 @@
 
 mod common;
 
-use common::{Dice, damage};
-use model::attributes::{Place, Table, TableWriter, put, splice};
-use model::otlp::{Request, check};
+use common::{Prng, damage};
+use model::attributes::{ResourceAttributes, ResourceAttributesBuilder, ResumePoint, put, splice};
+use model::otlp::{RequestKind, check};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest as Metrics;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest as Traces;
@@ -12,8 +12,8 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use proptest::prelude::*;
 use prost::Message;
 
-fn table(d: &mut Dice) -> Table {
-    let mut writer = TableWriter::default();
+fn table(d: &mut Prng) -> ResourceAttributes {
+    let mut writer = ResourceAttributesBuilder::default();
     let sets = d.many(3, |d| {
         let mut set = Vec::new();
         d.many(3, |d| put(&mut set, d.pick(&["k8s.pod.name", "k8s.node.name"]), &"n".repeat(d.below(200))));
@@ -36,19 +36,19 @@ fn add(resource: &mut Option<Resource>, extra: &[u8]) {
 }
 
 /// A request with what the table knows, in a form that can be compared. None: prost refuses it.
-fn expected(kind: Request, bytes: &[u8], table: &Table) -> Option<String> {
+fn expected(kind: RequestKind, bytes: &[u8], table: &ResourceAttributes) -> Option<String> {
     Some(match kind {
-        Request::Logs => {
+        RequestKind::Logs => {
             let mut request = Logs::decode(bytes).ok()?;
             request.resource_logs.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
             format!("{request:?}")
         }
-        Request::Traces => {
+        RequestKind::Traces => {
             let mut request = Traces::decode(bytes).ok()?;
             request.resource_spans.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
             format!("{request:?}")
         }
-        Request::Metrics => {
+        RequestKind::Metrics => {
             let mut request = Metrics::decode(bytes).ok()?;
             request.resource_metrics.iter_mut().enumerate().for_each(|(i, r)| add(&mut r.resource, table.of(i)));
             format!("{request:?}")
@@ -61,19 +61,19 @@ proptest! {
 
     #[test]
     fn a_spliced_request_is_the_request_with_more_attributes(seed in any::<u64>(), max in 1usize..3_000) {
-        let d = &mut Dice(seed);
-        let kind = d.pick(&[Request::Logs, Request::Traces, Request::Metrics]);
+        let d = &mut Prng(seed);
+        let kind = d.pick(&[RequestKind::Logs, RequestKind::Traces, RequestKind::Metrics]);
         let mut bytes = match kind {
-            Request::Logs => common::logs(d).encode_to_vec(),
-            Request::Traces => common::traces(d).encode_to_vec(),
-            Request::Metrics => common::metrics(d).encode_to_vec(),
+            RequestKind::Logs => common::logs(d).encode_to_vec(),
+            RequestKind::Traces => common::traces(d).encode_to_vec(),
+            RequestKind::Metrics => common::metrics(d).encode_to_vec(),
         };
         if d.one_in(2) {
             let other = common::logs(d).encode_to_vec();
             bytes = damage(d, &bytes, &other);
         }
         let table = table(d);
-        let (mut place, mut whole, mut items) = (Some(Place::default()), Vec::new(), 0);
+        let (mut place, mut whole, mut items) = (Some(ResumePoint::default()), Vec::new(), 0);
         let good = check(kind, &bytes);
         while let Some(from) = place {
             let mut piece = Vec::new();
@@ -88,6 +88,6 @@ proptest! {
                 prop_assert_eq!(items, good.items);
             }
         }
-        prop_assert_eq!(expected(kind, &whole, &Table::default()), expected(kind, &bytes, &table));
+        prop_assert_eq!(expected(kind, &whole, &ResourceAttributes::default()), expected(kind, &bytes, &table));
     }
 }

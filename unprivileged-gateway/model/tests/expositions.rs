@@ -1,18 +1,24 @@
 //! The verdict on small good and bad bodies is Prometheus', and no body whatever does harm.
 
 use model::labels::Labels;
-use model::scrape::{Format, How, Memory, REPORT, Stamp};
+use model::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
 use model::series::{Part, parts};
 use proptest::prelude::*;
 use std::time::Duration;
 
 const AT_MS: i64 = 1_700_000_000_000;
 
-fn scrape(memory: &mut Memory, body: &[u8], format: Format, at_ms: i64) -> Result<(u32, Vec<(String, f64)>), String> {
+fn scrape(
+    memory: &mut TargetCache,
+    body: &[u8],
+    format: Format,
+    at_ms: i64,
+) -> Result<(u32, Vec<(String, f64)>), String> {
     let target = Labels::new([("job", "j"), ("instance", "i")]);
     let mut out = Vec::new();
-    let stamp = Stamp { at_ms, duration: Duration::ZERO };
-    let sums = memory.scraped(&How::default(), &target, body, format, stamp, &mut out).map_err(|e| e.to_string())?;
+    let stamp = ScrapeTime { at_ms, duration: Duration::ZERO };
+    let sums =
+        memory.scraped(&ScrapeOptions::default(), &target, body, format, stamp, &mut out).map_err(|e| e.to_string())?;
     let mut rows = Vec::new();
     for part in parts(&out) {
         let Part::Series(series) = part.expect("what is written can be read") else { continue };
@@ -57,7 +63,7 @@ fn verdicts_are_those_of_prometheus() {
         let columns: Vec<&str> = line.split('\t').collect();
         let format = if columns[0] == "text" { Format::Text } else { Format::OpenMetrics };
         let expected = columns.get(3).unwrap_or(&columns[2]);
-        let judged = scrape(&mut Memory::new(1), &body(columns[1]), format, AT_MS);
+        let judged = scrape(&mut TargetCache::new(1), &body(columns[1]), format, AT_MS);
         let verdict = match &judged {
             Err(_) => "bad".to_owned(),
             Ok((scraped, rows)) => {
@@ -120,7 +126,7 @@ proptest! {
     #[test]
     fn no_bytes_do_harm(bytes in prop::collection::vec(any::<u8>(), 0..300), again in any::<bool>()) {
         for format in [Format::Text, Format::OpenMetrics, Format::Protobuf] {
-            let mut memory = Memory::new(3);
+            let mut memory = TargetCache::new(3);
             let first = scrape(&mut memory, &bytes, format, AT_MS);
             if again {
                 prop_assert_eq!(first.is_ok(), scrape(&mut memory, &bytes, format, AT_MS + 1).is_ok());
@@ -131,11 +137,11 @@ proptest! {
     #[test]
     fn what_is_nearly_text_is_judged_alike_by_the_long_way_and_the_short(text in nearly(), more in nearly()) {
         for format in [Format::Text, Format::OpenMetrics] {
-            let mut memory = Memory::new(5);
+            let mut memory = TargetCache::new(5);
             let _ = scrape(&mut memory, more.as_bytes(), format, AT_MS);
             let known = scrape(&mut memory, text.as_bytes(), format, AT_MS + 1);
             let known_again = scrape(&mut memory, text.as_bytes(), format, AT_MS + 2);
-            let fresh = scrape(&mut Memory::new(6), text.as_bytes(), format, AT_MS + 2);
+            let fresh = scrape(&mut TargetCache::new(6), text.as_bytes(), format, AT_MS + 2);
             prop_assert_eq!(known.map(|it| it.0), fresh.clone().map(|it| it.0));
             prop_assert_eq!(format!("{:?}", known_again), format!("{:?}", fresh));
         }
@@ -157,7 +163,7 @@ proptest! {
             expected.push((format!("m{{{}}}", shown.join(",")), *value));
         }
         expected.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut memory = Memory::new(9);
+        let mut memory = TargetCache::new(9);
         for at in [AT_MS, AT_MS + 1] {
             let (scraped, read) = scrape(&mut memory, text.as_bytes(), Format::Text, at).unwrap();
             prop_assert_eq!(scraped as usize, rows.len());

@@ -3,7 +3,7 @@
 #[path = "common/official_pprof.rs"]
 mod official;
 
-use model::pprof::{Before, Foreign, Limits};
+use model::pprof::{ExternalProfile, Limits, PreviousProfile};
 use official::{Function, Label, Line, Location, Mapping, Profile, Sample, ValueType};
 use proptest::prelude::*;
 use prost::Message;
@@ -119,10 +119,10 @@ proptest! {
     fn the_difference_is_what_came_since_and_the_rest_is_as_it_is(
         first in drawn(), more in drawn(), bytes in 700..9_000usize, samples in 1..50usize,
     ) {
-        let mut before = Before::default();
+        let mut before = PreviousProfile::default();
         let limits = Limits { samples, bytes };
         let raw = heap(&first, 0);
-        let begun = before.difference(&Foreign::open(&raw).unwrap(), &SUMMED, NONE).unwrap();
+        let begun = before.difference(&ExternalProfile::open(&raw).unwrap(), &SUMMED, NONE).unwrap();
         let mut still: Vec<Drawn> = first.clone();
         still.iter_mut().for_each(|(.., values)| (values[0], values[1]) = (0, 0));
         prop_assert_eq!(by_names(&begun), naive(&still), "the first one says nothing of what is summed up");
@@ -132,7 +132,7 @@ proptest! {
         second.iter_mut().zip(&first).for_each(|(now, then)| now.2 = [then.2[0], then.2[1], 0, 0]);
         second.extend(more.iter().cloned());
         let raw = heap(&second, 5);
-        let parts = before.difference(&Foreign::open(&raw).unwrap(), &SUMMED, limits).unwrap();
+        let parts = before.difference(&ExternalProfile::open(&raw).unwrap(), &SUMMED, limits).unwrap();
         prop_assert_eq!(by_names(&parts), naive(&more));
         for part in &parts {
             let count = Profile::decode(&part[..]).unwrap().sample.len();
@@ -147,20 +147,21 @@ proptest! {
             let at = at.index(raw.len());
             raw[at] = *value;
         }
-        if let Ok(profile) = Foreign::open(&raw) {
-            let _ = Before::default().difference(&profile, &SUMMED, NONE);
+        if let Ok(profile) = ExternalProfile::open(&raw) {
+            let _ = PreviousProfile::default().difference(&profile, &SUMMED, NONE);
             let _ = profile.write(NONE, |_, _| Ok(()));
         }
     }
 }
 
 #[test]
-fn a_process_that_began_anew_is_not_compared_with_its_former_life() {
+fn a_process_that_began_again_is_not_compared_with_its_former_life() {
     let stack = |count| vec![(vec![1, 2], 8, [count, count * 8, 1, 8])];
-    let mut before = Before::default();
+    let mut before = PreviousProfile::default();
     let mut seen = |count| {
         let raw = heap(&stack(count), 0);
-        let parts = before.difference(&Foreign::open(&raw).expect("a profile"), &SUMMED, NONE).expect("with all types");
+        let parts =
+            before.difference(&ExternalProfile::open(&raw).expect("a profile"), &SUMMED, NONE).expect("with all types");
         by_names(&parts).into_values().next().expect("in use")[0]
     };
     assert_eq!([seen(100), seen(130), seen(7), seen(9)], [0, 30, 7, 2]);
@@ -169,8 +170,8 @@ fn a_process_that_began_anew_is_not_compared_with_its_former_life() {
 #[test]
 fn what_lacks_the_types_that_are_asked_for_is_refused_and_forgets_nothing() {
     let raw = heap(&[(vec![1], 1, [1; 4])], 0);
-    let profile = Foreign::open(&raw).expect("a profile");
-    assert!(Before::default().difference(&profile, &["contentions", "delay"], NONE).is_err());
-    assert!(Foreign::open(b"no profile").is_err());
-    assert!(Foreign::open(b"").is_err());
+    let profile = ExternalProfile::open(&raw).expect("a profile");
+    assert!(PreviousProfile::default().difference(&profile, &["contentions", "delay"], NONE).is_err());
+    assert!(ExternalProfile::open(b"no profile").is_err());
+    assert!(ExternalProfile::open(b"").is_err());
 }

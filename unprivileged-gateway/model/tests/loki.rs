@@ -4,18 +4,18 @@ mod common;
 
 use common::push::{Pair, PushRequest, open};
 use common::reference::{Expected, expect, of_entry};
-use common::{Dice, damage, text};
-use model::attributes::{self, TableWriter};
-use model::envelope::Sidecar;
-use model::loki::{Added, Encoder, Filled, Limits, Line, Options, Packing, Place, Push};
-use model::otlp::{Request, check};
+use common::{Prng, damage, text};
+use model::attributes::{self, ResourceAttributesBuilder};
+use model::envelope::IntakeMetadata;
+use model::loki::{EncodeResult, Encoder, Filled, Limits, Line, Options, Packing, Push, ResumePoint};
+use model::otlp::{RequestKind, check};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use proptest::prelude::*;
 use prost::Message;
 use std::collections::BTreeMap;
 
-fn options(d: &mut Dice) -> Options {
-    let tight = |d: &mut Dice, tight: usize, wide: usize| if d.one_in(4) { tight } else { wide };
+fn options(d: &mut Prng) -> Options {
+    let tight = |d: &mut Prng, tight: usize, wide: usize| if d.one_in(4) { tight } else { wide };
     let limits = Limits {
         line_bytes: if d.one_in(2) { d.below(40) } else { 256 << 10 },
         label_names: tight(d, 4, 15),
@@ -30,10 +30,10 @@ fn options(d: &mut Dice) -> Options {
     Options { external_labels: external_labels.into_iter().collect(), line: Line::Body, limits, ..Options::default() }
 }
 
-fn sidecar(d: &mut Dice) -> Sidecar {
+fn intake_meta(d: &mut Prng) -> IntakeMetadata {
     let keys = ["k8s.namespace.name", "k8s.pod.name", "host.name", "k8s.node.name", "service.name"];
     let enrichment = if d.one_in(2) { vec![] } else { d.many(3, |d| (d.pick(&keys).to_owned(), text(d))) };
-    let mut resources = TableWriter::default();
+    let mut resources = ResourceAttributesBuilder::default();
     for _ in 0..d.below(4) {
         let mut set = Vec::new();
         d.many(3, |d| attributes::put(&mut set, d.pick(&keys), &text(d)));
@@ -41,7 +41,7 @@ fn sidecar(d: &mut Dice) -> Sidecar {
         resources.next(set);
     }
     let resources = resources.finish();
-    Sidecar { received_at: d.roll() >> 1, peer: "10.0.0.1:4".into(), enrichment, resources, file: None }
+    IntakeMetadata { received_at: d.roll() >> 1, peer: "10.0.0.1:4".into(), enrichment, resources, file: None }
 }
 
 fn streams(pushes: &[Push]) -> BTreeMap<String, Vec<common::reference::Line>> {
@@ -52,7 +52,7 @@ fn streams(pushes: &[Push]) -> BTreeMap<String, Vec<common::reference::Line>> {
     found
 }
 
-fn found(added: Vec<Added>, pushes: &[Push]) -> Expected {
+fn found(added: Vec<EncodeResult>, pushes: &[Push]) -> Expected {
     let cut = added.iter().map(|a| a.cut).sum();
     let entries: u32 = added.iter().map(|a| a.entries).sum();
     assert_eq!(entries, pushes.iter().map(|p| p.entries).sum::<u32>());
@@ -68,22 +68,22 @@ proptest! {
     /// Whole requests, and damaged ones that prost still decodes: fields twice, out of order, unknown, in groups.
     #[test]
     fn what_is_pushed_is_what_the_interface_says(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let options = options(d);
         let mut encoder = Encoder::new(options.clone());
         let (mut added, mut expected) = (vec![], Expected::default());
         for seq in 0..1 + d.below(4) as u64 {
-            let sidecar = sidecar(d);
+            let intake_meta = intake_meta(d);
             let mut bytes = common::logs(d).encode_to_vec();
             if d.one_in(2) {
                 let other = common::logs(d).encode_to_vec();
                 bytes = damage(d, &bytes, &other);
             }
             let decoded = ExportLogsServiceRequest::decode(&bytes[..]);
-            prop_assert_eq!(decoded.is_ok(), check(Request::Logs, &bytes).is_ok());
+            prop_assert_eq!(decoded.is_ok(), check(RequestKind::Logs, &bytes).is_ok());
             let Ok(decoded) = decoded else { continue };
-            expect(&decoded, &sidecar, &options, &mut expected);
-            let one = encoder.add(seq, &sidecar, &bytes);
+            expect(&decoded, &intake_meta, &options, &mut expected);
+            let one = encoder.add(seq, &intake_meta, &bytes);
             prop_assert_eq!(&one.malformed, &None);
             prop_assert!(one.next.is_none());
             prop_assert_eq!((one.entries + one.offenders.len() as u32) as usize, items(&decoded));
@@ -95,17 +95,17 @@ proptest! {
 
     #[test]
     fn the_same_input_gives_the_same_bytes_whatever_came_before(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let options = Options { line: d.pick(&[Line::Body, Line::AlloyJson]), ..options(d) };
         let (mut fresh, mut used) = (Encoder::new(options.clone()), Encoder::new(options));
         for _ in 0..3 {
-            used.add(9, &sidecar(d), &common::logs(d).encode_to_vec());
+            used.add(9, &intake_meta(d), &common::logs(d).encode_to_vec());
             used.finish(&Packing::default());
         }
-        let batch: Vec<_> = (0..3).map(|seq| (seq, sidecar(d), common::logs(d).encode_to_vec())).collect();
-        for (seq, sidecar, bytes) in &batch {
-            used.add(*seq, sidecar, bytes);
-            fresh.add(*seq, sidecar, bytes);
+        let batch: Vec<_> = (0..3).map(|seq| (seq, intake_meta(d), common::logs(d).encode_to_vec())).collect();
+        for (seq, intake_meta, bytes) in &batch {
+            used.add(*seq, intake_meta, bytes);
+            fresh.add(*seq, intake_meta, bytes);
         }
         prop_assert_eq!(used.bytes(), fresh.bytes());
         let pushes = used.finish(&Packing::default());
@@ -115,9 +115,9 @@ proptest! {
         // Smaller pushes hold the same entries in the same order; and what is not kept can be made again.
         let size = 1 + d.below(2_000);
         [&mut used, &mut fresh].into_iter().for_each(|encoder| encoder.set_push_bytes(size));
-        for (seq, sidecar, bytes) in &batch {
-            fresh.add(*seq, sidecar, bytes);
-            used.add(*seq, sidecar, bytes);
+        for (seq, intake_meta, bytes) in &batch {
+            fresh.add(*seq, intake_meta, bytes);
+            used.add(*seq, intake_meta, bytes);
         }
         let odd = |labels: &str| labels.len() % 2 == 1;
         let alone = |_: Filled<'_>| size.is_multiple_of(3);
@@ -128,15 +128,15 @@ proptest! {
 
     #[test]
     fn a_request_can_be_taken_in_pieces(seed in any::<u64>(), until in 1usize..2_000) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let options = options(d);
-        let (sidecar, bytes) = (sidecar(d), common::logs(d).encode_to_vec());
+        let (intake_meta, bytes) = (intake_meta(d), common::logs(d).encode_to_vec());
         let mut encoder = Encoder::new(options);
-        let whole = encoder.add(1, &sidecar, &bytes);
+        let whole = encoder.add(1, &intake_meta, &bytes);
         let whole = found(vec![whole], &encoder.finish(&Packing::default()));
-        let (mut place, mut added, mut pushes) = (Some(Place::default()), vec![], vec![]);
+        let (mut place, mut added, mut pushes) = (Some(ResumePoint::default()), vec![], vec![]);
         while let Some(from) = place {
-            let one = encoder.add_from(1, &sidecar, &bytes, from, until);
+            let one = encoder.add_from(1, &intake_meta, &bytes, from, until);
             place = one.next;
             prop_assert!(place.is_none() || place != Some(from), "no progress");
             added.push(one);
@@ -147,14 +147,14 @@ proptest! {
 
     #[test]
     fn no_bytes_make_the_encoder_panic_and_every_push_is_one(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let options = Options { line: d.pick(&[Line::Body, Line::AlloyJson]), ..options(d) };
         let mut encoder = Encoder::new(options);
         let (whole, other) = (common::logs(d).encode_to_vec(), common::metrics(d).encode_to_vec());
         for _ in 0..4 {
             let bytes = if d.one_in(3) { d.many(80, |d| d.roll() as u8) } else { damage(d, &whole, &other) };
-            let (sidecar, until) = (sidecar(d), d.below(500));
-            encoder.add_from(1, &sidecar, &bytes, Place::default(), until);
+            let (intake_meta, until) = (intake_meta(d), d.below(500));
+            encoder.add_from(1, &intake_meta, &bytes, ResumePoint::default(), until);
         }
         for push in encoder.finish(&Packing::default()) {
             prop_assert!(snap::raw::Decoder::new().decompress_vec(&push.body).is_ok());
@@ -197,9 +197,9 @@ mod tables {
         ExportLogsServiceRequest { resource_logs }.encode_to_vec()
     }
 
-    fn push(options: Options, sidecar: &Sidecar, request: &[u8]) -> (Added, PushRequest) {
+    fn push(options: Options, intake_meta: &IntakeMetadata, request: &[u8]) -> (EncodeResult, PushRequest) {
         let mut encoder = Encoder::new(options);
-        let added = encoder.add(7, sidecar, request);
+        let added = encoder.add(7, intake_meta, request);
         let pushes = encoder.finish(&Packing::default());
         (added, pushes.first().map(open).unwrap_or_default())
     }
@@ -226,7 +226,7 @@ mod tables {
         for (severity_number, severity_text, expected) in table {
             let record = LogRecord { severity_number, severity_text: severity_text.into(), ..Default::default() };
             let bytes = request(vec![], Default::default(), vec![record]);
-            let (_, push) = push(Options::default(), &Sidecar::default(), &bytes);
+            let (_, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
             assert_eq!(only_entry(&push).2, expected, "{severity_number} {severity_text}");
         }
     }
@@ -237,9 +237,9 @@ mod tables {
         let bytes = request(resource, Default::default(), vec![LogRecord::default()]);
         let known = [("k8s.pod.name", "seen"), ("k8s.namespace.name", "shop"), ("k8s.node.name", "n1")];
         let enrichment = known.map(|(k, v)| (k.to_owned(), v.to_owned())).to_vec();
-        let sidecar = Sidecar { received_at: 5, enrichment, ..Default::default() };
+        let intake_meta = IntakeMetadata { received_at: 5, enrichment, ..Default::default() };
         let external_labels = vec![("cluster".into(), "c1".into()), ("exporter".into(), "x".into())];
-        let (_, push) = push(Options { external_labels, ..Default::default() }, &sidecar, &bytes);
+        let (_, push) = push(Options { external_labels, ..Default::default() }, &intake_meta, &bytes);
         let labels =
             r#"{cluster="c1", exporter="OTLP", job="ca\"rt", namespace="shop", pod="own", service_name="ca\"rt"}"#;
         assert_eq!(only_entry(&push), (labels, "", vec![("host_name", "h1"), ("k8s_node_name", "n1")]));
@@ -249,7 +249,7 @@ mod tables {
     #[test]
     fn without_anything_there_is_still_one_label() {
         let bytes = request(vec![], Default::default(), vec![LogRecord::default()]);
-        let (_, push) = push(Options::default(), &Sidecar::default(), &bytes);
+        let (_, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         assert_eq!(only_entry(&push).0, r#"{exporter="OTLP"}"#);
     }
 
@@ -267,7 +267,7 @@ mod tables {
             ..Default::default()
         };
         let resource = vec![kv("a", "resource"), kv("b", "resource"), kv("c", "resource"), kv("a", "again")];
-        let (_, push) = push(Options::default(), &Sidecar::default(), &request(resource, scope, vec![record]));
+        let (_, push) = push(Options::default(), &IntakeMetadata::default(), &request(resource, scope, vec![record]));
         let trace_id = "ab".repeat(16);
         let expected = [
             ("a", "again"),
@@ -292,12 +292,12 @@ mod tables {
             ("12345678901é345678901", "12345678901...[cut]"),
         ] {
             let bytes = request(vec![], Default::default(), vec![record(body)]);
-            let (added, push) = push(options.clone(), &Sidecar::default(), &bytes);
+            let (added, push) = push(options.clone(), &IntakeMetadata::default(), &bytes);
             assert_eq!((only_entry(&push).1, added.cut), (line, u32::from(line.contains("cut"))));
         }
         let (_, push) = push(
             Options::default(),
-            &Sidecar::default(),
+            &IntakeMetadata::default(),
             &request(vec![], Default::default(), vec![record(&"x".repeat(1 << 20))]),
         );
         assert_eq!(only_entry(&push).1.len(), 256 << 10);
@@ -315,7 +315,7 @@ mod tables {
             record(many(100).into_iter().chain(many(100)).collect()),
         ];
         let bytes = request(vec![kv("service.name", "s")], Default::default(), records);
-        let (added, push) = push(Options::default(), &Sidecar::default(), &bytes);
+        let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         assert_eq!((added.entries, added.cut, added.offenders.len()), (5, 2, 0));
         let sizes: Vec<_> = push.streams[0].entries.iter().map(|entry| entry.metadata.len()).collect();
         assert_eq!(sizes, [0, 128, 2, 128, 100]);
@@ -329,7 +329,7 @@ mod tables {
         let record = LogRecord { body: string("line"), ..Default::default() };
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource.clone(), Default::default(), vec![record.clone()]);
-        let (added, _) = push(Options::default(), &Sidecar::default(), &bytes);
+        let (added, _) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         let [offender] = &added.offenders[..] else { panic!("one offender") };
         assert_eq!((&offender.line[..], offender.seq), (&b"line"[..], 7));
         let again = ExportLogsServiceRequest::decode(&offender.request()[..]).unwrap();
@@ -341,7 +341,7 @@ mod tables {
     fn labels_over_a_limit_make_every_record_of_the_resource_an_offender() {
         let resource = vec![kv("service.name", &"n".repeat(2_049))];
         let bytes = request(resource, Default::default(), vec![LogRecord::default(); 3]);
-        let (added, push) = push(Options::default(), &Sidecar::default(), &bytes);
+        let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         let reasons: Vec<_> = added.offenders.iter().map(|o| o.reason).collect();
         assert_eq!((reasons, push.streams.len()), (vec!["label_value_too_long"; 3], 0));
     }
@@ -352,7 +352,7 @@ mod tables {
             .map(|i| LogRecord { body: string(&format!("{i} {}", "pad".repeat(i % 97))), ..Default::default() })
             .collect();
         let bytes = request(vec![kv("service.name", "s")], Default::default(), records.clone());
-        let (added, push) = push(Options::default(), &Sidecar::default(), &bytes);
+        let (added, push) = push(Options::default(), &IntakeMetadata::default(), &bytes);
         assert_eq!(added.entries, 5_000);
         let lines: Vec<_> = push.streams[0].entries.iter().map(|e| e.line.clone()).collect();
         let bodies = records.iter().map(|r| common::reference::text(r.body.as_ref().unwrap()));
@@ -362,8 +362,9 @@ mod tables {
     fn alloy(resource: Vec<KeyValue>, record: LogRecord) -> (String, String) {
         let scope = InstrumentationScope { name: "lib".into(), version: "2".into(), ..Default::default() };
         let options = Options { line: Line::AlloyJson, ..Default::default() };
-        let sidecar = Sidecar { enrichment: vec![("k8s.node.name".into(), "n<1>".into())], ..Default::default() };
-        let (added, push) = push(options, &sidecar, &request(resource, scope, vec![record]));
+        let intake_meta =
+            IntakeMetadata { enrichment: vec![("k8s.node.name".into(), "n<1>".into())], ..Default::default() };
+        let (added, push) = push(options, &intake_meta, &request(resource, scope, vec![record]));
         assert_eq!((added.entries, added.malformed), (1, None));
         let (labels, line, metadata) = only_entry(&push);
         assert_eq!(metadata, []);

@@ -2,7 +2,8 @@
 //! `go tool pprof` where Go is installed.
 
 use model::pprof::{
-    Frame, Kind, Limits, Location, Mapping, Piece, Sample, Shape, Stack, Tables, build, period_ns, read,
+    EncodedProfile, Frame, Kind, Limits, Location, Mapping, ProfileHeader, Sample, Stack, Tables, build, period_ns,
+    read,
 };
 use proptest::prelude::*;
 use prost::Message;
@@ -35,8 +36,8 @@ fn locations() -> [Location; 6] {
     ]
 }
 
-fn shape() -> Shape<'static> {
-    Shape {
+fn shape() -> ProfileHeader<'static> {
+    ProfileHeader {
         time_ns: 1_700_000_000_000_000_000,
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
@@ -45,7 +46,7 @@ fn shape() -> Shape<'static> {
 }
 
 /// What every reader of the official message checks, and the stacks by name.
-fn checked(piece: &Piece) -> (official::Profile, BTreeMap<(i64, Vec<String>), i64>) {
+fn checked(piece: &EncodedProfile) -> (official::Profile, BTreeMap<(i64, Vec<String>), i64>) {
     let p = official::Profile::decode(&piece.pprof[..]).unwrap();
     let text = |i: i64| p.string_table[usize::try_from(i).unwrap()].clone();
     assert_eq!(p.string_table[0], "");
@@ -137,7 +138,7 @@ fn nothing_makes_no_profile_and_an_index_that_points_nowhere_is_refused() {
             build(&shape(), tables, [Stack { pid: 1, count: 1, end: 0, locations: &[i] }], Limits::default()).is_err()
         );
     }
-    assert!(build(&Shape { period_ns: 0, ..shape() }, tables, [], Limits::default()).is_err());
+    assert!(build(&ProfileHeader { period_ns: 0, ..shape() }, tables, [], Limits::default()).is_err());
     assert_eq!((period_ns(0), period_ns(19)), (None, Some(52_631_578)));
 }
 

@@ -8,15 +8,20 @@ use client_model::{
     body,
 };
 use model::labels::Labels;
-use model::scrape::{Format, How, Limits, Memory, REPORT, Stamp, Sums};
+use model::scrape::{Format, Limits, REPORT, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache};
 use model::series::{self, Part, Reset, STALE, parts};
 use proptest::prelude::*;
 
 const AT_MS: i64 = 1_700_000_000_000;
 
-fn scrape(memory: &mut Memory, how: &How, body: &[u8], at_ms: i64) -> Result<(Sums, Vec<u8>), String> {
+fn scrape(
+    memory: &mut TargetCache,
+    how: &ScrapeOptions,
+    body: &[u8],
+    at_ms: i64,
+) -> Result<(ScrapeCounts, Vec<u8>), String> {
     let mut out = Vec::new();
-    let stamp = Stamp { at_ms, ..Stamp::default() };
+    let stamp = ScrapeTime { at_ms, ..ScrapeTime::default() };
     let labels = Labels::new([("job", "j")]);
     let sums = memory.scraped(how, &labels, body, Format::Protobuf, stamp, &mut out);
     sums.map(|sums| (sums, out)).map_err(|failure| format!("{}: {failure}", failure.reason))
@@ -102,8 +107,8 @@ fn simple_metrics_and_summaries_become_series() {
         family("u", 3, Metric { untyped: simple(f64::INFINITY, None), timestamp_ms: AT_MS - 9, ..Metric::default() }),
         MetricFamily { metric: Vec::new(), ..family("empty", 1, Metric::default()) },
     ]);
-    let mut memory = Memory::new(1);
-    let (sums, raw) = scrape(&mut memory, &How::default(), &bytes, AT_MS).unwrap();
+    let mut memory = TargetCache::new(1);
+    let (sums, raw) = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS).unwrap();
     let expected = [
         "c_total{http_method=GET} 5",
         "c_total{http_method=GET} example [(\"trace_id\", \"x\")] 1 -5",
@@ -116,15 +121,15 @@ fn simple_metrics_and_summaries_become_series() {
     ];
     assert_eq!(read(&raw).0, expected);
     assert_eq!((sums.scraped, sums.added, sums.exemplars), (7, 7, 1));
-    let (sums, _) = scrape(&mut memory, &How::default(), &bytes, AT_MS + 1).unwrap();
+    let (sums, _) = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS + 1).unwrap();
     assert_eq!((sums.scraped, sums.added, sums.exemplars), (7, 0, 0));
 }
 
 #[test]
 fn a_histogram_is_kept_in_both_forms_or_in_one() {
     let bytes = with_histogram(histogram());
-    let both = How::default();
-    let mut memory = Memory::new(1);
+    let both = ScrapeOptions::default();
+    let mut memory = TargetCache::new(1);
     let (rows, native) = read(&scrape(&mut memory, &both, &bytes, AT_MS).unwrap().1);
     assert_eq!(rows[0], "h{} example [(\"trace_id\", \"t\")] 1.5 -20");
     assert_eq!(rows[1..], CLASSIC);
@@ -136,11 +141,11 @@ fn a_histogram_is_kept_in_both_forms_or_in_one() {
     assert_eq!((it.at_ms, it.sum, it.reset, &it.positive.deltas[..]), (AT_MS, 12.5, Reset::Unknown, &[1, 0, 0, 0][..]));
     assert_eq!(it.positive.spans[1], series::Span { offset: 2, length: 1 });
 
-    let native_only = How { classic_histograms: false, ..How::default() };
-    let (rows, native) = read(&scrape(&mut Memory::new(1), &native_only, &bytes, AT_MS).unwrap().1);
+    let native_only = ScrapeOptions { classic_histograms: false, ..ScrapeOptions::default() };
+    let (rows, native) = read(&scrape(&mut TargetCache::new(1), &native_only, &bytes, AT_MS).unwrap().1);
     assert_eq!((rows.len(), native.len()), (1, 1));
-    let classic_only = How { native_histograms: false, ..How::default() };
-    let (rows, native) = read(&scrape(&mut Memory::new(1), &classic_only, &bytes, AT_MS).unwrap().1);
+    let classic_only = ScrapeOptions { native_histograms: false, ..ScrapeOptions::default() };
+    let (rows, native) = read(&scrape(&mut TargetCache::new(1), &classic_only, &bytes, AT_MS).unwrap().1);
     assert_eq!((&rows[..], native.len()), (&CLASSIC.map(str::to_owned)[..], 0));
 
     // Gone: the marker of a native histogram lies in its sum.
@@ -160,33 +165,34 @@ fn fractions_and_gauges_are_told_apart() {
         ..histogram()
     };
     let metric = Metric { histogram: Some(float), ..Metric::default() };
-    let mut memory = Memory::new(1);
-    let (_, native) = read(&scrape(&mut memory, &How::default(), &body(&[family("h", 5, metric)]), AT_MS).unwrap().1);
+    let mut memory = TargetCache::new(1);
+    let (_, native) =
+        read(&scrape(&mut memory, &ScrapeOptions::default(), &body(&[family("h", 5, metric)]), AT_MS).unwrap().1);
     let it = &native[0].1;
     assert_eq!(
         (it.count, it.reset, &it.positive.counts[..]),
         (series::Count::Float(2.5), Reset::Gauge, &[0.5, 1.0, 1.0][..])
     );
     let mut out = Vec::new();
-    memory.ended(&How::default(), &Labels::new([("job", "j")]), AT_MS + 1, &mut out);
+    memory.end_series(&ScrapeOptions::default(), &Labels::new([("job", "j")]), AT_MS + 1, &mut out);
     assert_eq!(read(&out).1[0].1.count, series::Count::Float(0.0));
 }
 
 #[test]
 fn a_histogram_becomes_coarser_until_it_fits() {
-    let how = |buckets| How { limits: Limits { buckets, ..Limits::default() }, ..How::default() };
+    let how = |buckets| ScrapeOptions { limits: Limits { buckets, ..Limits::default() }, ..ScrapeOptions::default() };
     let bytes = with_histogram(histogram());
-    let (_, native) = read(&scrape(&mut Memory::new(1), &how(2), &bytes, AT_MS).unwrap().1);
+    let (_, native) = read(&scrape(&mut TargetCache::new(1), &how(2), &bytes, AT_MS).unwrap().1);
     // Buckets 1, 2, 3 and 6 of schema 1 are 1, 1, 2 and 3 of schema 0, and 1, 1, 1 and 2 of schema -1.
     let it = &native[0].1;
     assert_eq!((it.schema, &it.positive.deltas[..]), (-1, &[3, -2][..]));
     // A finer schema than any receiver takes becomes the finest that is taken.
     let fine = with_histogram(Histogram { schema: 9, ..histogram() });
-    let (_, native) = read(&scrape(&mut Memory::new(1), &how(0), &fine, AT_MS).unwrap().1);
+    let (_, native) = read(&scrape(&mut TargetCache::new(1), &how(0), &fine, AT_MS).unwrap().1);
     assert_eq!((native[0].1.schema, &native[0].1.positive.deltas[..]), (8, &[2, -1, 0][..]));
     let negative_span = vec![BucketSpan { offset: 0, length: 1 }];
     let two_signs = Histogram { sample_count: 7, negative_span, negative_delta: vec![1], ..histogram() };
-    let failure = scrape(&mut Memory::new(1), &how(1), &with_histogram(two_signs), AT_MS).unwrap_err();
+    let failure = scrape(&mut TargetCache::new(1), &how(1), &with_histogram(two_signs), AT_MS).unwrap_err();
     assert_eq!(failure, "bucket_limit: a histogram has 2 buckets at its coarsest, the limit is 1 in \"h\"");
 }
 
@@ -201,7 +207,7 @@ fn what_prometheus_refuses_fails_the_scrape() {
         (vec![200, 1, 10], "longer than what is left"),
     ];
     for (bytes, why) in odd {
-        let failure = scrape(&mut Memory::new(1), &How::default(), &bytes, AT_MS).unwrap_err();
+        let failure = scrape(&mut TargetCache::new(1), &ScrapeOptions::default(), &bytes, AT_MS).unwrap_err();
         assert!(failure.contains(why), "{failure}");
     }
 }
@@ -215,10 +221,10 @@ proptest! {
         let length = bytes.len();
         bytes[at.index(length)] = to;
         bytes.truncate(length - cut.index(length) / 4);
-        let mut memory = Memory::new(1);
-        let _ = scrape(&mut memory, &How::default(), &with_histogram(histogram()), AT_MS);
-        let known = scrape(&mut memory, &How::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
-        let fresh = scrape(&mut Memory::new(2), &How::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
+        let mut memory = TargetCache::new(1);
+        let _ = scrape(&mut memory, &ScrapeOptions::default(), &with_histogram(histogram()), AT_MS);
+        let known = scrape(&mut memory, &ScrapeOptions::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
+        let fresh = scrape(&mut TargetCache::new(2), &ScrapeOptions::default(), &bytes, AT_MS + 1).map(|(sums, _)| sums.scraped);
         prop_assert_eq!(known, fresh);
     }
 }

@@ -3,7 +3,7 @@
 #[path = "common/remote_write.rs"]
 mod remote_write;
 
-use model::series::{self, Family, Part, REQUEST_BYTES_MAX, Series, Type, Writer, parts};
+use model::series::{self, Family, Part, REQUEST_BYTES_MAX, Series, SeriesWriter, Type, parts};
 use proptest::prelude::*;
 use prost::Message;
 use remote_write::{BucketSpan, Exemplar, Histogram, Label, Metadata, Sample, TimeSeries, WriteRequest, histogram};
@@ -74,7 +74,7 @@ fn read(raw: &[u8]) -> Result<WriteRequest, model::Malformed> {
 
 #[test]
 fn labels_are_sorted_and_the_target_wins_over_the_series() {
-    let mut writer = Writer::new(&[("job", "host"), ("instance", "n1")]);
+    let mut writer = SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
     writer.family("node_cpu_seconds_total", Type::Counter, "Seconds.");
     let labels = [("mode", "idle"), ("cpu", "0"), ("job", "mine"), ("empty", ""), ("Zone", "z")];
     writer.sample("node_cpu_seconds_total", &labels, 1.5, 1_700_000_000_123);
@@ -105,7 +105,7 @@ fn labels_are_sorted_and_the_target_wins_over_the_series() {
 
 #[test]
 fn what_does_not_fit_is_left_out_and_counted() {
-    let mut writer = Writer::new(&[("job", "j")]);
+    let mut writer = SeriesWriter::new(&[("job", "j")]);
     writer.sample("a", &[("x", "1"), ("x", "2")], 0.0, 0);
     writer.sample("a", &[("x", &"y".repeat(20 << 10))], 0.0, 0);
     let many: Vec<(String, &str)> = (0..200).map(|i| (format!("l{i}"), "v")).collect();
@@ -198,7 +198,7 @@ proptest! {
     fn prost_reads_what_is_written_and_so_do_we(
         rows in prop::collection::vec((prop::collection::vec(pair(), 0..6), any::<f64>(), any::<i64>()), 0..8)
     ) {
-        let mut writer = Writer::new(&[("job", "j"), ("instance", "i")]);
+        let mut writer = SeriesWriter::new(&[("job", "j"), ("instance", "i")]);
         writer.family("m", Type::Gauge, "Help.");
         for (labels, value, at_ms) in &rows {
             let labels: Vec<(&str, &str)> = labels.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
@@ -218,7 +218,7 @@ proptest! {
 
     #[test]
     fn damage_is_refused_or_read_as_prost_reads_it_and_never_followed(at in any::<usize>(), to in any::<u8>(), cut in any::<usize>()) {
-        let mut writer = Writer::new(&[("job", "j")]);
+        let mut writer = SeriesWriter::new(&[("job", "j")]);
         writer.family("m", Type::Counter, "Help.");
         (0..5).for_each(|i| writer.sample("m", &[("cpu", &i.to_string())], f64::from(i), 7));
         let mut raw = writer.finish();

@@ -27,7 +27,7 @@ pub enum BindError {
     Failed { key: &'static str, address: SocketAddr, source: io::Error },
     #[error("{0}")]
     Tls(#[from] crate::tls::TlsError),
-    /// An open door off loopback that nobody asked for.
+    /// An open listener off loopback that nobody asked for.
     #[error(
         "{key} listens on {address}, which others can reach, without auth: set receive.otlp.auth, or write `auth: none`"
     )]

@@ -36,7 +36,7 @@ pub fn client_config(tls: &ClientTls, alpn: &[&[u8]]) -> Result<ClientConfig, Cl
         Some(name) => {
             let name = ServerName::try_from(name.clone()).map_err(|e| other(&format!("server_name {name}: {e}")))?;
             // Not a weaker check: the same verifier, asked about the name the operator gave.
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Named { webpki, name }))
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerNameVerifier { webpki, name }))
         }
     };
     let mut config = match (&tls.cert_file, &tls.key_file) {
@@ -81,12 +81,12 @@ fn of(what: &'static str) -> impl Fn(TlsError) -> ClientTlsError {
 
 /// Checks a certificate against a name other than the one dialled.
 #[derive(Debug)]
-struct Named {
+struct ServerNameVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     name: ServerName<'static>,
 }
 
-impl ServerCertVerifier for Named {
+impl ServerCertVerifier for ServerNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

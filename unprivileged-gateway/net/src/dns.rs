@@ -11,27 +11,27 @@ use std::sync::Arc;
 
 /// Cheap to clone; clones share their memory of answers.
 #[derive(Clone)]
-pub struct Names(Result<Arc<TokioResolver>, Arc<str>>);
+pub struct DnsResolver(Result<Arc<TokioResolver>, Arc<str>>);
 
-impl Names {
+impl DnsResolver {
     /// As this machine is set up. Never fails: without a usable set-up every question answers why.
-    pub fn system() -> Names {
+    pub fn system() -> DnsResolver {
         let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-        Names(resolver.map(Arc::new).map_err(|e| format!("/etc/resolv.conf cannot be used: {e}").into()))
+        DnsResolver(resolver.map(Arc::new).map_err(|e| format!("/etc/resolv.conf cannot be used: {e}").into()))
     }
 
     /// The same, but nothing is remembered: for names whose answer is whoever lives now.
-    pub fn forgetful() -> Names {
+    pub fn uncached() -> DnsResolver {
         let resolver = TokioResolver::builder_tokio().and_then(|mut builder| {
             builder.options_mut().cache_size = 0;
             builder.build()
         });
-        Names(resolver.map(Arc::new).map_err(|e| format!("/etc/resolv.conf cannot be used: {e}").into()))
+        DnsResolver(resolver.map(Arc::new).map_err(|e| format!("/etc/resolv.conf cannot be used: {e}").into()))
     }
 
     /// A given resolver.
-    pub fn with(resolver: TokioResolver) -> Names {
-        Names(Ok(Arc::new(resolver)))
+    pub fn with(resolver: TokioResolver) -> DnsResolver {
+        DnsResolver(Ok(Arc::new(resolver)))
     }
 
     /// IPv4 and IPv6 addresses of a host, at least one.

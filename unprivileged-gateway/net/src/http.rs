@@ -4,10 +4,10 @@
 //! bytes are foreign too.
 
 use crate::client_tls::{ClientTlsError, client_config, trusts_nobody};
-use crate::oauth2::Tickets;
+use crate::oauth2::TokenSource;
 use crate::proxy::{is_here, proxy_of};
 use bytes::Bytes;
-use config::{ClientTls, Common, OutTls};
+use config::{ClientTls, Common, DestinationTls};
 use std::time::Duration;
 
 /// How much of an answer is read. Unit: bytes.
@@ -15,7 +15,7 @@ const ANSWER_MAX: usize = 64 << 10;
 /// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A destination that cannot be set up at all. The message names it and what to mend.
+/// A destination that cannot be set up at all. The message names it and what to fix.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     #[error("{destination}: {source}")]
@@ -27,8 +27,8 @@ pub enum SetupError {
 /// The certificates to use; plain text needs none, and a scheme without `tls` trusts the system.
 pub fn client_tls(common: &Common) -> ClientTls {
     match &common.tls {
-        Some(OutTls::On(tls)) => tls.clone(),
-        Some(OutTls::Off) | None => ClientTls::default(),
+        Some(DestinationTls::On(tls)) => tls.clone(),
+        Some(DestinationTls::Off) | None => ClientTls::default(),
     }
 }
 
@@ -45,7 +45,7 @@ pub struct HttpClient {
     url: String,
     headers: http::HeaderMap,
     common: Common,
-    tickets: Option<Box<Tickets>>,
+    tickets: Option<Box<TokenSource>>,
     /// Named in errors that may be its own.
     proxy: Option<String>,
 }
@@ -106,7 +106,7 @@ impl HttpClient {
         let mut response = request.send().await.map_err(|e| through(chain(&e)))?;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
         if let (401, Some(tickets), Some(token)) = (status, &self.tickets, &token) {
-            tickets.refused(token).await;
+            tickets.invalidate(token).await;
         }
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| chain(&e))? {
@@ -124,8 +124,8 @@ impl HttpClient {
 }
 
 /// The destination's tokens, if it has any. They are fetched with its own certificates.
-pub fn tickets(common: &Common) -> Result<Option<Box<Tickets>>, ClientTlsError> {
-    let tickets = common.oauth2.as_ref().map(|who| Tickets::new(who.into(), &client_tls(common)));
+pub fn tickets(common: &Common) -> Result<Option<Box<TokenSource>>, ClientTlsError> {
+    let tickets = common.oauth2.as_ref().map(|who| TokenSource::new(who.into(), &client_tls(common)));
     Ok(tickets.transpose()?.map(Box::new))
 }
 

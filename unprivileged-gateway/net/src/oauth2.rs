@@ -1,6 +1,6 @@
 //! Tokens by client credentials (OAuth 2.0, RFC 6749, section 4.4).
 //!
-//! [`Tickets`] caches one token and renews it before it expires or after a rejection, one request at a time.
+//! [`TokenSource`] caches one token and renews it before it expires or after a rejection, one request at a time.
 
 use crate::client_tls::ClientTlsError;
 use crate::http::{builder, chain};
@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// Time before its end at which a token is fetched anew.
+/// Time before its end at which a token is fetched again.
 const EARLY: Duration = Duration::from_secs(10);
 /// How long the counter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,14 +18,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_MAX: usize = 64 << 10;
 
 /// Tokens of one client. Share it: a second one would fetch a second token.
-pub struct Tickets {
+pub struct TokenSource {
     client: reqwest::Client,
     who: OAuth2,
-    held: Mutex<Held>,
+    held: Mutex<CachedToken>,
 }
 
 #[derive(Default)]
-struct Held {
+struct CachedToken {
     token: Option<(Secret, Option<Instant>)>,
     /// The server wants our secret in the body of the request instead of a header.
     in_body: bool,
@@ -51,15 +51,15 @@ impl From<&config::OAuth2> for OAuth2 {
     }
 }
 
-impl Tickets {
+impl TokenSource {
     /// Errors: certificates that cannot be used. Nothing is fetched yet.
-    pub fn new(who: OAuth2, tls: &ClientTls) -> Result<Tickets, ClientTlsError> {
+    pub fn new(who: OAuth2, tls: &ClientTls) -> Result<TokenSource, ClientTlsError> {
         let client = builder(&who.token_url, tls)?
             .redirect(reqwest::redirect::Policy::none())
             .timeout(TIMEOUT)
             .build()
             .map_err(|e| ClientTlsError::Other(e.to_string()))?;
-        Ok(Tickets { client, who, held: Mutex::default() })
+        Ok(TokenSource { client, who, held: Mutex::default() })
     }
 
     /// A token that is good now. Errors: a sentence that names the server and what it said; never the secret.
@@ -88,8 +88,8 @@ impl Tickets {
         Ok(token)
     }
 
-    /// A door did not take this token: the next one who asks gets another.
-    pub async fn refused(&self, token: &Secret) {
+    /// A listener did not take this token: the next one who asks gets another.
+    pub async fn invalidate(&self, token: &Secret) {
         let mut held = self.held.lock().await;
         if held.token.as_ref().is_some_and(|(known, _)| known == token) {
             held.token = None;
@@ -204,8 +204,8 @@ mod tests {
         }
     }
 
-    fn tickets(token_url: String) -> Tickets {
-        Tickets::new(who(token_url), &ClientTls::default()).expect("plain text needs no certificates")
+    fn tickets(token_url: String) -> TokenSource {
+        TokenSource::new(who(token_url), &ClientTls::default()).expect("plain text needs no certificates")
     }
 
     fn token(name: &str, seconds: u32) -> (u16, String) {
@@ -218,9 +218,9 @@ mod tests {
         let tickets = tickets(url);
         let get = async || tickets.token().await.map(|token| token.expose().to_owned());
         assert_eq!((get().await, get().await), (Ok("a".into()), Ok("a".into())));
-        tickets.refused(&Secret::new("another")).await;
+        tickets.invalidate(&Secret::new("another")).await;
         assert_eq!(get().await, Ok("a".into()));
-        tickets.refused(&Secret::new("a")).await;
+        tickets.invalidate(&Secret::new("a")).await;
         assert_eq!(get().await, Ok("b".into()));
         assert_eq!(get().await, Ok("c".into()), "5 s are less than what we keep clear of");
         let asked = asked.lock().expect("no panic");

@@ -54,29 +54,29 @@ pub struct Server {
     files: ServerTls,
     alpn: Vec<Vec<u8>>,
     current: ArcSwap<ServerConfig>,
-    seen: Mutex<Vec<Option<Stamp>>>,
+    seen: Mutex<Vec<Option<FileVersion>>>,
 }
 
 /// What tells a changed file from an unchanged one. Following links, so that Kubernetes' swapped folders count as a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct FileVersion {
     modified: Option<SystemTime>,
     length: u64,
     inode: u64,
 }
 
-impl Stamp {
+impl FileVersion {
     /// Of the file as it is now; none if it cannot be looked at.
-    pub fn of(path: &Path) -> Option<Stamp> {
+    pub fn of(path: &Path) -> Option<FileVersion> {
         use std::os::unix::fs::MetadataExt;
         let data = std::fs::metadata(path).ok()?;
-        Some(Stamp { modified: data.modified().ok(), length: data.len(), inode: data.ino() })
+        Some(FileVersion { modified: data.modified().ok(), length: data.len(), inode: data.ino() })
     }
 }
 
 /// What a look at the files brought.
 #[derive(Debug)]
-pub enum Reload {
+pub enum ReloadOutcome {
     Unchanged,
     Renewed,
     /// The files changed but cannot be used; the old certificate stays.
@@ -110,20 +110,20 @@ impl Server {
     }
 
     /// Looks at the files once; reads them if they changed.
-    pub fn check(&self) -> Reload {
+    pub fn check(&self) -> ReloadOutcome {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         // Stamped before reading: a change in between is seen the next time.
         let now = stamps(&self.files);
         if *seen == now {
-            return Reload::Unchanged;
+            return ReloadOutcome::Unchanged;
         }
         *seen = now;
         match read(&self.files, &self.alpn) {
             Ok(config) => {
                 self.current.store(Arc::new(config));
-                Reload::Renewed
+                ReloadOutcome::Renewed
             }
-            Err(error) => Reload::Kept(error),
+            Err(error) => ReloadOutcome::Kept(error),
         }
     }
 
@@ -133,17 +133,19 @@ impl Server {
             tokio::time::sleep(CHECK_EVERY).await;
             let cert = self.files.cert_file.display();
             match self.check() {
-                Reload::Unchanged => {}
-                Reload::Renewed => tracing::info!(%cert, "certificate renewed"),
-                Reload::Kept(error) => tracing::error!(%error, "certificate not renewed: the old one stays in use"),
+                ReloadOutcome::Unchanged => {}
+                ReloadOutcome::Renewed => tracing::info!(%cert, "certificate renewed"),
+                ReloadOutcome::Kept(error) => {
+                    tracing::error!(%error, "certificate not renewed: the old one stays in use")
+                }
             }
         }
     }
 }
 
-fn stamps(files: &ServerTls) -> Vec<Option<Stamp>> {
+fn stamps(files: &ServerTls) -> Vec<Option<FileVersion>> {
     let paths = [Some(&files.cert_file), Some(&files.key_file), files.client_ca_file.as_ref()];
-    paths.into_iter().flatten().map(|path| Stamp::of(path)).collect()
+    paths.into_iter().flatten().map(|path| FileVersion::of(path)).collect()
 }
 
 fn read(files: &ServerTls, alpn: &[Vec<u8>]) -> Result<ServerConfig, TlsError> {

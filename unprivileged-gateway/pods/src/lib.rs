@@ -1,4 +1,4 @@
-//! An index of pods by IP address, uid, container id and name. Discovery fills [`Pods`]; enrichment reads it.
+//! An index of pods by IP address, uid, container id and name. Discovery fills [`PodIndex`]; enrichment reads it.
 //!
 //! Keys are keyed 64-bit hashes that are verified against the [`Pod`], so ten thousand pods cost about 1 MiB on top of their objects. A
 //! deleted pod stays for a while for its late records, unless another takes its key. Two keys with one hash (1 in 10^10 at that size)
@@ -25,13 +25,13 @@ const KEPT_MAX: usize = 4_096;
 
 /// The index. Cheap to clone; all clones are the same one. Without a watch that feeds it, it is empty and costs one load to ask.
 #[derive(Clone, Default)]
-pub struct Pods(Arc<Shared>);
+pub struct PodIndex(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
     /// Something was put in, ever.
     any: AtomicBool,
-    /// The first list is on its way; see [`Pods::expect`].
+    /// The first list is on its way; see [`PodIndex::expect`].
     expected: AtomicBool,
     expected_until: OnceLock<tokio::time::Instant>,
     /// Changes arrive: it is worth waiting for a pod.
@@ -40,7 +40,7 @@ struct Shared {
     changes: watch::Sender<()>,
 }
 
-impl Pods {
+impl PodIndex {
     /// A pod appeared or changed.
     pub fn put(&self, pod: Arc<Pod>) {
         self.change(|index, now| index.put(pod, now));
@@ -77,7 +77,7 @@ impl Pods {
         }
     }
 
-    /// These are all pods there are: after a start, and whenever the watch had to begin anew.
+    /// These are all pods there are: after a start, and whenever the watch had to begin again.
     pub fn replace_all(&self, pods: Vec<Arc<Pod>>) {
         self.0.watched.store(true, Relaxed);
         self.change(|index, now| index.replace_all(pods, now));
@@ -187,11 +187,11 @@ fn keys(pod: &Pod) -> impl Iterator<Item = Key<'_>> {
 }
 
 /// It will not send again, though its status still shows an address.
-fn is_over(pod: &Pod) -> bool {
+fn has_terminated(pod: &Pod) -> bool {
     matches!(pod.phase.as_str(), "Succeeded" | "Failed")
 }
 
-struct Room {
+struct PodEntry {
     pod: Arc<Pod>,
     /// Since when it is deleted.
     gone: Option<Instant>,
@@ -200,7 +200,7 @@ struct Room {
 #[derive(Default)]
 struct Index {
     seed: RandomState,
-    rooms: Vec<Option<Room>>,
+    rooms: Vec<Option<PodEntry>>,
     free: Vec<u32>,
     by_key: HashMap<u64, u32>,
     /// Deleted pods in the order of their deletion; one that came back is still in here, and passed over.
@@ -209,7 +209,7 @@ struct Index {
 }
 
 impl Index {
-    fn room(&self, at: u32) -> Option<&Room> {
+    fn room(&self, at: u32) -> Option<&PodEntry> {
         self.rooms.get(at as usize)?.as_ref()
     }
 
@@ -230,7 +230,7 @@ impl Index {
             Some((at, room)) => (at, Some(room.pod.clone())),
             None => (self.free.pop().unwrap_or(self.rooms.len() as u32), None),
         };
-        let room = Some(Room { pod: pod.clone(), gone: None });
+        let room = Some(PodEntry { pod: pod.clone(), gone: None });
         match self.rooms.get_mut(at as usize) {
             Some(place) => *place = room,
             None => self.rooms.push(room),
@@ -244,7 +244,7 @@ impl Index {
             let may = holder.is_none_or(|holder| {
                 // Whoever got an address last has it: a change in another field does not win it back.
                 let is_new = before.as_ref().is_none_or(|before| !key.is_of(before));
-                holder.gone.is_some() || is_over(&holder.pod) || is_new && !is_over(&pod)
+                holder.gone.is_some() || has_terminated(&holder.pod) || is_new && !has_terminated(&pod)
             });
             if may {
                 self.by_key.insert(hash, at);
@@ -272,7 +272,7 @@ impl Index {
             living.filter(|room| !uids.contains(room.pod.meta.uid.as_str())).map(|room| room.pod.clone()).collect();
         missing.iter().for_each(|pod| self.remove(&pod.meta.uid, now));
         // Of two that show the same address the younger one has it.
-        pods.sort_by(|a, b| (!is_over(a), &a.started).cmp(&(!is_over(b), &b.started)));
+        pods.sort_by(|a, b| (!has_terminated(a), &a.started).cmp(&(!has_terminated(b), &b.started)));
         pods.into_iter().for_each(|pod| self.put(pod, now));
     }
 

@@ -106,6 +106,6 @@ pub struct Endpoint {
 
 /// A namespace or a node: its labels and annotations are all that counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct LabelledObject {
     pub meta: Meta,
 }

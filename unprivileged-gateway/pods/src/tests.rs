@@ -13,7 +13,7 @@ fn at(index: &Index, ip: &str) -> Option<String> {
 
 #[test]
 fn a_pod_is_found_by_everything_that_names_it() {
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     assert!(!pods.is_fed() && !pods.is_watched() && pods.by_uid("a").is_none());
     pods.replace_all(vec![Arc::new(pod("a", "10.0.0.1"))]);
     assert!(pods.is_fed() && pods.is_watched());
@@ -33,7 +33,7 @@ fn a_pod_is_found_by_everything_that_names_it() {
 
 #[test]
 fn a_pod_in_its_nodes_network_is_not_found_by_the_nodes_address() {
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.put(Arc::new(Pod { host_network: true, ..pod("a", "192.168.0.1") }));
     assert_eq!(who(pods.by_ip("192.168.0.1".parse().unwrap())), None);
     assert!(pods.by_uid("a").is_some());
@@ -41,7 +41,7 @@ fn a_pod_in_its_nodes_network_is_not_found_by_the_nodes_address() {
 
 #[test]
 fn a_static_pod_is_found_by_the_hash_in_its_logs_path() {
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.put(Arc::new(Pod { mirror: Some("0123abcd".into()), ..pod("a", "10.0.0.1") }));
     assert_eq!(who(pods.by_uid("0123abcd")).as_deref(), Some("a"));
     assert_eq!(who(pods.by_uid("a")).as_deref(), Some("a"));

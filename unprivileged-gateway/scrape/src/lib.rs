@@ -14,7 +14,7 @@ pub mod self_monitoring;
 mod start;
 mod target_set;
 
-pub use local_scrape::{STALE, Target};
-pub use metrics::{Metrics, how};
-pub use start::{Parts, Targets, files, in_the_house, listed, rounds};
-pub use target_set::{Last, Watched};
+pub use local_scrape::{LocalTarget, STALE};
+pub use metrics::{MetricsScraper, how};
+pub use start::{Parts, Targets, files, listed, run_scrape_loop, start_local_scrapes};
+pub use target_set::{ActiveTarget, LastScrape};

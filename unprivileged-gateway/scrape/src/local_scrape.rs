@@ -4,13 +4,13 @@
 //! counted; one that overruns skips the next.
 
 use bytes::Bytes;
-use model::envelope::{Kind, Sidecar};
-use model::series::{self, Part, Type, Writer, parts};
+use model::envelope::{IntakeMetadata, Kind};
+use model::series::{self, Part, SeriesWriter, Type, parts};
 use model::signal::Signal;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::sync::watch;
@@ -21,17 +21,17 @@ use xxhash_rust::xxh3::Xxh3;
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
 /// Something whose numbers are read at an interval.
-pub trait Target: Send + Sync + 'static {
+pub trait LocalTarget: Send + Sync + 'static {
     /// The label `job`.
     fn job(&self) -> &'static str;
     fn source(&self) -> Source;
     /// Writes every row at `at_ms` (Unix milliseconds). May block. Errors: why there is nothing at all; `up` is 0 then.
-    fn read(&self, writer: &mut Writer, at_ms: i64) -> Result<(), String>;
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String>;
 }
 
 /// One target, its place in the log and what was seen of it last.
-pub(super) struct Round<I> {
-    pub target: Arc<dyn Target>,
+pub(super) struct LocalScrape<I> {
+    pub target: Arc<dyn LocalTarget>,
     /// The label `instance`.
     pub instance: String,
     pub intake: I,
@@ -40,21 +40,21 @@ pub(super) struct Round<I> {
 
 /// The series of the last scrape, to tell which are new and which have gone.
 #[derive(Default)]
-struct Last {
+struct PreviousScrape {
     raw: Vec<u8>,
     hashes: HashSet<u64>,
 }
 
-impl<I: Intake> Round<I> {
+impl<I: Intake> LocalScrape<I> {
     /// Scrapes now and then at each interval, until `stop` says true.
     pub(super) async fn run(self, interval: Duration, mut stop: watch::Receiver<bool>) {
-        let mut strokes = tokio::time::interval(interval);
-        strokes.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut last = Last::default();
+        let mut ticks = tokio::time::interval(interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut last = PreviousScrape::default();
         loop {
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                _ = strokes.tick() => {}
+                _ = ticks.tick() => {}
             }
             // A sync that never returns must not keep the process from ending.
             tokio::select! {
@@ -64,22 +64,22 @@ impl<I: Intake> Round<I> {
         }
     }
 
-    async fn once(&self, last: Last) -> Last {
+    async fn once(&self, last: PreviousScrape) -> PreviousScrape {
         let (target, instance) = (self.target.clone(), self.instance.clone());
         let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, last, now_ns())).await;
         let Ok(scraped) = read else {
             tracing::error!(job = self.target.job(), "a scrape ended by a bug; the next one begins anew");
-            return Last::default();
+            return PreviousScrape::default();
         };
         let (source, items, length) = (self.target.source(), scraped.items, scraped.last.raw.len() as u64);
         if scraped.cut > 0 {
             self.telemetry.dropped(Signal::Metrics, "scrape_limits", u64::from(scraped.cut));
         }
-        let offered = Offered {
+        let offered = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
-            sidecar: Sidecar { received_at: scraped.at_ns, ..Sidecar::default() },
+            intake_meta: IntakeMetadata { received_at: scraped.at_ns, ..IntakeMetadata::default() },
             body: vec![Bytes::from(scraped.last.raw.clone())],
             source,
             origin: None,
@@ -91,7 +91,7 @@ impl<I: Intake> Round<I> {
                 self.telemetry.dropped(Signal::Metrics, &rule, u64::from(items));
                 tracing::warn!(job = self.target.job(), "a scrape of {items} samples is dropped: {refusal}");
                 // What was not written has neither begun nor ended.
-                return Last { raw: Vec::new(), hashes: HashSet::new() };
+                return PreviousScrape { raw: Vec::new(), hashes: HashSet::new() };
             }
         }
         scraped.last
@@ -99,17 +99,17 @@ impl<I: Intake> Round<I> {
 }
 
 struct Scraped {
-    last: Last,
+    last: PreviousScrape,
     items: u32,
     cut: u32,
     at_ns: u64,
 }
 
 /// One reading of a target as a request.
-fn scrape(target: &dyn Target, instance: &str, before: Last, at_ns: u64) -> Scraped {
+fn scrape(target: &dyn LocalTarget, instance: &str, before: PreviousScrape, at_ns: u64) -> Scraped {
     let at_ms = i64::try_from(at_ns / 1_000_000).unwrap_or(i64::MAX);
     let begun = Instant::now();
-    let new = || Writer::new(&[("job", target.job()), ("instance", instance)]);
+    let new = || SeriesWriter::new(&[("job", target.job()), ("instance", instance)]);
     let mut writer = new();
     let read = target.read(&mut writer, at_ms);
     if let Err(why) = &read {
@@ -133,11 +133,11 @@ fn scrape(target: &dyn Target, instance: &str, before: Last, at_ns: u64) -> Scra
         writer.sample(name, &[], value, at_ms);
     }
     let items = writer.samples();
-    Scraped { last: Last { raw: writer.finish(), hashes }, items, cut, at_ns }
+    Scraped { last: PreviousScrape { raw: writer.finish(), hashes }, items, cut, at_ns }
 }
 
 /// Ends the series of the last scrape that are not in this one.
-fn stale(writer: &mut Writer, before: &Last, now: &HashSet<u64>, at_ms: i64) {
+fn stale(writer: &mut SeriesWriter, before: &PreviousScrape, now: &HashSet<u64>, at_ms: i64) {
     if before.hashes.is_subset(now) {
         return;
     }
@@ -151,7 +151,7 @@ fn stale(writer: &mut Writer, before: &Last, now: &HashSet<u64>, at_ms: i64) {
     }
 }
 
-fn hashes_of(writer: &Writer) -> HashSet<u64> {
+fn hashes_of(writer: &SeriesWriter) -> HashSet<u64> {
     let series = parts(writer.written()).flatten().filter_map(|part| match part {
         Part::Series(series) => Some(hash_of(&series)),
         Part::Family(_) => None,
@@ -178,14 +178,14 @@ mod tests {
     /// Gives the next list of rows at each reading; none of them: an error.
     struct Script(AtomicUsize, Vec<Vec<(&'static str, f64)>>);
 
-    impl Target for Script {
+    impl LocalTarget for Script {
         fn job(&self) -> &'static str {
             "script"
         }
         fn source(&self) -> Source {
             Source::Host
         }
-        fn read(&self, writer: &mut Writer, at_ms: i64) -> Result<(), String> {
+        fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
             let round = self.0.fetch_add(1, Ordering::SeqCst);
             let rows = self.1.get(round.min(self.1.len() - 1)).cloned().unwrap_or_default();
             rows.iter().for_each(|(device, value)| writer.sample("m", &[("device", device)], *value, at_ms));
@@ -196,17 +196,17 @@ mod tests {
     type Kept = Arc<Mutex<Vec<(u32, Vec<u8>)>>>;
 
     #[derive(Clone)]
-    struct Book {
+    struct FakeIntake {
         kept: Kept,
         full: Arc<Mutex<bool>>,
         written: watch::Sender<usize>,
     }
 
-    impl Intake for Book {
+    impl Intake for FakeIntake {
         fn serves(&self, _: Signal) -> bool {
             true
         }
-        async fn accept(&self, offered: Offered) -> Result<(), Refusal> {
+        async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {
             self.written.send_modify(|n| *n += 1);
             if *self.full.lock().unwrap() {
                 let message = "full".to_owned();
@@ -238,11 +238,12 @@ mod tests {
 
     async fn rounds(script: Vec<Vec<(&'static str, f64)>>, full: bool, until: usize) -> (Kept, Telemetry) {
         let (written, mut seen) = watch::channel(0);
-        let book = Book { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
+        let book = FakeIntake { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
         let (stop, stopped) = watch::channel(false);
         let telemetry = Telemetry::new();
         let target = Arc::new(Script(AtomicUsize::new(0), script));
-        let round = Round { target, instance: "n1".to_owned(), intake: book.clone(), telemetry: telemetry.clone() };
+        let round =
+            LocalScrape { target, instance: "n1".to_owned(), intake: book.clone(), telemetry: telemetry.clone() };
         let task = tokio::spawn(round.run(Duration::from_millis(5), stopped));
         seen.wait_for(|n| *n >= until).await.unwrap();
         stop.send_replace(true);

@@ -1,19 +1,19 @@
 //! Scrapes one target's metrics and appends them.
 //!
-//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back ([`Memory::undo`]), so staleness
+//! `model::scrape` parses the body. If the WAL refuses the record, the series cache is rolled back ([`TargetCache::roll_back`]), so staleness
 //! stays right. Bodies above [`INLINE_BYTES`] are parsed on a blocking thread.
 
-use crate::client::{Answer, Client, Fault, Line, negotiate};
-use crate::scrape_loop::{Errand, Failure, Visit};
+use crate::client::{Client, FetchError, ScrapeResponse, TargetConnection, negotiate};
+use crate::scrape_loop::{ScheduledScrape, ScrapeFailure, TargetTask};
 use bytes::Bytes;
 use discovery::{Settings, Target};
-use model::envelope::{Kind, Sidecar};
-use model::scrape::{Format, How, Limits, Memory, Stamp, Sums, frames};
+use model::envelope::{IntakeMetadata, Kind};
+use model::scrape::{Format, Limits, ScrapeCounts, ScrapeOptions, ScrapeTime, TargetCache, frames};
 use model::signal::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
-use store::intake::{Intake, Offered, Refusal};
+use store::intake::{IncomingFrame, Intake, Refusal};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
@@ -21,42 +21,42 @@ use telemetry::source::Source;
 const INLINE_BYTES: usize = 128 << 10;
 
 /// Fetches metrics into the log.
-pub struct Metrics<I> {
+pub struct MetricsScraper<I> {
     pub client: Client,
     pub intake: I,
     pub telemetry: Telemetry,
     /// See [`crate::Targets`].
-    pub beginnings: Arc<AtomicBool>,
+    pub keep_created_timestamps: Arc<AtomicBool>,
 }
 
 /// Remembered of a target from one scrape to the next.
-pub struct Notes {
-    line: Line,
-    series: Memory,
+pub struct ScrapeState {
+    line: TargetConnection,
+    series: TargetCache,
 }
 
-impl Default for Notes {
-    fn default() -> Notes {
-        Notes { line: Line::default(), series: blank() }
+impl Default for ScrapeState {
+    fn default() -> ScrapeState {
+        ScrapeState { line: TargetConnection::default(), series: blank() }
     }
 }
 
 /// No series yet. The seed keeps targets from making up series that look alike to us.
-fn blank() -> Memory {
+fn blank() -> TargetCache {
     static SEED: LazyLock<u64> = LazyLock::new(|| fastrand::u64(..));
-    Memory::new(*SEED)
+    TargetCache::new(*SEED)
 }
 
 /// The series of one scrape.
-struct Page {
+struct ScrapeRecord {
     body: Vec<u8>,
-    sums: Sums,
+    sums: ScrapeCounts,
 }
 
-impl<I: Intake> Errand for Metrics<I> {
-    type Memory = Notes;
+impl<I: Intake> TargetTask for MetricsScraper<I> {
+    type Memory = ScrapeState;
 
-    async fn ask(&self, visit: &Visit, notes: &mut Notes) -> Result<(), Failure> {
+    async fn fetch(&self, visit: &ScheduledScrape, notes: &mut ScrapeState) -> Result<(), ScrapeFailure> {
         let (target, settings) = (&visit.watched.target, &visit.watched.settings);
         let counters = self.telemetry.scrapes();
         if let Some(since) = visit.since {
@@ -64,14 +64,14 @@ impl<I: Intake> Errand for Metrics<I> {
         }
         let begun = Instant::now();
         let answer = match &visit.watched.forbidden {
-            Some(why) => Err(Fault::new("target_limit", &**why)),
+            Some(why) => Err(FetchError::new("target_limit", &**why)),
             None => {
                 let accept = negotiate::accept(settings);
-                self.client.ask(target, settings, &accept, &mut notes.line).await
+                self.client.get(target, settings, &accept, &mut notes.line).await
             }
         };
-        let stamp = Stamp { at_ms: visit.at_ms, duration: *visit.took.get_or_init(|| begun.elapsed()) };
-        let how = how(settings, self.beginnings.load(Ordering::Relaxed));
+        let stamp = ScrapeTime { at_ms: visit.at_ms, duration: *visit.took.get_or_init(|| begun.elapsed()) };
+        let how = how(settings, self.keep_created_timestamps.load(Ordering::Relaxed));
         let read = match answer {
             Ok(answer) => read(&how, target, answer, settings, stamp, &mut notes.series).await,
             Err(fault) => Err(fault),
@@ -81,36 +81,36 @@ impl<I: Intake> Errand for Metrics<I> {
             Err(fault) => {
                 let mut body = Vec::new();
                 let sums = notes.series.failed(&how, &target.labels, stamp, &mut body);
-                (Page { body, sums }, Some(fault))
+                (ScrapeRecord { body, sums }, Some(fault))
             }
         };
         counters.scraped(&page.sums, begun.elapsed(), error.as_ref().map(|fault| fault.reason));
         let written = self.write(visit, page).await;
         if written.is_err() {
-            notes.series.undo();
+            notes.series.roll_back();
         }
         match error {
             Some(fault) => Err(fault.into()),
-            None => written.map_err(|text| Failure::Ours("refused", text)),
+            None => written.map_err(|text| ScrapeFailure::Ours("refused", text)),
         }
     }
 
-    async fn end(&self, visit: &Visit, mut notes: Notes) {
+    async fn target_removed(&self, visit: &ScheduledScrape, mut notes: ScrapeState) {
         let mut body = Vec::new();
-        let sums = notes.series.ended(
+        let sums = notes.series.end_series(
             &how(&visit.watched.settings, false),
             &visit.watched.target.labels,
             visit.at_ms,
             &mut body,
         );
         // What the log refuses is counted; nobody is left to whom it could be said.
-        let _ = self.write(visit, Page { body, sums }).await;
+        let _ = self.write(visit, ScrapeRecord { body, sums }).await;
     }
 }
 
-impl<I: Intake> Metrics<I> {
+impl<I: Intake> MetricsScraper<I> {
     /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
-    async fn write(&self, visit: &Visit, page: Page) -> Result<(), String> {
+    async fn write(&self, visit: &ScheduledScrape, page: ScrapeRecord) -> Result<(), String> {
         if page.sums.items == 0 {
             return Ok(());
         }
@@ -126,16 +126,16 @@ impl<I: Intake> Metrics<I> {
         Ok(())
     }
 
-    async fn append(&self, visit: &Visit, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
+    async fn append(&self, visit: &ScheduledScrape, body: Vec<Bytes>, items: u32) -> Result<(), Refusal> {
         let length = body.iter().map(|part| part.len() as u64).sum();
-        let offered = Offered {
+        let offered = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items,
-            sidecar: Sidecar {
+            intake_meta: IntakeMetadata {
                 received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
                 peer: visit.watched.target.url(),
-                ..Sidecar::default()
+                ..IntakeMetadata::default()
             },
             body,
             source: Source::Scrape,
@@ -143,16 +143,16 @@ impl<I: Intake> Metrics<I> {
         };
         let begun = Instant::now();
         self.intake.accept(offered).await?;
-        self.telemetry.scrapes().laid_down(begun.elapsed());
+        self.telemetry.scrapes().appended(begun.elapsed());
         self.telemetry.accepted(Source::Scrape, Signal::Metrics, items.into(), length);
         Ok(())
     }
 }
 
 /// What the settings of a job say to whoever reads its bodies.
-pub fn how(settings: &Settings, beginnings: bool) -> How {
+pub fn how(settings: &Settings, beginnings: bool) -> ScrapeOptions {
     let limits = &settings.limits;
-    How {
+    ScrapeOptions {
         rules: settings.metric_relabel.clone(),
         limits: Limits {
             samples: limits.samples,
@@ -173,13 +173,13 @@ pub fn how(settings: &Settings, beginnings: bool) -> How {
 
 /// The record of a body. On an error `series` is as it was.
 async fn read(
-    how: &How,
+    how: &ScrapeOptions,
     target: &Arc<Target>,
-    answer: Answer,
+    answer: ScrapeResponse,
     settings: &Settings,
-    stamp: Stamp,
-    series: &mut Memory,
-) -> Result<Page, Fault> {
+    stamp: ScrapeTime,
+    series: &mut TargetCache,
+) -> Result<ScrapeRecord, FetchError> {
     let format = negotiate::format(&answer.content_type, settings.fallback)?;
     if answer.body.len() <= INLINE_BYTES {
         return parse(how, target, &answer, format, stamp, series);
@@ -189,23 +189,24 @@ async fn read(
         let page = parse(&how, &target, &answer, format, stamp, &mut moved);
         (page, moved)
     });
-    let (page, back) =
-        work.await.map_err(|_| Fault::new("broken", "reading the body ended by a bug; the next scrape begins anew"))?;
+    let (page, back) = work
+        .await
+        .map_err(|_| FetchError::new("broken", "reading the body ended by a bug; the next scrape begins anew"))?;
     *series = back;
     page
 }
 
 fn parse(
-    how: &How,
+    how: &ScrapeOptions,
     target: &Target,
-    answer: &Answer,
+    answer: &ScrapeResponse,
     format: Format,
-    stamp: Stamp,
-    series: &mut Memory,
-) -> Result<Page, Fault> {
+    stamp: ScrapeTime,
+    series: &mut TargetCache,
+) -> Result<ScrapeRecord, FetchError> {
     let mut body = Vec::with_capacity(2 * answer.body.len());
     let sums = series
         .scraped(how, &target.labels, &answer.body, format, stamp, &mut body)
-        .map_err(|failure| Fault::new(failure.reason, failure.text))?;
-    Ok(Page { body, sums })
+        .map_err(|failure| FetchError::new(failure.reason, failure.text))?;
+    Ok(ScrapeRecord { body, sums })
 }

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-/// Largest distance between a stroke and the real start that is not worth a stamp of its own: equal distances between samples pack
+/// Largest distance between a tick and the real start that is not worth a stamp of its own: equal distances between samples pack
 /// better at every receiver. Never more than a thousandth of the interval. Unit: milliseconds.
 const TOLERANCE_MS: i64 = 10;
 
@@ -14,40 +14,40 @@ fn millis(interval: Duration) -> i64 {
     i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).max(1)
 }
 
-/// The first stroke at or after `from_ms`. Times are Unix milliseconds; `key` is `discovery::Target::key`.
-pub fn stroke(key: u64, interval: Duration, from_ms: i64) -> i64 {
+/// The first tick at or after `from_ms`. Times are Unix milliseconds; `key` is `discovery::Target::key`.
+pub fn next_slot(key: u64, interval: Duration, from_ms: i64) -> i64 {
     let interval = millis(interval);
     let offset = (key % interval.unsigned_abs()) as i64;
     from_ms.saturating_add(offset.wrapping_sub(from_ms).rem_euclid(interval))
 }
 
-/// The time that samples carry: the stroke, if the question began close enough to it.
-pub fn stamp(stroke_ms: i64, begun_ms: i64, interval: Duration) -> i64 {
+/// The time that samples carry: the tick, if the question began close enough to it.
+pub fn sample_timestamp(tick_ms: i64, begun_ms: i64, interval: Duration) -> i64 {
     let near = TOLERANCE_MS.min(millis(interval) / 1000);
-    if (begun_ms - stroke_ms).abs() <= near { stroke_ms } else { begun_ms }
+    if (begun_ms - tick_ms).abs() <= near { tick_ms } else { begun_ms }
 }
 
-/// Least time after a stroke at which a visit may still begin. Unit: milliseconds.
+/// Least time after a tick at which a visit may still begin. Unit: milliseconds.
 const LATE_MS: i64 = 500;
 
-/// Is it better to leave this stroke out? A gateway without processor time asks as many targets as it can at their moments, instead of
+/// Is it better to leave this tick out? A gateway without processor time asks as many targets as it can at their moments, instead of
 /// all of them at any moment. A tenth of the interval is late; half of it, for whoever was left out last time: so nobody is always the one.
-pub fn too_late(stroke_ms: i64, begun_ms: i64, interval: Duration, left_out: bool) -> bool {
+pub fn too_late(tick_ms: i64, begun_ms: i64, interval: Duration, left_out: bool) -> bool {
     let share = if left_out { 2 } else { 10 };
-    begun_ms - stroke_ms > (millis(interval) / share).max(LATE_MS)
+    begun_ms - tick_ms > (millis(interval) / share).max(LATE_MS)
 }
 
 /// Who is next. An entry cannot be taken out: whoever takes it down checks whether it still counts.
 #[derive(Debug)]
-pub struct Calendar<T>(BinaryHeap<Reverse<(i64, T)>>);
+pub struct DueQueue<T>(BinaryHeap<Reverse<(i64, T)>>);
 
-impl<T: Ord> Default for Calendar<T> {
-    fn default() -> Calendar<T> {
-        Calendar(BinaryHeap::new())
+impl<T: Ord> Default for DueQueue<T> {
+    fn default() -> DueQueue<T> {
+        DueQueue(BinaryHeap::new())
     }
 }
 
-impl<T: Ord> Calendar<T> {
+impl<T: Ord> DueQueue<T> {
     pub fn put(&mut self, at_ms: i64, what: T) {
         self.0.push(Reverse((at_ms, what)));
     }
@@ -83,22 +83,26 @@ mod tests {
         fn a_restart_at_any_moment_keeps_the_phase(key: u64, seconds in 1_u64..3600, from in 0..i64::MAX / 4, later in 0..10_000_000_i64) {
             let interval = Duration::from_secs(seconds);
             let length = seconds as i64 * 1000;
-            let first = stroke(key, interval, from);
+            let first = next_slot(key, interval, from);
             prop_assert!((from..from + length).contains(&first));
-            let after = stroke(key, interval, from + later);
+            let after = next_slot(key, interval, from + later);
             prop_assert_eq!((after - first).rem_euclid(length), 0);
-            prop_assert_eq!(stroke(key, interval, first + 1), first + length);
+            prop_assert_eq!(next_slot(key, interval, first + 1), first + length);
         }
     }
 
     #[test]
-    fn a_start_close_to_the_stroke_carries_the_stroke() {
+    fn a_start_close_to_the_tick_carries_the_tick() {
         let interval = Duration::from_secs(30);
         assert_eq!(
-            [10_000, 10_010, 10_011, 9_995].map(|begun| stamp(10_000, begun, interval)),
+            [10_000, 10_010, 10_011, 9_995].map(|begun| sample_timestamp(10_000, begun, interval)),
             [10_000, 10_000, 10_011, 10_000]
         );
-        assert_eq!(stamp(10_000, 10_002, Duration::from_secs(1)), 10_002, "a thousandth of a short interval is less");
+        assert_eq!(
+            sample_timestamp(10_000, 10_002, Duration::from_secs(1)),
+            10_002,
+            "a thousandth of a short interval is less"
+        );
     }
 
     #[test]
@@ -113,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_earliest_entry_comes_first_and_none_before_its_time() {
-        let mut calendar = Calendar::default();
+        let mut calendar = DueQueue::default();
         [(30, 'c'), (10, 'a'), (20, 'b')].into_iter().for_each(|(at, what)| calendar.put(at, what));
         assert_eq!((calendar.next_ms(), calendar.due(9)), (Some(10), None));
         assert_eq!([20, 20, 20].map(|now| calendar.due(now)), [Some((10, 'a')), Some((20, 'b')), None]);

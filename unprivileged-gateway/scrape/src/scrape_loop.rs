@@ -1,20 +1,20 @@
 //! The loop that starts the scrapes of all targets when they are due.
 //!
-//! It never waits for one, and a target has at most one scrape in flight. [`Errand`] is the work itself: metrics or profiles. The
+//! It never waits for one, and a target has at most one scrape in flight. [`TargetTask`] is the work itself: metrics or profiles. The
 //! client limits concurrency.
 
-use crate::client::Fault;
-use crate::schedule::{stamp, too_late};
-use crate::target_set::{Due, Last, Notebook, Roster, Watched, lock};
+use crate::client::FetchError;
+use crate::schedule::{sample_timestamp, too_late};
+use crate::target_set::{ActiveTarget, DueAction, LastScrape, SavedState, TargetSet, lock};
 use arc_swap::ArcSwap;
 use discovery::job::IsBehind;
-use discovery::{Board, Owner};
+use discovery::{JobRegistry, TargetOwnership};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use telemetry::Summary;
-use telemetry::scrape::{Pools, Tally};
+use telemetry::scrape::{DiscoveryCounts, Pools};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_secs(5);
 const LAST_VISITS: Duration = Duration::from_secs(1);
 /// Why a visit brought nothing home.
 #[derive(Debug)]
-pub enum Failure {
+pub enum ScrapeFailure {
     /// The target gave no usable answer: what happened, for people.
     Target(String),
     /// The timeout passed while this gateway had no connection or memory for it. The target counts as down.
@@ -34,11 +34,11 @@ pub enum Failure {
     Ours(&'static str, String),
 }
 
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Failure {
+impl From<FetchError> for ScrapeFailure {
+    fn from(fault: FetchError) -> ScrapeFailure {
         match fault.reason {
-            Fault::BUSY => Failure::Busy(fault.text),
-            _ => Failure::Target(fault.text),
+            FetchError::BUSY => ScrapeFailure::Busy(fault.text),
+            _ => ScrapeFailure::Target(fault.text),
         }
     }
 }
@@ -50,20 +50,24 @@ const SET_BACK_MS: i64 = 1000;
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// What is done at a target.
-pub trait Errand: Send + Sync + 'static {
+pub trait TargetTask: Send + Sync + 'static {
     /// Remembered of each target from one visit to the next.
     type Memory: Default + Send + 'static;
 
     /// Asks once, within the job's timeout.
-    fn ask(&self, visit: &Visit, memory: &mut Self::Memory) -> impl Future<Output = Result<(), Failure>> + Send;
+    fn fetch(
+        &self,
+        visit: &ScheduledScrape,
+        memory: &mut Self::Memory,
+    ) -> impl Future<Output = Result<(), ScrapeFailure>> + Send;
 
     /// The target is gone for good; `visit.at_ms` is when it would have been asked next.
-    fn end(&self, visit: &Visit, memory: Self::Memory) -> impl Future<Output = ()> + Send;
+    fn target_removed(&self, visit: &ScheduledScrape, memory: Self::Memory) -> impl Future<Output = ()> + Send;
 }
 
 /// One visit to one target.
-pub struct Visit {
-    pub watched: Arc<Watched>,
+pub struct ScheduledScrape {
+    pub watched: Arc<ActiveTarget>,
     /// The time that what is found carries. Unit: Unix milliseconds.
     pub at_ms: i64,
     /// Since the last visit began; none: this is the first.
@@ -74,39 +78,39 @@ pub struct Visit {
 
 /// Who is asked now, for the page, and what the loop has counted. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Roll(Arc<Inner>);
+pub struct LoopStatus(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    watched: ArcSwap<Vec<Arc<Watched>>>,
-    tally: Mutex<Tally>,
+    watched: ArcSwap<Vec<Arc<ActiveTarget>>>,
+    tally: Mutex<DiscoveryCounts>,
     sync_lengths: Mutex<Summary>,
     missed: Mutex<BTreeMap<&'static str, u64>>,
-    plan: Mutex<Option<Plan>>,
+    plan: Mutex<Option<LoopSchedule>>,
 }
 
 /// When the loop means to look at its calendar next, and the interval of whoever is due then.
 #[derive(Clone, Copy)]
-struct Plan {
+struct LoopSchedule {
     at: Instant,
     interval: Duration,
 }
 
-impl Roll {
+impl LoopStatus {
     /// A roll that nobody keeps, for tests of what shows it.
-    pub fn played(watched: Vec<Arc<Watched>>) -> Roll {
-        let roll = Roll::default();
+    pub fn played(watched: Vec<Arc<ActiveTarget>>) -> LoopStatus {
+        let roll = LoopStatus::default();
         roll.0.watched.store(Arc::new(watched));
         roll
     }
 
     /// By job and address.
-    pub fn watched(&self) -> Arc<Vec<Arc<Watched>>> {
+    pub fn watched(&self) -> Arc<Vec<Arc<ActiveTarget>>> {
         self.0.watched.load_full()
     }
 
     /// What has happened to the lists of targets.
-    pub fn tally(&self) -> Tally {
+    pub fn tally(&self) -> DiscoveryCounts {
         *lock(&self.0.tally)
     }
 
@@ -123,17 +127,17 @@ impl Roll {
     /// For the cluster's watchdog.
     pub fn lag_check(&self) -> IsBehind {
         let roll = self.clone();
-        Box::new(move |now| roll.is_behind(now))
+        Box::new(move |now| roll.is_lagging(now))
     }
 
     /// True if the loop is two intervals behind its own plan, and no less than [`LOOK`]: it stands still, or this machine does.
-    pub fn is_behind(&self, now: Instant) -> bool {
-        let late = |plan: Plan| now.saturating_duration_since(plan.at) >= LOOK.max(2 * plan.interval);
+    pub fn is_lagging(&self, now: Instant) -> bool {
+        let late = |plan: LoopSchedule| now.saturating_duration_since(plan.at) >= LOOK.max(2 * plan.interval);
         lock(&self.0.plan).is_some_and(late)
     }
 
-    /// Strokes that brought nothing home through no fault of the target, by reason: `running` (the last visit was not over), `late`
-    /// (this machine was busy or slept), `busy`, and those of [`Failure::Ours`].
+    /// Ticks that brought nothing home through no fault of the target, by reason: `running` (the last visit was not over), `late`
+    /// (this machine was busy or slept), `busy`, and those of [`ScrapeFailure::Ours`].
     pub fn missed(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.missed).clone()
     }
@@ -144,66 +148,66 @@ impl Roll {
 }
 
 /// The dispatcher.
-pub struct Rounds<E> {
-    pub board: Board,
-    pub owner: Arc<dyn Owner>,
-    pub errand: Arc<E>,
+pub struct ScrapeLoop<E> {
+    pub board: JobRegistry,
+    pub owner: Arc<dyn TargetOwnership>,
+    pub task: Arc<E>,
     pub clock: Clock,
-    pub roll: Roll,
+    pub roll: LoopStatus,
 }
 
-impl<E: Errand> Rounds<E> {
+impl<E: TargetTask> ScrapeLoop<E> {
     /// Until `stop` says true and the visits under way are over, or take too long. Nothing is ended, the next process goes on.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut board = self.board.changes();
         let mut owners = self.owner.changes();
-        let mut roster = Roster::new();
+        let mut target_set = TargetSet::new();
         let mut visits = JoinSet::new();
         let mut last_ms = (self.clock)();
-        self.read(&mut roster, true, last_ms);
+        self.read(&mut target_set, true, last_ms);
         loop {
             let now_ms = (self.clock)();
             if now_ms < last_ms - SET_BACK_MS {
                 tracing::warn!("the clock went back by {} ms: targets are asked at its new times", last_ms - now_ms);
-                roster.reset(now_ms);
+                target_set.reset(now_ms);
             }
             last_ms = now_ms;
-            while let Some(due) = roster.due(now_ms) {
+            while let Some(due) = target_set.due(now_ms) {
                 self.send(&mut visits, due);
             }
             while visits.try_join_next().is_some() {}
-            let (next_ms, interval) = roster.next().unwrap_or((i64::MAX, LOOK));
+            let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, LOOK));
             let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0)).min(LOOK);
-            *lock(&self.roll.0.plan) = Some(Plan { at: Instant::now() + wait, interval });
+            *lock(&self.roll.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => break,
                 Ok(()) = board.changed() => {
                     board.mark_unchanged();
-                    self.read(&mut roster, false, now_ms);
+                    self.read(&mut target_set, false, now_ms);
                 }
-                Ok(()) = owners.changed() => self.read(&mut roster, true, now_ms),
+                Ok(()) = owners.changed() => self.read(&mut target_set, true, now_ms),
                 () = sleep(wait) => {}
             }
         }
         let _ = timeout(LAST_VISITS, async { while visits.join_next().await.is_some() {} }).await;
     }
 
-    fn read(&self, roster: &mut Roster<E::Memory>, owners_changed: bool, now_ms: i64) {
+    fn read(&self, target_set: &mut TargetSet<E::Memory>, owners_changed: bool, now_ms: i64) {
         let begun = Instant::now();
-        roster.read(&self.board.jobs(), &*self.owner, owners_changed, now_ms);
-        self.roll.0.watched.store(Arc::new(roster.watched()));
-        *lock(&self.roll.0.tally) = roster.tally;
+        target_set.read(&self.board.jobs(), &*self.owner, owners_changed, now_ms);
+        self.roll.0.watched.store(Arc::new(target_set.watched()));
+        *lock(&self.roll.0.tally) = target_set.tally;
         lock(&self.roll.0.sync_lengths).note(begun.elapsed());
     }
 
-    fn send(&self, visits: &mut JoinSet<()>, due: Due<E::Memory>) {
-        let (errand, clock, roll) = (self.errand.clone(), self.clock.clone(), self.roll.clone());
+    fn send(&self, visits: &mut JoinSet<()>, due: DueAction<E::Memory>) {
+        let (task, clock, roll) = (self.task.clone(), self.clock.clone(), self.roll.clone());
         match due {
-            Due::Ask { watched, notebook, stroke_ms } => {
+            DueAction::Ask { watched, state, tick_ms } => {
                 visits.spawn(async move {
-                    let Some(mut out) = Out::take(notebook) else { return };
+                    let Some(mut out) = BorrowedState::take(state) else { return };
                     let (begun_ms, last) = (clock(), watched.last());
-                    if too_late(stroke_ms, begun_ms, watched.target.interval, last.skipped.is_some()) {
+                    if too_late(tick_ms, begun_ms, watched.target.interval, last.skipped.is_some()) {
                         watched.set_skipped("this gateway had no processor time for it when it was due");
                         return roll.miss("late");
                     }
@@ -211,56 +215,57 @@ impl<E: Errand> Rounds<E> {
                         .begun_ms
                         .and_then(|before| u64::try_from(begun_ms - before).ok())
                         .map(Duration::from_millis);
-                    let visit = Visit {
-                        at_ms: stamp(stroke_ms, begun_ms, watched.target.interval),
+                    let visit = ScheduledScrape {
+                        at_ms: sample_timestamp(tick_ms, begun_ms, watched.target.interval),
                         watched,
                         since,
                         took: OnceLock::new(),
                     };
                     let begun = Instant::now();
-                    let error = match errand.ask(&visit, &mut out.memory).await {
+                    let error = match task.fetch(&visit, &mut out.memory).await {
                         Ok(()) => None,
-                        Err(Failure::Target(text)) => Some(text.into()),
-                        Err(Failure::Busy(text)) => {
-                            roll.miss(Fault::BUSY);
+                        Err(ScrapeFailure::Target(text)) => Some(text.into()),
+                        Err(ScrapeFailure::Busy(text)) => {
+                            roll.miss(FetchError::BUSY);
                             Some(text.into())
                         }
-                        Err(Failure::Ours(reason, text)) => {
+                        Err(ScrapeFailure::Ours(reason, text)) => {
                             visit.watched.set_skipped(&text);
                             return roll.miss(reason);
                         }
                     };
                     let took = visit.took.get().copied().unwrap_or_else(|| begun.elapsed());
-                    visit.watched.set_last(Last { begun_ms: Some(begun_ms), took, error, skipped: None });
+                    visit.watched.set_last(LastScrape { begun_ms: Some(begun_ms), took, error, skipped: None });
                 });
             }
-            Due::Busy => roll.miss("running"),
-            Due::End { watched, memory, at_ms } => {
+            DueAction::Busy => roll.miss("running"),
+            DueAction::End { watched, memory, at_ms } => {
                 visits.spawn(async move {
-                    errand.end(&Visit { watched, at_ms, since: None, took: OnceLock::new() }, memory).await
+                    task.target_removed(&ScheduledScrape { watched, at_ms, since: None, took: OnceLock::new() }, memory)
+                        .await
                 });
             }
         }
     }
 }
 
-/// A notebook that is out, and comes back whatever happens.
-struct Out<M: Default> {
+/// A state that is out, and comes back whatever happens.
+struct BorrowedState<M: Default> {
     memory: M,
-    home: Notebook<M>,
+    home: SavedState<M>,
 }
 
-impl<M: Default> Out<M> {
-    fn take(home: Notebook<M>) -> Option<Out<M>> {
+impl<M: Default> BorrowedState<M> {
+    fn take(home: SavedState<M>) -> Option<BorrowedState<M>> {
         let memory = lock(&home).take()?;
-        Some(Out { memory, home })
+        Some(BorrowedState { memory, home })
     }
 }
 
-impl<M: Default> Drop for Out<M> {
+impl<M: Default> Drop for BorrowedState<M> {
     fn drop(&mut self) {
         let memory = std::mem::take(&mut self.memory);
-        // What a panic left half written is not to be trusted: the next visit begins anew.
+        // What a panic left half written is not to be trusted: the next visit begins again.
         *lock(&self.home) = Some(if std::thread::panicking() { M::default() } else { memory });
     }
 }

@@ -1,17 +1,17 @@
 //! The loop under a clock that is only played: hours pass in milliseconds, and nothing depends on how busy this machine is.
 
 use super::*;
-use discovery::relabel::{self, Preset};
-use discovery::{Alone, Job, Jobs, Limits, Settings};
+use discovery::relabel::{self, TargetDefaults};
+use discovery::{Job, Jobs, Limits, Settings, SingleNode};
 use model::labels::Labels;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// What happened at the doors: (virtual ms, instance, event).
+/// What happened at the endpoints: (virtual ms, instance, event).
 type Diary = Arc<Mutex<Vec<(i64, String, String)>>>;
 
 #[derive(Default)]
-struct Doors {
+struct FakeTargets {
     diary: Diary,
     /// Instances whose visits last this long.
     slow: BTreeMap<String, Duration>,
@@ -19,18 +19,18 @@ struct Doors {
     bad: Vec<String>,
 }
 
-impl Doors {
-    fn write(&self, visit: &Visit, event: String) {
+impl FakeTargets {
+    fn write(&self, visit: &ScheduledScrape, event: String) {
         let instance = visit.watched.target.labels.get("instance").to_owned();
         self.diary.lock().unwrap().push((visit.at_ms, instance, event));
     }
 }
 
-impl Errand for Doors {
+impl TargetTask for FakeTargets {
     /// How often it was asked.
     type Memory = u32;
 
-    async fn ask(&self, visit: &Visit, memory: &mut u32) -> Result<(), Failure> {
+    async fn fetch(&self, visit: &ScheduledScrape, memory: &mut u32) -> Result<(), ScrapeFailure> {
         *memory += 1;
         let path = &visit.watched.target.path;
         self.write(visit, format!("{path} {memory}"));
@@ -39,10 +39,10 @@ impl Errand for Doors {
             sleep(*slow).await;
         }
         assert!(!self.bad.iter().any(|bad| bad == instance), "a bug");
-        Err(Failure::Target("down".to_owned()))
+        Err(ScrapeFailure::Target("down".to_owned()))
     }
 
-    async fn end(&self, visit: &Visit, memory: u32) {
+    async fn target_removed(&self, visit: &ScheduledScrape, memory: u32) {
         self.write(visit, format!("ends after {memory}"));
     }
 }
@@ -57,31 +57,31 @@ fn job(id: &str, path: &str, addresses: &[&str]) -> Arc<Job> {
 }
 
 fn job_with(id: &str, path: &str, addresses: &[&str], settings: Settings) -> Arc<Job> {
-    let preset = Preset { path: path.to_owned(), ..Preset::new("api", &settings) };
+    let preset = TargetDefaults { path: path.to_owned(), ..TargetDefaults::new("api", &settings) };
     let found = addresses.iter().map(|address| Labels::new([("__address__", *address)]));
     Arc::new(relabel::job(id, settings, preset, &Default::default(), found))
 }
 
-struct Play {
-    board: Board,
+struct LoopTest {
+    board: JobRegistry,
     diary: Diary,
-    roll: Roll,
+    roll: LoopStatus,
     stop: watch::Sender<bool>,
     loop_: tokio::task::JoinHandle<()>,
 }
 
-impl Play {
-    fn new(doors: Doors, owner: Arc<dyn Owner>) -> Play {
+impl LoopTest {
+    fn new(endpoints: FakeTargets, owner: Arc<dyn TargetOwnership>) -> LoopTest {
         let begun = Instant::now();
         let clock: Clock = Arc::new(move || START_MS + begun.elapsed().as_millis() as i64);
-        let (board, roll, diary) = (Board::default(), Roll::default(), doors.diary.clone());
-        let rounds = Rounds { board: board.clone(), owner, errand: doors.into(), clock, roll: roll.clone() };
+        let (board, roll, diary) = (JobRegistry::default(), LoopStatus::default(), endpoints.diary.clone());
+        let rounds = ScrapeLoop { board: board.clone(), owner, task: endpoints.into(), clock, roll: roll.clone() };
         let (stop, stopped) = watch::channel(false);
-        Play { board, diary, roll, stop, loop_: tokio::spawn(rounds.run(stopped)) }
+        LoopTest { board, diary, roll, stop, loop_: tokio::spawn(rounds.run(stopped)) }
     }
 
     fn pin(&self, jobs: &[&Arc<Job>]) {
-        self.board.publish("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
+        self.board.replace_jobs("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
     }
 
     async fn pass(&self, seconds: u64) {
@@ -99,8 +99,8 @@ impl Play {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_target_is_asked_at_its_own_stroke_and_carries_its_time() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+async fn every_target_is_asked_at_its_own_tick_and_carries_its_time() {
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let addresses: Vec<String> = (0..500).map(|n| format!("10.0.{}.{}:1", n / 250, n % 250)).collect();
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     let job = job("static/a", "/", &addresses);
@@ -122,7 +122,7 @@ async fn every_target_is_asked_at_its_own_stroke_and_carries_its_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_not() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let both = job("static/a", "/", &["a:1", "b:1"]);
     play.pin(&[&both]);
     play.pass(30).await;
@@ -153,7 +153,7 @@ async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_n
 
 #[tokio::test(start_paused = true)]
 async fn another_path_or_another_job_goes_on_with_what_was_remembered() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     play.pin(&[&job("static/a", "/old", &["a:1"])]);
     play.pass(30).await;
     play.pin(&[&job("static/a", "/new", &["a:1"])]);
@@ -168,8 +168,8 @@ async fn another_path_or_another_job_goes_on_with_what_was_remembered() {
 #[tokio::test(start_paused = true)]
 async fn nobody_is_asked_twice_at_once_and_a_bug_costs_one_visit() {
     let slow = BTreeMap::from([("slow:1".to_owned(), Duration::from_secs(45))]);
-    let doors = Doors { slow, bad: vec!["bad:1".to_owned()], ..Doors::default() };
-    let play = Play::new(doors, Arc::new(Alone));
+    let endpoints = FakeTargets { slow, bad: vec!["bad:1".to_owned()], ..FakeTargets::default() };
+    let play = LoopTest::new(endpoints, Arc::new(SingleNode));
     play.pin(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
     play.pass(180).await;
     let events = play.events();
@@ -184,16 +184,16 @@ async fn nobody_is_asked_twice_at_once_and_a_bug_costs_one_visit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stroke_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_of_the_target() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+async fn a_tick_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_of_the_target() {
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let job = job("static/a", "/", &["a:1"]);
     let begun = Instant::now();
     play.pin(&[&job]);
     play.pass(1).await;
-    // Jumps over the next stroke: nobody looks at the clock before 4 s after it.
+    // Jumps over the next tick: nobody looks at the clock before 4 s after it.
     let oversleep = async || {
         let now_ms = START_MS + begun.elapsed().as_millis() as i64;
-        let next_ms = crate::schedule::stroke(job.targets[0].key, INTERVAL, now_ms);
+        let next_ms = crate::schedule::next_slot(job.targets[0].key, INTERVAL, now_ms);
         tokio::time::advance(Duration::from_millis((next_ms + 4000 - now_ms) as u64)).await;
         play.pass(1).await;
     };
@@ -207,9 +207,9 @@ async fn a_stroke_for_which_this_machine_has_no_time_is_left_out_and_says_nothin
 }
 
 /// Owns what stands in it.
-struct Ring(watch::Sender<u64>, Mutex<Vec<u64>>);
+struct FixedOwner(watch::Sender<u64>, Mutex<Vec<u64>>);
 
-impl Owner for Ring {
+impl TargetOwnership for FixedOwner {
     fn owns(&self, key: u64) -> bool {
         self.1.lock().unwrap().contains(&key)
     }
@@ -222,8 +222,8 @@ impl Owner for Ring {
 async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
     let job = job("static/a", "/", &["a:1", "b:1"]);
     let keys: Vec<u64> = job.targets.iter().map(|target| target.key).collect();
-    let ring = Arc::new(Ring(watch::channel(0).0, Mutex::new(keys.clone())));
-    let play = Play::new(Doors::default(), ring.clone());
+    let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(keys.clone())));
+    let play = LoopTest::new(FakeTargets::default(), ring.clone());
     play.pin(&[&job]);
     play.pass(30).await;
     assert_eq!(play.events().len(), 2);
@@ -240,8 +240,8 @@ async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
 #[tokio::test(start_paused = true)]
 async fn a_target_that_comes_again_under_another_nodes_key_is_left_without_an_end() {
     let (before, after) = (job("static/a", "/old", &["a:1"]), job("static/a", "/new", &["a:1"]));
-    let ring = Arc::new(Ring(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
-    let play = Play::new(Doors::default(), ring);
+    let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
+    let play = LoopTest::new(FakeTargets::default(), ring);
     play.pin(&[&before]);
     play.pass(30).await;
     play.pin(&[&after]);
@@ -252,25 +252,25 @@ async fn a_target_that_comes_again_under_another_nodes_key_is_left_without_an_en
 
 #[tokio::test(start_paused = true)]
 async fn a_loop_that_stands_still_is_seen_to_be_behind() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     play.pin(&[&job("static/a", "/", &["a:1", "b:1"])]);
     play.pass(300).await;
     play.pin(&[&job("static/a", "/", &["a:1"])]);
     // An entry of the calendar may outlive its target: that is no reason to be late.
     for _ in 0..600 {
         sleep(Duration::from_millis(100)).await;
-        assert!(!play.roll.is_behind(Instant::now()));
+        assert!(!play.roll.is_lagging(Instant::now()));
     }
     play.loop_.abort();
     play.pass(59).await;
-    assert!(!play.roll.is_behind(Instant::now()));
+    assert!(!play.roll.is_lagging(Instant::now()));
     play.pass(10).await;
-    assert!(play.roll.is_behind(Instant::now()));
+    assert!(play.roll.is_lagging(Instant::now()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn too_many_targets_forbid_the_whole_job_and_no_other() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let limited =
         Settings { interval: INTERVAL, limits: Limits { targets: 1, ..Limits::default() }, ..Settings::default() };
     play.pin(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
@@ -281,7 +281,7 @@ async fn too_many_targets_forbid_the_whole_job_and_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_the_gateway_ends_no_series() {
-    let play = Play::new(Doors::default(), Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     play.pin(&[&job("static/a", "/", &["a:1"])]);
     play.pass(30).await;
     play.stop.send_replace(true);
@@ -294,7 +294,7 @@ async fn the_end_of_the_gateway_ends_no_series() {
 async fn a_visit_under_way_is_finished_before_the_end() {
     let slow =
         ["slow:1", "slower:1"].map(|name| name.to_owned()).into_iter().zip([900, 60_000].map(Duration::from_millis));
-    let play = Play::new(Doors { slow: slow.collect(), ..Doors::default() }, Arc::new(Alone));
+    let play = LoopTest::new(FakeTargets { slow: slow.collect(), ..FakeTargets::default() }, Arc::new(SingleNode));
     play.pin(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
     for target in ["slow:1", "slower:1"] {
         while !play.diary.lock().unwrap().iter().any(|(_, instance, _)| instance == target) {
@@ -305,7 +305,7 @@ async fn a_visit_under_way_is_finished_before_the_end() {
     play.stop.send_replace(true);
     play.loop_.await.unwrap();
     assert_eq!(begun.elapsed(), LAST_VISITS, "not for ever");
-    let finished = |w: &Arc<Watched>| w.last().begun_ms.is_some();
+    let finished = |w: &Arc<ActiveTarget>| w.last().begun_ms.is_some();
     let watched = play.roll.watched();
     let finished: Vec<&str> = watched.iter().filter(|w| finished(w)).map(|w| w.target.labels.get("instance")).collect();
     assert_eq!(finished, ["slow:1"]);

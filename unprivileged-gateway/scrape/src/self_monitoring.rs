@@ -2,36 +2,36 @@
 //!
 //! It prints and parses the exposition, some hundred KiB, so it cannot differ from a scrape from outside.
 
-use crate::Target;
-use model::exposition::Fault;
+use crate::LocalTarget;
+use model::exposition::ParseError;
 use model::exposition::text::{Line, Lines};
-use model::series::Writer;
+use model::series::SeriesWriter;
 use std::sync::Arc;
 use telemetry::source::Source;
 use telemetry::{Format, StatusSource, Telemetry};
 
 /// The gateway as a target of the scraper.
-pub struct Own {
+pub struct SelfMetrics {
     telemetry: Telemetry,
     status: Arc<dyn StatusSource>,
 }
 
-impl Own {
-    pub fn new(telemetry: Telemetry, status: Arc<dyn StatusSource>) -> Own {
-        Own { telemetry, status }
+impl SelfMetrics {
+    pub fn new(telemetry: Telemetry, status: Arc<dyn StatusSource>) -> SelfMetrics {
+        SelfMetrics { telemetry, status }
     }
 }
 
-impl Target for Own {
+impl LocalTarget for SelfMetrics {
     fn job(&self) -> &'static str {
         "bulkhead"
     }
 
     fn source(&self) -> Source {
-        Source::Own
+        Source::SelfMetrics
     }
 
-    fn read(&self, writer: &mut Writer, at_ms: i64) -> Result<(), String> {
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
         let body = self.telemetry.exposition(Format::Classic, &self.status.snapshot());
         let body = body.map_err(|e| format!("the metrics could not be printed: {e}"))?;
         copy(&body, writer, at_ms).map_err(|fault| format!("the own metrics cannot be read: {}", fault.in_text(&body)))
@@ -39,7 +39,7 @@ impl Target for Own {
 }
 
 /// Writes every sample of a text exposition at `at_ms`.
-fn copy(body: &[u8], writer: &mut Writer, at_ms: i64) -> Result<(), Fault> {
+fn copy(body: &[u8], writer: &mut SeriesWriter, at_ms: i64) -> Result<(), ParseError> {
     let mut lines = Lines::new(body, false);
     let mut about = ("", "");
     while let Some(line) = lines.line()? {
@@ -83,8 +83,8 @@ mod tests {
         telemetry.committed("logs", 0.002);
         let printed = telemetry.exposition(Format::Classic, &StatusSnapshot::default()).unwrap();
         let printed = String::from_utf8(printed).unwrap();
-        let mut writer = Writer::new(&[("job", "bulkhead"), ("instance", "n1")]);
-        Own::new(telemetry, Arc::new(Nothing)).read(&mut writer, 7).unwrap();
+        let mut writer = SeriesWriter::new(&[("job", "bulkhead"), ("instance", "n1")]);
+        SelfMetrics::new(telemetry, Arc::new(Nothing)).read(&mut writer, 7).unwrap();
         assert_eq!(writer.cut(), 0);
         let lines = printed.lines().filter(|line| !line.starts_with('#')).count();
         assert_eq!(writer.samples() as usize, lines);

@@ -2,16 +2,16 @@
 
 use crate::client::Client;
 use crate::host::{self, Host};
-use crate::local_scrape::{Round, Target};
-use crate::metrics::Metrics;
-use crate::scrape_loop::{Roll, Rounds};
-use crate::self_monitoring::Own;
+use crate::local_scrape::{LocalScrape, LocalTarget};
+use crate::metrics::MetricsScraper;
+use crate::scrape_loop::{LoopStatus, ScrapeLoop};
+use crate::self_monitoring::SelfMetrics;
 use config::Config;
-use discovery::file_sd::Files;
-use discovery::static_targets::Fixed;
-use discovery::{Board, Owner};
-use model::relabel::BadRule;
-use net::dns::Names;
+use discovery::file_sd::FileSdProvider;
+use discovery::static_targets::StaticProvider;
+use discovery::{JobRegistry, TargetOwnership};
+use model::relabel::RuleError;
+use net::dns::DnsResolver;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 /// What is scraped: the board that providers write on, and the roll of those who are asked. Cheap to clone; the page reads both.
 #[derive(Clone, Default)]
 pub struct Targets {
-    pub board: Board,
-    pub roll: Roll,
+    pub board: JobRegistry,
+    pub roll: LoopStatus,
     /// Some destination wants to know when counting began.
     pub beginnings: Arc<AtomicBool>,
 }
@@ -38,25 +38,25 @@ pub struct Parts<'a> {
     pub status: Arc<dyn StatusSource>,
     pub telemetry: &'a Telemetry,
     /// Who asks which target.
-    pub owner: Arc<dyn Owner>,
+    pub owner: Arc<dyn TargetOwnership>,
     pub stopped: &'a watch::Receiver<bool>,
 }
 
 /// The loop over all targets on the board.
-pub fn rounds(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> + Send + use<> {
-    let errand = Metrics {
-        client: Client::new(parts.budget.clone(), Names::system()),
+pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> + Send + use<> {
+    let task = MetricsScraper {
+        client: Client::new(parts.budget.clone(), DnsResolver::system()),
         intake: parts.store.clone(),
         telemetry: parts.telemetry.clone(),
-        beginnings: targets.beginnings.clone(),
+        keep_created_timestamps: targets.beginnings.clone(),
     };
     let roll = targets.roll.clone();
     parts.telemetry.scrapes().watch(move || roll.pools());
     parts.owner.watch(targets.board.clone(), targets.roll.lag_check());
-    let rounds = Rounds {
+    let rounds = ScrapeLoop {
         board: targets.board.clone(),
         owner: parts.owner.clone(),
-        errand: Arc::new(errand),
+        task: Arc::new(task),
         clock: Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX)),
         roll: targets.roll.clone(),
     };
@@ -64,26 +64,26 @@ pub fn rounds(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> 
 }
 
 /// Pins up the targets that the configuration lists. Errors: a rule that `gateway check` refuses too.
-pub fn listed(parts: &Parts<'_>, board: &Board) -> Result<impl Future<Output = ()> + Send + use<>, BadRule> {
+pub fn listed(parts: &Parts<'_>, board: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let listed = parts.config.scrape.as_ref().map(|scrape| scrape.listed.clone()).unwrap_or_default();
-    Ok(Fixed::new(&listed, Names::system())?.run(board.clone(), parts.stopped.clone()))
+    Ok(StaticProvider::new(&listed, DnsResolver::system())?.run(board.clone(), parts.stopped.clone()))
 }
 
 /// Pins up the targets that stand in files. Errors: a rule that `gateway check` refuses too.
-pub fn files(parts: &Parts<'_>, board: &Board) -> Result<impl Future<Output = ()> + Send + use<>, BadRule> {
+pub fn files(parts: &Parts<'_>, board: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let files = parts.config.scrape.as_ref().map(|scrape| scrape.files.clone()).unwrap_or_default();
-    Ok(Files::new(&files)?.run(board.clone(), parts.stopped.clone()))
+    Ok(FileSdProvider::new(&files)?.run(board.clone(), parts.stopped.clone()))
 }
 
 /// The host's numbers and our own.
-pub fn in_the_house(parts: &Parts<'_>, tasks: &mut JoinSet<()>) {
+pub fn start_local_scrapes(parts: &Parts<'_>, tasks: &mut JoinSet<()>) {
     let scrape = parts.config.scrape.clone().unwrap_or_default();
-    let host: Arc<dyn Target> = Arc::new(Host::new(host::Root::default(), parts.telemetry.clone()));
-    let own: Arc<dyn Target> = Arc::new(Own::new(parts.telemetry.clone(), parts.status.clone()));
+    let host: Arc<dyn LocalTarget> = Arc::new(Host::new(host::Root::default(), parts.telemetry.clone()));
+    let own: Arc<dyn LocalTarget> = Arc::new(SelfMetrics::new(parts.telemetry.clone(), parts.status.clone()));
     for (every, target) in [(scrape.host, host), (scrape.own, own)] {
         let Some(every) = every else { continue };
         let instance = parts.config.node.name.clone();
-        let round = Round { target, instance, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
+        let round = LocalScrape { target, instance, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
         tasks.spawn(round.run(every.interval, parts.stopped.clone()));
     }
 }

@@ -3,29 +3,29 @@
 //! Changes do not affect scrapes in flight. A removed target's series pass to a new target with the same labels; without one they get
 //! staleness markers after a little more than two intervals. Time is an argument.
 
-use crate::schedule::{Calendar, stroke};
-use discovery::{Job, Jobs, Owner, Settings, Target};
+use crate::schedule::{DueQueue, next_slot};
+use discovery::{Job, Jobs, Settings, Target, TargetOwnership};
 use model::labels::Labels;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use telemetry::scrape::Tally;
+use telemetry::scrape::DiscoveryCounts;
 
 /// A target that this node asks, as people may see it.
 #[derive(Debug)]
-pub struct Watched {
+pub struct ActiveTarget {
     /// Id of the job.
     pub job: Arc<str>,
     pub settings: Arc<Settings>,
     pub target: Arc<Target>,
     /// Why no target of the job is asked at all, such as too many of them.
     pub forbidden: Option<Arc<str>>,
-    last: Arc<Mutex<Last>>,
+    last: Arc<Mutex<LastScrape>>,
 }
 
 /// What became of the last question.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Last {
+pub struct LastScrape {
     /// Unix milliseconds; none: it was not asked yet.
     pub begun_ms: Option<i64>,
     pub took: Duration,
@@ -35,18 +35,18 @@ pub struct Last {
     pub skipped: Option<Arc<str>>,
 }
 
-impl Watched {
+impl ActiveTarget {
     /// A target that nobody asks, for tests of what shows it.
-    pub fn played(job: &Job, at: usize, last: Last) -> Arc<Watched> {
+    pub fn played(job: &Job, at: usize, last: LastScrape) -> Arc<ActiveTarget> {
         let (id, settings, target) = (job.id.clone(), job.settings.clone(), job.targets[at].clone());
-        Arc::new(Watched { job: id, settings, target, forbidden: None, last: Arc::new(Mutex::new(last)) })
+        Arc::new(ActiveTarget { job: id, settings, target, forbidden: None, last: Arc::new(Mutex::new(last)) })
     }
 
-    pub fn last(&self) -> Last {
+    pub fn last(&self) -> LastScrape {
         lock(&self.last).clone()
     }
 
-    pub(super) fn set_last(&self, last: Last) {
+    pub(super) fn set_last(&self, last: LastScrape) {
         *lock(&self.last) = last;
     }
 
@@ -61,72 +61,72 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// What is remembered of a target. None while somebody is there.
-pub(super) type Notebook<M> = Arc<Mutex<Option<M>>>;
+pub(super) type SavedState<M> = Arc<Mutex<Option<M>>>;
 
 /// Something to do now.
-pub(super) enum Due<M> {
+pub(super) enum DueAction<M> {
     Ask {
-        watched: Arc<Watched>,
-        notebook: Notebook<M>,
-        stroke_ms: i64,
+        watched: Arc<ActiveTarget>,
+        state: SavedState<M>,
+        tick_ms: i64,
     },
     /// Nobody goes this time: the last visit is not over.
     Busy,
     /// The target is gone; its series end with this time.
     End {
-        watched: Arc<Watched>,
+        watched: Arc<ActiveTarget>,
         memory: M,
         at_ms: i64,
     },
 }
 
-struct Post<M> {
-    watched: Arc<Watched>,
-    notebook: Notebook<M>,
+struct ScheduledTarget<M> {
+    watched: Arc<ActiveTarget>,
+    state: SavedState<M>,
     /// Of the calendar's entry that counts; others are old.
     due_ms: i64,
     /// Gone from the board: the time that the ends of its series will carry.
-    leaves: Option<i64>,
+    removed_at: Option<i64>,
 }
 
-struct Team {
+struct JobTargets {
     job: Arc<Job>,
     /// By [`Target::key`].
     members: HashMap<u64, u64>,
 }
 
-pub(super) struct Roster<M> {
-    posts: HashMap<u64, Post<M>>,
-    teams: BTreeMap<Arc<str>, Team>,
+pub(super) struct TargetSet<M> {
+    by_id: HashMap<u64, ScheduledTarget<M>>,
+    teams: BTreeMap<Arc<str>, JobTargets>,
     /// Posts that wait for a successor, by the labels of their series.
     leaving: HashMap<Labels, u64>,
-    calendar: Calendar<u64>,
+    calendar: DueQueue<u64>,
     next_id: u64,
-    pub(super) tally: Tally,
+    pub(super) tally: DiscoveryCounts,
 }
 
-impl<M: Default> Roster<M> {
-    pub(super) fn new() -> Roster<M> {
-        Roster {
-            posts: HashMap::new(),
+impl<M: Default> TargetSet<M> {
+    pub(super) fn new() -> TargetSet<M> {
+        TargetSet {
+            by_id: HashMap::new(),
             teams: BTreeMap::new(),
             leaving: HashMap::new(),
-            calendar: Calendar::default(),
+            calendar: DueQueue::default(),
             next_id: 0,
-            tally: Tally::default(),
+            tally: DiscoveryCounts::default(),
         }
     }
 
     /// When to look at the calendar next, and the interval of the target that is due then; zero: of one that has gone.
     pub(super) fn next(&self) -> Option<(i64, Duration)> {
         let (at_ms, id) = self.calendar.next()?;
-        Some((at_ms, self.posts.get(id).map_or(Duration::ZERO, |post| post.watched.target.interval)))
+        Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |post| post.watched.target.interval)))
     }
 
     /// Everybody who is asked, by job and address.
-    pub(super) fn watched(&self) -> Vec<Arc<Watched>> {
+    pub(super) fn watched(&self) -> Vec<Arc<ActiveTarget>> {
         let mut all: Vec<_> =
-            self.posts.values().filter(|post| post.leaves.is_none()).map(|post| post.watched.clone()).collect();
+            self.by_id.values().filter(|post| post.removed_at.is_none()).map(|post| post.watched.clone()).collect();
         all.sort_unstable_by(|a, b| {
             (&a.job, &a.target.address, &a.target.path, a.target.key).cmp(&(
                 &b.job,
@@ -138,8 +138,8 @@ impl<M: Default> Roster<M> {
         all
     }
 
-    /// Compares the board with the roster. `owners_changed`: jobs that did not change are looked at too.
-    pub(super) fn read(&mut self, jobs: &Jobs, owner: &dyn Owner, owners_changed: bool, now_ms: i64) {
+    /// Compares the board with the current targets. `owners_changed`: jobs that did not change are looked at too.
+    pub(super) fn read(&mut self, jobs: &Jobs, owner: &dyn TargetOwnership, owners_changed: bool, now_ms: i64) {
         let news: Vec<&Arc<Job>> = jobs
             .values()
             .filter(|job| owners_changed || self.teams.get(&job.id).is_none_or(|team| !Arc::ptr_eq(&team.job, job)))
@@ -156,7 +156,7 @@ impl<M: Default> Roster<M> {
         // First all who leave, then all who come: a target may go from one job to another.
         for id in gone {
             let members = self.teams.remove(&id).map(|team| team.members).unwrap_or_default();
-            members.into_values().for_each(|post| self.leave(post, now_ms));
+            members.into_values().for_each(|post| self.mark_removed(post, now_ms));
         }
         let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
         for job in &news {
@@ -168,15 +168,15 @@ impl<M: Default> Roster<M> {
                 match listed.contains(&key) {
                     // Another node asks it now: its series go on there.
                     true => {
-                        self.posts.remove(&post);
+                        self.by_id.remove(&post);
                         self.tally.moved += 1;
                     }
-                    false => self.leave(post, now_ms),
+                    false => self.mark_removed(post, now_ms),
                 }
             }
         }
         for job in news {
-            self.staff(job, &ours, now_ms);
+            self.add_targets(job, &ours, now_ms);
         }
         let shared = jobs.values().filter(|job| job.settings.clustered);
         self.tally.shared = shared.clone().map(|job| job.targets.len() as u64).sum();
@@ -184,18 +184,18 @@ impl<M: Default> Roster<M> {
         self.tally.shared_here = here.sum();
     }
 
-    fn leave(&mut self, id: u64, now_ms: i64) {
-        let Some(post) = self.posts.get_mut(&id) else { return };
+    fn mark_removed(&mut self, id: u64, now_ms: i64) {
+        let Some(post) = self.by_id.get_mut(&id) else { return };
         let interval = post.watched.target.interval;
-        let end_ms = stroke(post.watched.target.key, interval, now_ms + 1);
-        post.leaves = Some(end_ms);
+        let end_ms = next_slot(post.watched.target.key, interval, now_ms + 1);
+        post.removed_at = Some(end_ms);
         post.due_ms = end_ms.saturating_add(i64::try_from(interval.as_millis() * 11 / 10).unwrap_or(i64::MAX));
         self.calendar.put(post.due_ms, id);
         self.leaving.insert(post.watched.target.labels.clone(), id);
     }
 
-    /// Gives every target of the job that is ours a post, with the notebook of its predecessor if there is one.
-    fn staff(&mut self, job: &Arc<Job>, ours: &dyn Fn(&Job, &Target) -> bool, now_ms: i64) {
+    /// Gives every target of the job that is ours a post, with the state of its predecessor if there is one.
+    fn add_targets(&mut self, job: &Arc<Job>, ours: &dyn Fn(&Job, &Target) -> bool, now_ms: i64) {
         let mut members = self.teams.remove(&job.id).map(|team| team.members).unwrap_or_default();
         let limit = job.settings.limits.targets;
         let forbidden: Option<Arc<str>> = (limit > 0 && job.targets.len() as u64 > limit).then(|| {
@@ -209,25 +209,25 @@ impl<M: Default> Roster<M> {
         if !self.leaving.is_empty() {
             for target in job.targets.iter().filter(|target| !ours(job, target)) {
                 if let Some(id) = self.leaving.remove(&target.labels) {
-                    self.posts.remove(&id);
+                    self.by_id.remove(&id);
                     self.tally.moved += 1;
                 }
             }
         }
         for target in job.targets.iter().filter(|target| ours(job, target)) {
-            let known = members.get(&target.key).and_then(|id| Some((*id, self.posts.remove(id)?)));
-            let heir = || {
+            let known = members.get(&target.key).and_then(|id| Some((*id, self.by_id.remove(id)?)));
+            let successor = || {
                 let id = self.leaving.remove(&target.labels)?;
-                Some((id, self.posts.remove(&id)?))
+                Some((id, self.by_id.remove(&id)?))
             };
-            let (id, before) = match known.or_else(heir) {
+            let (id, before) = match known.or_else(successor) {
                 Some((id, post)) => (id, Some(post)),
                 None => {
                     self.next_id += 1;
                     (self.next_id, None)
                 }
             };
-            let watched = |last| Watched {
+            let watched = |last| ActiveTarget {
                 job: job.id.clone(),
                 settings: job.settings.clone(),
                 target: target.clone(),
@@ -235,35 +235,37 @@ impl<M: Default> Roster<M> {
                 last,
             };
             let interval = target.interval;
-            let same_time = |post: &Post<M>| {
-                post.leaves.is_none()
+            let same_time = |post: &ScheduledTarget<M>| {
+                post.removed_at.is_none()
                     && post.watched.target.key == target.key
                     && post.watched.target.interval == interval
             };
             let post = match before {
-                Some(post) if same_time(&post) => Post { watched: watched(post.watched.last.clone()).into(), ..post },
+                Some(post) if same_time(&post) => {
+                    ScheduledTarget { watched: watched(post.watched.last.clone()).into(), ..post }
+                }
                 before => {
-                    let due_ms = stroke(target.key, interval, now_ms + 1);
+                    let due_ms = next_slot(target.key, interval, now_ms + 1);
                     self.calendar.put(due_ms, id);
-                    let (notebook, last) = match before {
-                        Some(post) => (post.notebook, post.watched.last.clone()),
+                    let (state, last) = match before {
+                        Some(post) => (post.state, post.watched.last.clone()),
                         None => (Arc::new(Mutex::new(Some(M::default()))), Arc::default()),
                     };
-                    Post { watched: watched(last).into(), notebook, due_ms, leaves: None }
+                    ScheduledTarget { watched: watched(last).into(), state, due_ms, removed_at: None }
                 }
             };
-            self.posts.insert(id, post);
+            self.by_id.insert(id, post);
             members.insert(target.key, id);
         }
-        self.teams.insert(job.id.clone(), Team { job: job.clone(), members });
+        self.teams.insert(job.id.clone(), JobTargets { job: job.clone(), members });
     }
 
-    /// Writes the calendar anew: the clock on the wall was set.
+    /// Writes the calendar again: the clock on the wall was set.
     pub(super) fn reset(&mut self, now_ms: i64) {
         self.calendar.clear();
-        for (id, post) in &mut self.posts {
-            post.due_ms = match post.leaves {
-                None => stroke(post.watched.target.key, post.watched.target.interval, now_ms + 1),
+        for (id, post) in &mut self.by_id {
+            post.due_ms = match post.removed_at {
+                None => next_slot(post.watched.target.key, post.watched.target.interval, now_ms + 1),
                 Some(_) => now_ms + i64::try_from(post.watched.target.interval.as_millis()).unwrap_or(i64::MAX),
             };
             self.calendar.put(post.due_ms, *id);
@@ -271,30 +273,30 @@ impl<M: Default> Roster<M> {
     }
 
     /// The next thing whose time has come.
-    pub(super) fn due(&mut self, now_ms: i64) -> Option<Due<M>> {
+    pub(super) fn due(&mut self, now_ms: i64) -> Option<DueAction<M>> {
         while let Some((at_ms, id)) = self.calendar.due(now_ms) {
-            let Some(post) = self.posts.get_mut(&id).filter(|post| post.due_ms == at_ms) else { continue };
+            let Some(post) = self.by_id.get_mut(&id).filter(|post| post.due_ms == at_ms) else { continue };
             let interval = post.watched.target.interval;
-            if let Some(end_ms) = post.leaves {
-                let Some(memory) = lock(&post.notebook).take() else {
-                    // Somebody is still there with the notebook.
+            if let Some(end_ms) = post.removed_at {
+                let Some(memory) = lock(&post.state).take() else {
+                    // Somebody is still there with the state.
                     post.due_ms = now_ms + 1000;
                     self.calendar.put(post.due_ms, id);
                     continue;
                 };
                 let watched = post.watched.clone();
-                self.posts.remove(&id);
+                self.by_id.remove(&id);
                 if self.leaving.get(&watched.target.labels) == Some(&id) {
                     self.leaving.remove(&watched.target.labels);
                 }
-                return Some(Due::End { watched, memory, at_ms: end_ms });
+                return Some(DueAction::End { watched, memory, at_ms: end_ms });
             }
-            post.due_ms = stroke(post.watched.target.key, interval, now_ms + 1);
+            post.due_ms = next_slot(post.watched.target.key, interval, now_ms + 1);
             self.calendar.put(post.due_ms, id);
-            if lock(&post.notebook).is_none() {
-                return Some(Due::Busy);
+            if lock(&post.state).is_none() {
+                return Some(DueAction::Busy);
             }
-            return Some(Due::Ask { watched: post.watched.clone(), notebook: post.notebook.clone(), stroke_ms: at_ms });
+            return Some(DueAction::Ask { watched: post.watched.clone(), state: post.state.clone(), tick_ms: at_ms });
         }
         None
     }

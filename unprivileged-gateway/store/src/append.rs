@@ -1,22 +1,22 @@
 //! Decides whether a frame may be written (space, slow disk), appends it, and reports when it is synced.
 //!
-//! [`Store::lay`] appends and returns a receipt, [`Store::synced`] waits for it, [`Store::offer`] does both. Frames with an
-//! [`Offered::origin`] are deduplicated. Limitation: after many failed writes the oldest receipts are forgotten and read as synced, so
+//! [`Store::append`] appends and returns a receipt, [`Store::wait_synced`] waits for it, [`Store::append_and_sync`] does both. Frames with an
+//! [`IncomingFrame::origin`] are deduplicated. Limitation: after many failed writes the oldest receipts are forgotten and read as synced, so
 //! await one within seconds.
 
-use crate::intake::{Intake, Offered, Refusal, RefusalClass};
+use crate::intake::{IncomingFrame, Intake, Refusal, RefusalClass};
 use crate::{SignalLog, Store, frame_codec};
 use model::signal::Signal;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use telemetry::source::Source;
-use wal::{Appended, Codec, Mark, NewFrame, Outcome, Refused, Stream};
+use wal::{Appended, Codec, NewFrame, Outcome, Refused, Stream, Watermark};
 
 /// Bytes that may wait for one log's next sync before senders are refused. Unit: bytes.
 pub(super) const PENDING_MAX: usize = 24 << 20;
 /// What a sender is told to wait when the disk has no room or does not answer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Share of a signal's space above which push clients are refused, and files, journal and stacks are not read (DESIGN 4).
+/// Share of a signal's space above which push clients are refused, and files, journal and stacks are not read.
 pub const PUSH_REFUSED_FROM: f64 = 0.85;
 /// Share of a signal's space above which our own series are skipped: they are small, and wanted most when room is short.
 pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
@@ -30,29 +30,29 @@ pub struct Receipt {
 
 /// What became of a frame that was not refused. Only the first two may be acknowledged, once the receipt is synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Laid {
+pub enum AppendResult {
     /// On the pile.
     New(Receipt),
     /// All of it is held already; nothing was stored.
-    Held(Receipt),
+    Duplicate(Receipt),
     /// Part of it is held: lay the bytes `from..to` of the source alone, then what follows. Nothing was stored.
     Trim { from: u64, to: u64 },
     /// Something before it is missing: go back to this number, or declare a gap. Nothing was stored.
     Rewind { to: u64 },
     /// The operator wants nothing of it kept, and its source has no numbers that would have to be written down.
-    Fallen,
+    Dropped,
 }
 
 /// What became of an offer that was waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub enum SubmitResult {
     /// Stored and synced.
     New,
     /// Held already, and synced.
-    Held,
-    /// See [`Laid::Trim`].
+    Duplicate,
+    /// See [`AppendResult::Trim`].
     Trim { from: u64, to: u64 },
-    /// See [`Laid::Rewind`].
+    /// See [`AppendResult::Rewind`].
     Rewind { to: u64 },
 }
 
@@ -61,27 +61,27 @@ impl Store {
     /// if that one was refused, so is this (reason `order`), and the sender goes back to it.
     ///
     /// Errors: the sender still holds the frame. Counting what is accepted or refused is the caller's.
-    pub fn lay(&self, offered: &Offered, after: Option<Receipt>) -> Result<Laid, Refusal> {
-        let l = self.served(offered.signal)?;
+    pub fn append(&self, offered: &IncomingFrame, after: Option<Receipt>) -> Result<AppendResult, Refusal> {
+        let l = self.log_for(offered.signal)?;
         self.has_room(l, offered.source)?;
         let stages = self.0.stages.load();
-        let worked = stages.as_ref().map(|stages| stages.work(offered)).transpose()?.unwrap_or_default();
+        let worked = stages.as_ref().map(|stages| stages.apply(offered)).transpose()?.unwrap_or_default();
         let count = |worked| {
             if let Some(stages) = &*stages {
-                stages.laid(worked, l.signal, &self.0.telemetry);
+                stages.appended(worked, l.signal, &self.0.telemetry);
             }
         };
         if worked.is_gone && offered.origin.is_none() {
             count(worked);
-            return Ok(Laid::Fallen);
+            return Ok(AppendResult::Dropped);
         }
         let offered = worked.offered.as_ref().unwrap_or(offered);
-        let header = model::envelope::header(offered.kind, &offered.sidecar);
+        let header = model::envelope::header(offered.kind, &offered.intake_meta);
         let mut parts: Vec<&[u8]> = Vec::with_capacity(offered.body.len() + 1);
         parts.push(&header);
         parts.extend(offered.body.iter().map(|b| &b[..]));
         let raw_len = parts.iter().map(|p| p.len()).sum::<usize>() as u32;
-        let block = frame_codec::press(offered.kind, l.travels.load(Ordering::Relaxed), &parts);
+        let block = frame_codec::compress(offered.kind, l.forwarded.load(Ordering::Relaxed), &parts);
         let stored = [block.as_deref().unwrap_or_default()];
         let (codec, parts) = if block.is_some() { (Codec::Lz4, &stored[..]) } else { (Codec::Raw, &parts[..]) };
         let draining = l.draining.load();
@@ -93,26 +93,26 @@ impl Store {
             hops: 0,
             origin: offered.origin.as_ref(),
             done: &draining,
-            appended_at: offered.sidecar.received_at,
+            appended_at: offered.intake_meta.received_at,
             after: after.filter(|r| r.signal == l.signal).map_or(0, |r| r.seq),
         };
         let receipt = |seq| Receipt { signal: l.signal, seq };
         let laid = match l.log.append(frame).map_err(|e| self.refusal(l, &e))? {
-            Appended::New { seq } => Laid::New(receipt(seq)),
-            Appended::Held { seq } => Laid::Held(receipt(seq)),
-            Appended::Trim { from, to } => Laid::Trim { from, to },
-            Appended::Rewind { to } => Laid::Rewind { to },
+            Appended::New { seq } => AppendResult::New(receipt(seq)),
+            Appended::Duplicate { seq } => AppendResult::Duplicate(receipt(seq)),
+            Appended::Trim { from, to } => AppendResult::Trim { from, to },
+            Appended::Rewind { to } => AppendResult::Rewind { to },
         };
-        l.committer.nudge(l.log.pending().bytes, offered.source.has_sender());
-        if let Laid::New(_) = laid {
+        l.committer.nudge(l.log.pending().bytes, offered.source.expects_ack());
+        if let AppendResult::New(_) = laid {
             count(worked);
         }
         Ok(laid)
     }
 
     /// Waits for the sync that covers a frame. Safe to cancel.
-    pub async fn synced(&self, receipt: Receipt) -> Result<(), Refusal> {
-        let l = self.served(receipt.signal)?;
+    pub async fn wait_synced(&self, receipt: Receipt) -> Result<(), Refusal> {
+        let l = self.log_for(receipt.signal)?;
         let mut rounds = l.committer.rounds();
         loop {
             match l.log.outcome(receipt.seq) {
@@ -130,27 +130,27 @@ impl Store {
     }
 
     /// Lays a frame and waits for its sync.
-    pub async fn offer(&self, offered: Offered) -> Result<Taken, Refusal> {
-        let laid = self.lay(&offered, None)?;
+    pub async fn append_and_sync(&self, offered: IncomingFrame) -> Result<SubmitResult, Refusal> {
+        let laid = self.append(&offered, None)?;
         // The bytes are in the group's buffer: what was received can go before the sync.
         drop(offered);
         let (receipt, taken) = match laid {
-            Laid::New(receipt) => (receipt, Taken::New),
-            Laid::Held(receipt) => (receipt, Taken::Held),
-            Laid::Trim { from, to } => return Ok(Taken::Trim { from, to }),
-            Laid::Rewind { to } => return Ok(Taken::Rewind { to }),
-            Laid::Fallen => return Ok(Taken::New),
+            AppendResult::New(receipt) => (receipt, SubmitResult::New),
+            AppendResult::Duplicate(receipt) => (receipt, SubmitResult::Duplicate),
+            AppendResult::Trim { from, to } => return Ok(SubmitResult::Trim { from, to }),
+            AppendResult::Rewind { to } => return Ok(SubmitResult::Rewind { to }),
+            AppendResult::Dropped => return Ok(SubmitResult::New),
         };
-        self.synced(receipt).await.map(|()| taken)
+        self.wait_synced(receipt).await.map(|()| taken)
     }
 
     /// What is held of a numbered source and synced: where it goes on after a start. None: it was never seen, or is forgotten.
-    pub fn mark_synced(&self, signal: Signal, stream: &Stream) -> Option<Mark> {
-        self.log(signal)?.log.mark_synced(stream)
+    pub fn mark_synced(&self, signal: Signal, stream: &Stream) -> Option<Watermark> {
+        self.log(signal)?.log.synced_watermark(stream)
     }
 
-    pub(super) fn served(&self, signal: Signal) -> Result<&SignalLog, Refusal> {
-        self.log(signal).filter(|_| self.takes(signal)).ok_or_else(|| {
+    pub(super) fn log_for(&self, signal: Signal) -> Result<&SignalLog, Refusal> {
+        self.log(signal).filter(|_| self.is_served(signal)).ok_or_else(|| {
             unavailable("unserved", format!("nothing here takes {signal}: configure a destination or the local view"))
         })
     }
@@ -189,7 +189,7 @@ impl Store {
             class: RefusalClass::Exhausted,
             reason: "full",
             message: format!(
-                "the {} log in {} is {:.0} % full: its destinations do not keep up; mend them or raise storage.max",
+                "the {} log in {} is {:.0} % full: its destinations do not keep up; fix them or raise storage.max",
                 l.signal,
                 self.0.path,
                 fraction * 100.0
@@ -201,16 +201,16 @@ impl Store {
 
 impl Intake for Store {
     fn serves(&self, signal: Signal) -> bool {
-        let served = self.log(signal).filter(|_| self.takes(signal));
+        let served = self.log(signal).filter(|_| self.is_served(signal));
         // What is pushed to `/ingest` is understood by Pyroscope alone, and by a gateway that has one; OTLP has no stable form for profiles.
         let takes = |id: &wal::DestinationId| matches!(id.kind(), "pyroscope" | "edge");
         served.is_some_and(|log| signal != Signal::Profiles || log.ledgers().keys().any(takes))
     }
 
-    async fn accept(&self, offered: Offered) -> Result<(), Refusal> {
+    async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {
         let signal = offered.signal;
-        match self.offer(offered).await? {
-            Taken::New | Taken::Held => Ok(()),
+        match self.append_and_sync(offered).await? {
+            SubmitResult::New | SubmitResult::Duplicate => Ok(()),
             // Whoever numbers its records asks through `offer`, which can say so.
             other => Err(unavailable("origin", format!("the {signal} log answered {other:?}"))),
         }
@@ -218,7 +218,7 @@ impl Intake for Store {
 }
 
 fn refused_from(source: Source) -> f64 {
-    if source.has_sender() { PUSH_REFUSED_FROM } else { SCRAPE_SKIPPED_FROM }
+    if source.expects_ack() { PUSH_REFUSED_FROM } else { SCRAPE_SKIPPED_FROM }
 }
 
 pub(super) fn unavailable(reason: &'static str, message: String) -> Refusal {
@@ -228,8 +228,8 @@ pub(super) fn unavailable(reason: &'static str, message: String) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Imagined, Request, load};
-    use model::envelope::{Kind, Sidecar};
+    use config::{FakeEnvironment, Request, load};
+    use model::envelope::{IntakeMetadata, Kind};
     use telemetry::Telemetry;
     use wal::{FileKey, Origin};
 
@@ -239,17 +239,17 @@ mod tests {
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{ window: 1m }}\n", storage.display());
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
-        let loaded = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"));
+        let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         Store::open(&loaded.config, Telemetry::new()).expect("a fresh folder opens")
     }
 
-    fn piece(offset: u64, bytes: &'static str) -> Offered {
+    fn piece(offset: u64, bytes: &'static str) -> IncomingFrame {
         let file = FileKey { id: [7; 16], generation: 1 };
-        Offered {
+        IncomingFrame {
             signal: Signal::Logs,
             kind: Kind::LogChunk,
             items: 1,
-            sidecar: Sidecar { received_at: 1, ..Sidecar::default() },
+            intake_meta: IntakeMetadata { received_at: 1, ..IntakeMetadata::default() },
             body: vec![bytes.into()],
             source: Source::Probe,
             origin: Some(Origin::LogBytes { file, offset, len: bytes.len() as u64 }),
@@ -260,20 +260,20 @@ mod tests {
     async fn a_numbered_source_is_told_what_is_held_and_a_start_remembers_it() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let first = store(dir.path());
-        assert_eq!(first.offer(piece(0, "0123\n")).await, Ok(Taken::New));
-        assert_eq!(first.offer(piece(0, "0123\n")).await, Ok(Taken::Held));
-        assert_eq!(first.offer(piece(2, "23\n56\n")).await, Ok(Taken::Trim { from: 5, to: 8 }));
+        assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::New));
+        assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
+        assert_eq!(first.append_and_sync(piece(2, "23\n56\n")).await, Ok(SubmitResult::Trim { from: 5, to: 8 }));
         assert!(first.accept(piece(2, "23\n56\n")).await.is_err(), "a part must not pass for the whole");
         first.close();
         drop(first);
         let second = store(dir.path());
         let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
         assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
-        assert_eq!(second.offer(piece(0, "0123\n")).await, Ok(Taken::Held));
-        let laid = [second.lay(&piece(5, "56\n"), None), second.lay(&piece(8, "89\n"), None)];
+        assert_eq!(second.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
+        let laid = [second.append(&piece(5, "56\n"), None), second.append(&piece(8, "89\n"), None)];
         for laid in laid {
-            let Ok(Laid::New(receipt)) = laid else { panic!("{laid:?}") };
-            assert_eq!(second.synced(receipt).await, Ok(()));
+            let Ok(AppendResult::New(receipt)) = laid else { panic!("{laid:?}") };
+            assert_eq!(second.wait_synced(receipt).await, Ok(()));
         }
         second.close();
     }

@@ -1,6 +1,6 @@
 //! The byte budget: how much memory records in flight may use, all parts of the gateway together.
 //!
-//! Each [`Share`] has a guaranteed part; one permit at a time may borrow from the others, which can delay their guarantee briefly.
+//! Each [`BudgetShare`] has a guaranteed part; one permit at a time may borrow from the others, which can delay their guarantee briefly.
 //! Memory is reserved before use and every wait has a timeout, so growing permits cannot deadlock. They are served before new ones,
 //! since they free their memory only when they finish.
 
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// Who holds bytes. Each share is guaranteed a part of the budget; what is left over (10 %) belongs to whoever borrows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Share {
+pub enum BudgetShare {
     /// Requests being read, inflated, checked, and waiting for their sync.
     Ingest,
     /// Frames that wait for a commit.
@@ -26,34 +26,35 @@ pub enum Share {
     Cluster,
 }
 
-impl Share {
-    pub const ALL: [Share; 5] = [Share::Ingest, Share::Commit, Share::ReadAhead, Share::Scrape, Share::Cluster];
+impl BudgetShare {
+    pub const ALL: [BudgetShare; 5] =
+        [BudgetShare::Ingest, BudgetShare::Commit, BudgetShare::ReadAhead, BudgetShare::Scrape, BudgetShare::Cluster];
 
     pub const fn name(self) -> &'static str {
         match self {
-            Share::Ingest => "ingest",
-            Share::Commit => "commit",
-            Share::ReadAhead => "read_ahead",
-            Share::Scrape => "scrape",
-            Share::Cluster => "cluster",
+            BudgetShare::Ingest => "ingest",
+            BudgetShare::Commit => "commit",
+            BudgetShare::ReadAhead => "read_ahead",
+            BudgetShare::Scrape => "scrape",
+            BudgetShare::Cluster => "cluster",
         }
     }
 
     /// Guaranteed part of the budget, in percent.
     const fn percent(self) -> u64 {
         match self {
-            Share::Ingest => 25,
-            Share::Commit => 15,
-            Share::ReadAhead => 30,
-            Share::Scrape => 15,
-            Share::Cluster => 5,
+            BudgetShare::Ingest => 25,
+            BudgetShare::Commit => 15,
+            BudgetShare::ReadAhead => 30,
+            BudgetShare::Scrape => 15,
+            BudgetShare::Cluster => 5,
         }
     }
 }
 
 /// There was no room in time; the sender still holds the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Short {
+pub enum BudgetExceeded {
     /// Others hold the memory; trying again later helps.
     #[error("no room in the memory budget for {wanted} more bytes within {patience_ms} ms ({used} of {limit} in use)")]
     Busy { wanted: u64, patience_ms: u64, used: u64, limit: u64 },
@@ -73,18 +74,18 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    used: [u64; Share::ALL.len()],
+    used: [u64; BudgetShare::ALL.len()],
     /// The permit that took more than its share's guarantee. Only one: what it needs to finish is then always bounded.
-    borrower: Option<(Share, u64)>,
+    overdraft_holder: Option<(BudgetShare, u64)>,
     next_id: u64,
-    queue: VecDeque<Ask>,
+    queue: VecDeque<QueuedRequest>,
     /// Readers that wait at the gate for any room at all.
     gate: Vec<Waker>,
 }
 
 /// A place in the queue.
-struct Ask {
-    share: Share,
+struct QueuedRequest {
+    share: BudgetShare,
     permit: u64,
     bytes: u64,
     granted: Arc<Notify>,
@@ -107,19 +108,19 @@ impl Budget {
     }
 
     /// Bytes held now by one share.
-    pub fn used_by(&self, share: Share) -> u64 {
+    pub fn used_by(&self, share: BudgetShare) -> u64 {
         self.0.state().used[share as usize]
     }
 
     /// An empty permit: costs nothing, grows as bytes come.
-    pub fn permit(&self, share: Share) -> Permit {
+    pub fn permit(&self, share: BudgetShare) -> Permit {
         let mut state = self.0.state();
         state.next_id += 1;
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
 
     /// A permit for `bytes`, waiting at most `patience` for others to give back.
-    pub async fn take(&self, share: Share, bytes: u64, patience: Duration) -> Result<Permit, Short> {
+    pub async fn take(&self, share: BudgetShare, bytes: u64, patience: Duration) -> Result<Permit, BudgetExceeded> {
         let mut permit = self.permit(share);
         permit.grow(bytes, patience).await?;
         Ok(permit)
@@ -133,29 +134,29 @@ impl Inner {
     }
 
     /// Charges the bytes if they fit now.
-    fn charge(&self, state: &mut State, share: Share, permit: u64, bytes: u64) -> bool {
+    fn charge(&self, state: &mut State, share: BudgetShare, permit: u64, bytes: u64) -> bool {
         let total: u64 = state.used.iter().sum();
         if total.saturating_add(bytes) > self.limit {
             return false;
         }
         if state.used[share as usize] + bytes > self.guarantee(share) {
-            if state.borrower.is_some_and(|(_, borrower)| borrower != permit) {
+            if state.overdraft_holder.is_some_and(|(_, borrower)| borrower != permit) {
                 return false;
             }
-            state.borrower = Some((share, permit));
+            state.overdraft_holder = Some((share, permit));
         }
         state.used[share as usize] += bytes;
         true
     }
 
-    fn guarantee(&self, share: Share) -> u64 {
+    fn guarantee(&self, share: BudgetShare) -> u64 {
         self.limit * share.percent() / 100
     }
 
     /// Serves the queue in order; the first that does not fit stops those of its own share, so that a large ask is not starved
     /// by a stream of small ones.
     fn serve_queue(&self, state: &mut State) {
-        let mut blocked = [false; Share::ALL.len()];
+        let mut blocked = [false; BudgetShare::ALL.len()];
         let mut at = 0;
         while let Some(ask) = state.queue.get(at) {
             let (share, permit, bytes, granted) = (ask.share, ask.permit, ask.bytes, ask.granted.clone());
@@ -169,13 +170,13 @@ impl Inner {
         }
     }
 
-    fn give_back(&self, share: Share, bytes: u64, finished: Option<u64>) {
+    fn give_back(&self, share: BudgetShare, bytes: u64, finished: Option<u64>) {
         let mut state = self.state();
         let used = &mut state.used[share as usize];
         *used = used.saturating_sub(bytes);
         let repaid = *used <= self.guarantee(share);
-        if state.borrower.is_some_and(|(lent_to, id)| lent_to == share && (repaid || finished == Some(id))) {
-            state.borrower = None;
+        if state.overdraft_holder.is_some_and(|(lent_to, id)| lent_to == share && (repaid || finished == Some(id))) {
+            state.overdraft_holder = None;
         }
         self.serve_queue(&mut state);
         let woken = std::mem::take(&mut state.gate);
@@ -187,7 +188,7 @@ impl Inner {
 /// Bytes that may be held until it is dropped.
 pub struct Permit {
     inner: Arc<Inner>,
-    share: Share,
+    share: BudgetShare,
     id: u64,
     bytes: u64,
 }
@@ -204,9 +205,9 @@ impl Permit {
     }
 
     /// Room for `more` bytes, waiting at most `patience`. On an error the permit is unchanged. Safe to cancel.
-    pub async fn grow(&mut self, more: u64, patience: Duration) -> Result<(), Short> {
+    pub async fn grow(&mut self, more: u64, patience: Duration) -> Result<(), BudgetExceeded> {
         if self.bytes.saturating_add(more) > self.inner.limit {
-            return Err(Short::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
+            return Err(BudgetExceeded::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
         }
         if self.try_grow(more) {
             return Ok(());
@@ -222,9 +223,9 @@ impl Permit {
     }
 
     /// Why there is no room, in numbers.
-    pub fn short(&self, wanted: u64, patience: Duration) -> Short {
+    pub fn short(&self, wanted: u64, patience: Duration) -> BudgetExceeded {
         let used = self.inner.state().used.iter().sum();
-        Short::Busy { wanted, patience_ms: patience.as_millis() as u64, used, limit: self.inner.limit }
+        BudgetExceeded::Busy { wanted, patience_ms: patience.as_millis() as u64, used, limit: self.inner.limit }
     }
 
     /// Room for `more` bytes if it is there now and nobody stands in line for it.
@@ -248,12 +249,12 @@ impl Permit {
 
     /// True if there is room for at least one more byte; otherwise the task is woken when some comes free.
     ///
-    /// Asked in the very poll that takes a chunk off a socket, and followed by [`Permit::owe`] in the same poll: what is read
+    /// Asked in the very poll that takes a chunk off a socket, and followed by [`Permit::force_charge`] in the same poll: what is read
     /// without a declared length overshoots the budget by at most one chunk a worker thread.
-    pub fn gate_is_open(&self, context: &mut Context<'_>) -> bool {
+    pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.inner.state();
         let full = state.used.iter().sum::<u64>() >= self.inner.limit;
-        let lent = state.borrower.is_some_and(|(_, borrower)| borrower != self.id);
+        let lent = state.overdraft_holder.is_some_and(|(_, borrower)| borrower != self.id);
         let open = !full && (!lent || state.used[self.share as usize] < self.inner.guarantee(self.share));
         if !open && !state.gate.iter().any(|waker| waker.will_wake(context.waker())) {
             state.gate.push(context.waker().clone());
@@ -262,18 +263,18 @@ impl Permit {
     }
 
     /// Charges bytes that are already here.
-    pub fn owe(&mut self, bytes: u64) {
+    pub fn force_charge(&mut self, bytes: u64) {
         let mut state = self.inner.state();
         state.used[self.share as usize] += bytes;
-        if state.borrower.is_none() && state.used[self.share as usize] > self.inner.guarantee(self.share) {
-            state.borrower = Some((self.share, self.id));
+        if state.overdraft_holder.is_none() && state.used[self.share as usize] > self.inner.guarantee(self.share) {
+            state.overdraft_holder = Some((self.share, self.id));
         }
         self.bytes += bytes;
     }
 
-    fn queue(&self, bytes: u64) -> Place {
+    fn queue(&self, bytes: u64) -> QueueTicket {
         let granted = Arc::new(Notify::new());
-        let ask = Ask { share: self.share, permit: self.id, bytes, granted: granted.clone() };
+        let ask = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
         let mut state = self.inner.state();
         // Half-read requests go first: they hold bytes that only their completion frees.
         let at = if self.bytes > 0 {
@@ -284,7 +285,7 @@ impl Permit {
         state.queue.insert(at, ask);
         self.inner.serve_queue(&mut state);
         drop(state);
-        Place { inner: self.inner.clone(), share: self.share, bytes, granted, kept: false }
+        QueueTicket { inner: self.inner.clone(), share: self.share, bytes, granted, kept: false }
     }
 }
 
@@ -295,21 +296,21 @@ impl Drop for Permit {
 }
 
 /// A place in the queue that gives up cleanly: whoever waits may be cancelled at any moment, before or after the grant.
-struct Place {
+struct QueueTicket {
     inner: Arc<Inner>,
-    share: Share,
+    share: BudgetShare,
     bytes: u64,
     granted: Arc<Notify>,
     kept: bool,
 }
 
-impl Place {
+impl QueueTicket {
     fn keep(mut self) {
         self.kept = true;
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueTicket {
     fn drop(&mut self) {
         if self.kept {
             return;
@@ -340,31 +341,31 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     #[tokio::test]
-    async fn one_request_may_borrow_free_budget_and_a_second_waits_for_it() -> Result<(), Short> {
+    async fn one_request_may_borrow_free_budget_and_a_second_waits_for_it() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(64 * MIB);
-        let _first = budget.take(Share::Ingest, 15 * MIB, SHORT).await?;
-        let borrower = budget.take(Share::Ingest, 20 * MIB, SHORT).await?;
-        let second = budget.take(Share::Ingest, 2 * MIB, SHORT).await;
-        assert!(matches!(second, Err(Short::Busy { .. })));
-        let _others = budget.take(Share::Scrape, 5 * MIB, SHORT).await?;
-        assert_eq!((budget.used(), budget.used_by(Share::Ingest)), (40 * MIB, 35 * MIB));
+        let _first = budget.take(BudgetShare::Ingest, 15 * MIB, SHORT).await?;
+        let borrower = budget.take(BudgetShare::Ingest, 20 * MIB, SHORT).await?;
+        let second = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await;
+        assert!(matches!(second, Err(BudgetExceeded::Busy { .. })));
+        let _others = budget.take(BudgetShare::Scrape, 5 * MIB, SHORT).await?;
+        assert_eq!((budget.used(), budget.used_by(BudgetShare::Ingest)), (40 * MIB, 35 * MIB));
         drop(borrower);
-        let _second = budget.take(Share::Ingest, 2 * MIB, SHORT).await?;
+        let _second = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await?;
         Ok(())
     }
 
     #[tokio::test]
     async fn what_can_never_fit_is_said_at_once() {
         let budget = Budget::new(MIB);
-        let never = timeout(SHORT, budget.take(Share::Ingest, 2 * MIB, LONG)).await;
-        assert!(matches!(never, Ok(Err(Short::Never { .. }))));
+        let never = timeout(SHORT, budget.take(BudgetShare::Ingest, 2 * MIB, LONG)).await;
+        assert!(matches!(never, Ok(Err(BudgetExceeded::Never { .. }))));
     }
 
     #[tokio::test]
-    async fn a_waiting_ask_is_served_when_bytes_come_back() -> Result<(), Short> {
+    async fn a_waiting_ask_is_served_when_bytes_come_back() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let mut holder = budget.take(Share::Ingest, 8 * MIB, SHORT).await?;
-        let mut waiting = pin!(budget.take(Share::Commit, MIB, LONG));
+        let mut holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
+        let mut waiting = pin!(budget.take(BudgetShare::Commit, MIB, LONG));
         assert!(timeout(SHORT, waiting.as_mut()).await.is_err());
         holder.shrink_to(7 * MIB);
         assert_eq!(waiting.await?.bytes(), MIB);
@@ -373,14 +374,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_may_be_cancelled_before_and_after_the_grant() -> Result<(), Short> {
+    async fn whoever_waits_may_be_cancelled_before_and_after_the_grant() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let holder = budget.take(Share::Ingest, 8 * MIB, SHORT).await?;
+        let holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
         {
-            let mut before = pin!(budget.take(Share::Ingest, MIB, LONG));
+            let mut before = pin!(budget.take(BudgetShare::Ingest, MIB, LONG));
             assert!(timeout(SHORT, before.as_mut()).await.is_err());
         }
-        let mut after = Box::pin(budget.take(Share::Ingest, MIB, LONG));
+        let mut after = Box::pin(budget.take(BudgetShare::Ingest, MIB, LONG));
         assert!(timeout(SHORT, after.as_mut()).await.is_err());
         drop(holder); // grants, but the one who waits is never polled again
         assert_eq!(budget.used(), MIB);
@@ -390,21 +391,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_half_read_requests_cannot_wait_for_each_other_for_ever() -> Result<(), Short> {
+    async fn two_half_read_requests_cannot_wait_for_each_other_for_ever() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let mut left = budget.take(Share::Ingest, 2 * MIB, SHORT).await?;
-        let mut right = budget.take(Share::Ingest, 4 * MIB, SHORT).await?;
+        let mut left = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await?;
+        let mut right = budget.take(BudgetShare::Ingest, 4 * MIB, SHORT).await?;
         let (left, right) = tokio::join!(left.grow(4 * MIB, SHORT), right.grow(4 * MIB, SHORT));
         assert!(left.is_err() && right.is_err(), "both are refused in time: {left:?} {right:?}");
         Ok(())
     }
 
     #[tokio::test]
-    async fn a_half_read_request_goes_before_a_new_one() -> Result<(), Short> {
+    async fn a_half_read_request_goes_before_a_new_one() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let blocker = budget.take(Share::ReadAhead, 5 * MIB, SHORT).await?;
-        let mut half = budget.take(Share::Ingest, 2 * MIB, SHORT).await?;
-        let mut new = pin!(budget.take(Share::Ingest, 2 * MIB, LONG));
+        let blocker = budget.take(BudgetShare::ReadAhead, 5 * MIB, SHORT).await?;
+        let mut half = budget.take(BudgetShare::Ingest, 2 * MIB, SHORT).await?;
+        let mut new = pin!(budget.take(BudgetShare::Ingest, 2 * MIB, LONG));
         assert!(timeout(SHORT, new.as_mut()).await.is_err());
         {
             let mut growing = pin!(half.grow(4 * MIB, LONG));
@@ -427,7 +428,7 @@ mod tests {
             tasks.spawn(async move {
                 let mut random = fastrand::Rng::with_seed(seed);
                 for _ in 0..50 {
-                    let share = Share::ALL[random.usize(..Share::ALL.len())];
+                    let share = BudgetShare::ALL[random.usize(..BudgetShare::ALL.len())];
                     let mut permit = budget.permit(share);
                     for _ in 0..random.usize(..4) {
                         let patience = Duration::from_micros(random.u64(..300));
@@ -448,18 +449,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_gate_closes_at_the_limit_and_wakes_who_waits() -> Result<(), Short> {
+    async fn the_gate_closes_at_the_limit_and_wakes_who_waits() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
-        let mut reader = budget.permit(Share::Ingest);
-        let holder = budget.take(Share::ReadAhead, 8 * MIB, SHORT).await?;
-        let mut gate = pin!(std::future::poll_fn(|context| match reader.gate_is_open(context) {
+        let mut reader = budget.permit(BudgetShare::Ingest);
+        let holder = budget.take(BudgetShare::ReadAhead, 8 * MIB, SHORT).await?;
+        let mut gate = pin!(std::future::poll_fn(|context| match reader.poll_capacity(context) {
             true => std::task::Poll::Ready(()),
             false => std::task::Poll::Pending,
         }));
         assert!(timeout(SHORT, gate.as_mut()).await.is_err());
         drop(holder);
         assert!(timeout(LONG, gate.as_mut()).await.is_ok());
-        reader.owe(9 * MIB);
+        reader.force_charge(9 * MIB);
         assert_eq!(budget.used(), 9 * MIB);
         drop(reader);
         assert_eq!(budget.used(), 0);

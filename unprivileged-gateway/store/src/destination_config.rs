@@ -3,7 +3,7 @@
 use config::destination::{push_url, url_of};
 use config::{Common, Config, Protocol};
 use model::signal::Signal;
-use telemetry::{DestinationInfo, Wire};
+use telemetry::{DestinationInfo, ExportProtocol};
 use wal::{Destination, DestinationId, From, OnRemove};
 
 /// Kind and name of the local view, which is registered like any destination and yields its place when room is needed.
@@ -65,7 +65,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     let orphan = DestinationInfo::orphan(kind, name, vec![signal]);
     if let (true, Some(loki)) = (kind == "loki", config.send.loki.get(name)) {
         return DestinationInfo {
-            wire: Wire::LokiPush,
+            wire: ExportProtocol::LokiPush,
             url: masked(&loki.url),
             host: host(&loki.url),
             tenant: loki.tenant.clone().unwrap_or_default(),
@@ -74,7 +74,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     }
     if let (true, Some(pyroscope)) = (kind == "pyroscope", config.send.pyroscope.get(name)) {
         return DestinationInfo {
-            wire: Wire::PyroscopePush,
+            wire: ExportProtocol::PyroscopePush,
             url: masked(&push_url(pyroscope)),
             host: host(&pyroscope.url),
             tenant: pyroscope.tenant.clone().unwrap_or_default(),
@@ -83,7 +83,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     }
     if let (true, Some(to)) = (kind == "remote_write", config.send.remote_write.get(name)) {
         return DestinationInfo {
-            wire: Wire::RemoteWrite,
+            wire: ExportProtocol::RemoteWrite,
             url: masked(&to.url),
             host: host(&to.url),
             tenant: to.tenant.clone().unwrap_or_default(),
@@ -92,7 +92,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     }
     if let (true, Some(edge)) = (kind == "edge", config.send.edge.get(name)) {
         return DestinationInfo {
-            wire: Wire::Hop,
+            wire: ExportProtocol::Edge,
             signals: edge.signals.clone(),
             url: format!("quic://{}", edge.endpoint),
             host: edge.endpoint.clone(),
@@ -102,8 +102,8 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     match (kind, config.send.otlp.get(name)) {
         ("otlp", Some(otlp)) if otlp.signals.contains(&signal) => DestinationInfo {
             wire: match otlp.protocol {
-                Protocol::Grpc => Wire::OtlpGrpc,
-                Protocol::Http => Wire::OtlpHttp,
+                Protocol::Grpc => ExportProtocol::OtlpGrpc,
+                Protocol::Http => ExportProtocol::OtlpHttp,
             },
             signals: otlp.signals.clone(),
             url: masked(&url_of(otlp)),

@@ -1,11 +1,11 @@
 //! Compresses and opens the payloads of frames.
 //!
-//! [`press`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that go on to another gateway, except
+//! [`compress`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that go on to another gateway, except
 //! profiles. [`open`] checks the length against LZ4's maximum ratio before it allocates. Each reader decompresses for itself.
 
 use bytes::Bytes;
 use model::Malformed;
-use model::envelope::{self, Kind, Sidecar};
+use model::envelope::{self, IntakeMetadata, Kind};
 use wal::{Codec, Frame, PAYLOAD_BYTES_MAX};
 
 /// Below this a block saves less than its reader pays. Unit: bytes.
@@ -15,22 +15,22 @@ const RATIO_MAX: usize = 255;
 
 /// What was offered, and what was known then. `raw` borrows the frame where that lies as it came.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Letter {
+pub struct DecodedFrame {
     pub kind: Kind,
-    pub sidecar: Sidecar,
+    pub intake_meta: IntakeMetadata,
     pub raw: Bytes,
 }
 
 /// Opens a frame. Errors: it is not what this version writes; the frame's checksum was right, so a later version wrote it.
-pub fn open(frame: &Frame) -> Result<Letter, Malformed> {
+pub fn open(frame: &Frame) -> Result<DecodedFrame, Malformed> {
     let payload = payload(frame.codec, frame.raw_len, &frame.payload)?;
-    let (kind, sidecar, raw) = envelope::open(&payload)?;
+    let (kind, intake_meta, raw) = envelope::decode(&payload)?;
     let raw = payload.slice_ref(raw);
-    Ok(Letter { kind, sidecar, raw })
+    Ok(DecodedFrame { kind, intake_meta, raw })
 }
 
 /// A frame's payload as it was before it was stored, for people to look at; as it lies, if it cannot be had otherwise.
-pub fn whole(frame: &Frame) -> Bytes {
+pub fn raw_payload(frame: &Frame) -> Bytes {
     payload(frame.codec, frame.raw_len, &frame.payload).unwrap_or_else(|_| frame.payload.clone())
 }
 
@@ -52,7 +52,7 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
 }
 
 /// The block that a payload is stored as. None: as it is, because pressing is not worth it. `travels`: another gateway gets it as it lies.
-pub(super) fn press(kind: Kind, travels: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
+pub(super) fn compress(kind: Kind, travels: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
     let pays = kind == Kind::Series || (travels && kind != Kind::Pprof);
     if !pays || raw_len < PRESS_FROM {
@@ -70,8 +70,8 @@ fn block(parts: &[&[u8]]) -> Option<Vec<u8>> {
     (block.len() < parts.iter().map(|part| part.len()).sum()).then_some(block)
 }
 
-/// What another gateway has shaken out for the road, pressed again if it lay pressed there.
-pub fn shelve(codec: Codec, raw: Bytes) -> (Codec, Bytes) {
+/// What another gateway has shaken out for the path, pressed again if it lay pressed there.
+pub fn recompress(codec: Codec, raw: Bytes) -> (Codec, Bytes) {
     match if codec == Codec::Lz4 { block(&[&raw]) } else { None } {
         Some(block) => (Codec::Lz4, block.into()),
         None => (Codec::Raw, raw),
@@ -84,22 +84,22 @@ mod tests {
     use proptest::prelude::*;
 
     fn pressed(raw: &[u8]) -> Bytes {
-        press(Kind::Series, false, &[raw]).expect("it shrinks").into()
+        compress(Kind::Series, false, &[raw]).expect("it shrinks").into()
     }
 
     #[test]
     fn what_is_pressed_comes_back_and_only_series_and_what_travels_are() {
         let raw = b"the same label again, ".repeat(100);
         let halves = raw.split_at(1_000);
-        let block = press(Kind::Series, false, &[halves.0, halves.1]).expect("it shrinks");
+        let block = compress(Kind::Series, false, &[halves.0, halves.1]).expect("it shrinks");
         assert!(block.len() * 10 < raw.len());
         assert_eq!(payload(Codec::Lz4, raw.len() as u32, &block.into()), Ok(raw.clone().into()));
-        assert_eq!(press(Kind::LogChunk, false, &[&raw]), None);
-        assert!(press(Kind::LogChunk, true, &[&raw]).is_some_and(|block| block.len() * 10 < raw.len()));
-        assert_eq!(press(Kind::Pprof, true, &[&raw]), None);
-        assert_eq!(press(Kind::Series, false, &[&raw[..PRESS_FROM - 1]]), None);
+        assert_eq!(compress(Kind::LogChunk, false, &[&raw]), None);
+        assert!(compress(Kind::LogChunk, true, &[&raw]).is_some_and(|block| block.len() * 10 < raw.len()));
+        assert_eq!(compress(Kind::Pprof, true, &[&raw]), None);
+        assert_eq!(compress(Kind::Series, false, &[&raw[..PRESS_FROM - 1]]), None);
         let noise: Vec<u8> = (0..2_000u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
-        assert_eq!(press(Kind::Series, false, &[&noise]), None, "what does not shrink lies as it is");
+        assert_eq!(compress(Kind::Series, false, &[&noise]), None, "what does not shrink lies as it is");
     }
 
     #[test]

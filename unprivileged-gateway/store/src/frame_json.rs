@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::envelope::{self, Kind};
 use model::series::Part;
 use model::signal::Signal;
-use model::wire::{self, Fault};
+use model::wire::{self, WireError};
 use model::{attributes, base64};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest as Metrics;
@@ -19,7 +19,7 @@ use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
 
 /// A frame as it travels from a running gateway to whoever exports it: everything on it, nothing opened.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Stored {
+pub struct ExportedFrame {
     /// The log it lies in.
     pub log: String,
     pub seq: u64,
@@ -51,9 +51,9 @@ impl From<wal::Epoch> for EpochName {
     }
 }
 
-impl Stored {
-    pub fn new(log: &str, frame: Frame) -> Stored {
-        Stored {
+impl ExportedFrame {
+    pub fn new(log: &str, frame: Frame) -> ExportedFrame {
+        ExportedFrame {
             log: log.to_owned(),
             seq: frame.seq,
             epoch: frame.epoch.into(),
@@ -99,10 +99,15 @@ impl Stored {
     }
 
     /// One line of a quarantine export. `None`: not a quarantined piece; export it as it is.
-    pub fn quarantined(&self, limit: usize) -> Option<Piece> {
+    pub fn quarantined(&self, limit: usize) -> Option<QuarantinedItem> {
         let raw = self.raw().ok()?;
         let (header, bytes) = quarantine::open(&raw)?;
-        Some(Piece { id: self.seq, bytes: bytes.len() as u64, payload: refused(&header, bytes, limit), header })
+        Some(QuarantinedItem {
+            id: self.seq,
+            bytes: bytes.len() as u64,
+            payload: refused(&header, bytes, limit),
+            header,
+        })
     }
 }
 
@@ -123,7 +128,7 @@ pub struct Line<'a> {
 
 /// One quarantined piece, opened.
 #[derive(Serialize)]
-pub struct Piece {
+pub struct QuarantinedItem {
     /// Its number in the quarantine log.
     pub id: u64,
     #[serde(flatten)]
@@ -133,11 +138,12 @@ pub struct Piece {
     pub payload: Payload,
 }
 
-/// An envelope and its letter.
+/// An envelope and its frame.
 #[derive(Serialize)]
 pub struct Contents {
     kind: Option<&'static str>,
-    sidecar: Option<Known>,
+    #[serde(rename = "sidecar")]
+    intake_meta: Option<MetadataJson>,
     payload: Payload,
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
@@ -145,7 +151,7 @@ pub struct Contents {
 
 /// What was known at receipt.
 #[derive(Serialize)]
-struct Known {
+struct MetadataJson {
     received_at: String,
     peer: String,
     enrichment: BTreeMap<String, String>,
@@ -202,39 +208,39 @@ struct LokiEntry {
 impl Contents {
     /// Payloads of more than `limit` bytes stay closed.
     fn open(raw: &Bytes, limit: usize) -> Contents {
-        let (kind, sidecar, letter) = match envelope::open(raw) {
+        let (kind, intake_meta, decoded) = match envelope::decode(raw) {
             Ok(opened) => opened,
             Err(e) => return Contents::closed(raw, e.to_string()),
         };
-        let letter = raw.slice_ref(letter);
+        let decoded = raw.slice_ref(decoded);
         let signal = match kind {
             Kind::OtlpLogs => Some(Signal::Logs),
             Kind::OtlpTraces => Some(Signal::Traces),
             Kind::OtlpMetrics => Some(Signal::Metrics),
-            Kind::LogChunk | Kind::Series | Kind::Pprof | Kind::Quarantined | Kind::Ingest => None,
+            Kind::LogChunk | Kind::Series | Kind::Pprof | Kind::Quarantined | Kind::PyroscopeIngest => None,
         };
         let opened = match kind {
-            _ if letter.len() > limit => None,
-            Kind::Series => Some(series(&letter)),
-            _ => signal.map(|signal| otlp(signal, &letter)),
+            _ if decoded.len() > limit => None,
+            Kind::Series => Some(series(&decoded)),
+            _ => signal.map(|signal| otlp(signal, &decoded)),
         };
         let (payload, problem) = match opened {
             Some(Ok(payload)) => (payload, None),
-            Some(Err(problem)) => (Payload::Base64(letter), Some(problem)),
-            None => (Payload::Base64(letter), None),
+            Some(Err(problem)) => (Payload::Base64(decoded), Some(problem)),
+            None => (Payload::Base64(decoded), None),
         };
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let sidecar = Known {
-            resources: sidecar.resources.sets().map(|set| attributes::pairs(set).map(owned).collect()).collect(),
-            received_at: sidecar.received_at.to_string(),
-            peer: sidecar.peer,
-            enrichment: sidecar.enrichment.into_iter().collect(),
+        let intake_meta = MetadataJson {
+            resources: intake_meta.resources.sets().map(|set| attributes::pairs(set).map(owned).collect()).collect(),
+            received_at: intake_meta.received_at.to_string(),
+            peer: intake_meta.peer,
+            enrichment: intake_meta.enrichment.into_iter().collect(),
         };
-        Contents { kind: Some(name(kind)), sidecar: Some(sidecar), payload, problem }
+        Contents { kind: Some(name(kind)), intake_meta: Some(intake_meta), payload, problem }
     }
 
     fn closed(stored: &Bytes, problem: String) -> Contents {
-        Contents { kind: None, sidecar: None, payload: Payload::Base64(stored.clone()), problem: Some(problem) }
+        Contents { kind: None, intake_meta: None, payload: Payload::Base64(stored.clone()), problem: Some(problem) }
     }
 }
 
@@ -247,7 +253,7 @@ fn name(kind: Kind) -> &'static str {
         Kind::Series => "series",
         Kind::Pprof => "pprof",
         Kind::Quarantined => "quarantined",
-        Kind::Ingest => "ingest",
+        Kind::PyroscopeIngest => "ingest",
     }
 }
 
@@ -315,19 +321,19 @@ enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    fn bytes(self) -> Result<&'a [u8], Fault> {
+    fn bytes(self) -> Result<&'a [u8], WireError> {
         match self {
             Value::Bytes(bytes) => Ok(bytes),
-            Value::Number(_) => Err(Fault::Type),
+            Value::Number(_) => Err(WireError::Type),
         }
     }
-    fn text(self) -> Result<String, Fault> {
+    fn text(self) -> Result<String, WireError> {
         self.bytes().map(|b| String::from_utf8_lossy(b).into_owned())
     }
 }
 
 /// Numbers and lengths of one message; other wire types are stepped over.
-fn each<'a>(mut b: &'a [u8], mut meet: impl FnMut(u32, Value<'a>) -> Result<(), Fault>) -> Result<(), Fault> {
+fn each<'a>(mut b: &'a [u8], mut meet: impl FnMut(u32, Value<'a>) -> Result<(), WireError>) -> Result<(), WireError> {
     while !b.is_empty() {
         let (number, kind) = wire::key(&mut b)?;
         match kind {
@@ -339,7 +345,7 @@ fn each<'a>(mut b: &'a [u8], mut meet: impl FnMut(u32, Value<'a>) -> Result<(), 
     Ok(())
 }
 
-fn stream(b: &[u8]) -> Result<LokiStream, Fault> {
+fn stream(b: &[u8]) -> Result<LokiStream, WireError> {
     let mut stream = LokiStream { labels: String::new(), entries: Vec::new() };
     each(b, |number, value| {
         match number {
@@ -352,7 +358,7 @@ fn stream(b: &[u8]) -> Result<LokiStream, Fault> {
     Ok(stream)
 }
 
-fn entry(b: &[u8]) -> Result<LokiEntry, Fault> {
+fn entry(b: &[u8]) -> Result<LokiEntry, WireError> {
     let mut entry = LokiEntry::default();
     each(b, |number, value| {
         match number {
@@ -394,7 +400,7 @@ fn entry(b: &[u8]) -> Result<LokiEntry, Fault> {
 fn origin(origin: &Origin) -> String {
     let hex = |id: &[u8]| id.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match origin {
-        Origin::Hop { node, epoch, seq } => format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random),
+        Origin::Gateway { node, epoch, seq } => format!("hop {node}/{}-{:016x}/{seq}", epoch.counter, epoch.random),
         Origin::LogBytes { file, offset, len } => format!("file {}.{}@{offset}+{len}", hex(&file.id), file.generation),
         Origin::Stack { start, seq } => format!("stack {}/{seq}", hex(start)),
         Origin::Journal { journal, seq, .. } => format!("journal {}/{seq}", hex(journal)),
@@ -427,25 +433,25 @@ mod as_base64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::envelope::Sidecar;
-    use model::series::Writer;
+    use model::envelope::IntakeMetadata;
+    use model::series::SeriesWriter;
     use serde_json::json;
 
     #[test]
     fn a_scrape_is_shown_as_series_and_damage_as_bytes_with_a_word_on_it() {
-        let mut writer = Writer::new(&[("job", "host")]);
+        let mut writer = SeriesWriter::new(&[("job", "host")]);
         writer.sample("node_load1", &[], 0.5, 7);
         writer.sample("gone", &[], f64::NAN, 7);
-        let mut letter = envelope::header(Kind::Series, &Sidecar::default());
-        letter.extend(writer.finish());
-        let shown = serde_json::to_value(Contents::open(&Bytes::from(letter.clone()), usize::MAX)).unwrap();
+        let mut decoded = envelope::header(Kind::Series, &IntakeMetadata::default());
+        decoded.extend(writer.finish());
+        let shown = serde_json::to_value(Contents::open(&Bytes::from(decoded.clone()), usize::MAX)).unwrap();
         let labels = |name: &str| json!({ "__name__": name, "job": "host" });
         assert_eq!((&shown["kind"], &shown["payload"]["encoding"]), (&json!("series"), &json!("series")));
         let series = [("node_load1", json!(0.5)), ("gone", json!(null))];
         let series = series.map(|(name, value)| json!({ "labels": labels(name), "samples": [[7, value]] }));
         assert_eq!(shown["payload"]["value"], json!(series));
-        letter.pop();
-        let shown = serde_json::to_value(Contents::open(&Bytes::from(letter), usize::MAX)).unwrap();
+        decoded.pop();
+        let shown = serde_json::to_value(Contents::open(&Bytes::from(decoded), usize::MAX)).unwrap();
         assert_eq!(shown["payload"]["encoding"], "base64");
         assert!(shown["problem"].as_str().is_some_and(|problem| problem.contains("remote-write")), "{shown}");
     }

@@ -15,28 +15,28 @@ const FOLDER: &str = "index";
 
 /// What the librarian is told from outside.
 #[derive(Default)]
-struct Told {
+struct IndexerState {
     stop: bool,
     /// Logs that were opened since.
     new: Vec<Log>,
 }
 
 /// The librarian's thread.
-pub(super) struct Librarian {
-    shared: Arc<(Mutex<Told>, Condvar)>,
+pub(super) struct Indexer {
+    shared: Arc<(Mutex<IndexerState>, Condvar)>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Librarian {
+impl Indexer {
     /// Errors: a refused thread.
-    pub(super) fn start(storage: PathBuf, mut logs: Vec<Log>) -> std::io::Result<Librarian> {
-        let shared = Arc::new((Mutex::<Told>::default(), Condvar::new()));
+    pub(super) fn start(storage: PathBuf, mut logs: Vec<Log>) -> std::io::Result<Indexer> {
+        let shared = Arc::new((Mutex::<IndexerState>::default(), Condvar::new()));
         let mine = shared.clone();
         let thread = std::thread::Builder::new().name("wal-index".into()).spawn(move || {
             let index = Index::open(&storage.join(FOLDER));
             logs.iter().for_each(|log| index.attach(log));
             loop {
-                let left: usize = logs.iter().map(|log| index.feed(log)).sum();
+                let left: usize = logs.iter().map(|log| index.update(log)).sum();
                 // Old segments are read one a walk, so that catching up never floods the disk.
                 let pause = if left > 0 { WALK_EVERY / 10 } else { WALK_EVERY };
                 let told = mine.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,7 +51,7 @@ impl Librarian {
                 logs.extend(new);
             }
         })?;
-        Ok(Librarian { shared, thread: Mutex::new(Some(thread)) })
+        Ok(Indexer { shared, thread: Mutex::new(Some(thread)) })
     }
 
     /// One more log to walk.

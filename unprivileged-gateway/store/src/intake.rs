@@ -1,7 +1,7 @@
-//! The interface between sources and the store: a source hands [`Offered`] to an [`Intake`].
+//! The interface between sources and the store: a source hands [`IncomingFrame`] to an [`Intake`].
 
 use bytes::Bytes;
-use model::envelope::{Kind, Sidecar};
+use model::envelope::{IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::fmt;
 use std::future::Future;
@@ -13,11 +13,11 @@ use telemetry::source::Source;
 /// Shape: the raw protobuf bytes in the pieces in which they came, `items` records in all, and what was known at receipt.
 /// Whoever builds it has already held the bytes against the byte budget and validated them.
 #[derive(Debug)]
-pub struct Offered {
+pub struct IncomingFrame {
     pub signal: Signal,
     pub kind: Kind,
     pub items: u32,
-    pub sidecar: Sidecar,
+    pub intake_meta: IntakeMetadata,
     pub body: Vec<Bytes>,
     pub source: Source,
     /// Its place in the source, where a source numbers its records: what is held already is not stored twice.
@@ -35,7 +35,7 @@ pub enum RefusalClass {
     Invalid,
 }
 
-/// The sender still holds the data. `reason` is a metric label from a small fixed set, `message` names the thing and the cure.
+/// The sender still holds the data. `reason` is a metric label from a small fixed set, `message` names the thing and the fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub class: RefusalClass,
@@ -50,11 +50,11 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// The door to the log, as receivers see it.
+/// The listener to the log, as receivers see it.
 pub trait Intake: Clone + Send + Sync + 'static {
     /// False: what comes as OTLP of this signal is not taken: there is neither a destination nor a local view for it.
     fn serves(&self, signal: Signal) -> bool;
 
     /// Resolves only after the `fdatasync` that covers the frame; an error means nothing of it was kept.
-    fn accept(&self, offered: Offered) -> impl Future<Output = Result<(), Refusal>> + Send;
+    fn accept(&self, offered: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
 }

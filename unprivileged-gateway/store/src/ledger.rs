@@ -4,13 +4,16 @@
 //! lock of the account (`telemetry::Destination`), and a look takes the same lock, so no look falls between them. Counts
 //! start at the recovered backlog and are not kept across restarts: `accepted` begins with what was waiting.
 
-use crate::reader::cursor_tracker::Step;
+use crate::reader::cursor_tracker::CursorStep;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use telemetry::{DestinationState, Held, LastError, LedgerSnapshot, Loss, Request, Settled, Waiting, now_ns};
+use telemetry::{
+    BacklogTotals, DestinationState, FinishedRecords, LastError, LedgerSnapshot, RecordsAndBytes, Request, Waiting,
+    now_ns,
+};
 use telemetry::{Rejection, Suspects};
 use wal::{DestinationId, Log};
 
@@ -124,11 +127,11 @@ impl Ledger {
     }
 
     /// The cursor passes a step; the counts go with it.
-    pub fn pass(&self, log: &Log, step: &Step) {
-        let quarantined: Vec<(&str, Loss)> =
+    pub fn pass(&self, log: &Log, step: &CursorStep) {
+        let quarantined: Vec<(&str, RecordsAndBytes)> =
             step.counts.quarantined.iter().map(|(reason, loss)| (*reason, *loss)).collect();
         let dropped: Vec<(&str, u64)> = step.counts.dropped.iter().map(|(rule, records)| (*rule, *records)).collect();
-        let settled = Settled {
+        let settled = FinishedRecords {
             sent: step.counts.sent,
             sent_bytes: step.counts.bytes,
             quarantined: &quarantined,
@@ -136,7 +139,7 @@ impl Ledger {
             damaged: step.counts.damaged,
             cut: step.counts.cut,
         };
-        self.account.settle(self.signal, &settled, || {
+        self.account.record_finished(self.signal, &settled, || {
             self.ahead.store(step.ahead, Ordering::Relaxed);
             log.advance(&self.id, step.seq, step.items, step.sent_upto);
         });
@@ -156,9 +159,11 @@ impl Ledger {
     fn held(&self, log: &Log) -> LedgerSnapshot {
         self.account.read(self.signal, || {
             let stats = log.stats();
-            let Some(d) = stats.destinations.into_iter().find(|d| d.id == self.id) else { return Held::default() };
+            let Some(d) = stats.destinations.into_iter().find(|d| d.id == self.id) else {
+                return BacklogTotals::default();
+            };
             let age = d.waiting.oldest_appended_at.map_or(0, |at| now_ns().saturating_sub(at));
-            Held {
+            BacklogTotals {
                 accepted: stats.items.saturating_sub(self.base),
                 waiting: Waiting {
                     records: d.waiting.items.saturating_sub(self.ahead.load(Ordering::Relaxed)),
@@ -271,7 +276,7 @@ impl Ledger {
         self.lock().limited = streams;
     }
 
-    /// An operator wants the records that the destination fails on in quarantine. The destination's loop takes the wish once.
+    /// An operator wants the records that the destination fails on in quarantine. The destination's loop takes the request once.
     pub fn set_aside(&self) {
         self.set_aside.store(true, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! The store: one WAL for each signal, and the way into it.
 //!
-//! Invariant: [`Store::offer`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
-//! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`Quarantined`] keeps
+//! Invariant: [`Store::append_and_sync`] returns success only after the [`commit`] thread has synced the frame. Before that it passes [`enrich`]
+//! and [`process`]; [`budget`] bounds its memory. A [`Ledger`] counts what became of it for each destination, [`QuarantineLog`] keeps
 //! what was rejected, and [`reader`] serves the delivery loops.
 //!
 //! While a sync hangs, pending bytes are bounded and further requests are refused.
@@ -24,11 +24,11 @@ pub mod reader;
 mod relay;
 pub mod watch;
 
-pub use append::{Laid, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, Taken};
+pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, SubmitResult};
 pub use commit::Committer;
 pub use destination_config::{VIEW, destinations_of};
 pub use ledger::{AT_MOST, Health, Ledger};
-pub use quarantine::{QuarantineItem, Quarantined};
+pub use quarantine::{QuarantineItem, QuarantineLog};
 pub use relay::Relayed;
 pub use watch::watch;
 
@@ -73,9 +73,9 @@ pub struct SignalLog {
     /// Destinations that take nothing new (`intake: false`): every frame is born done for them.
     draining: ArcSwap<Vec<DestinationId>>,
     /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
-    wanted: AtomicBool,
+    served: AtomicBool,
     /// Another gateway gets the frames as they lie.
-    travels: AtomicBool,
+    forwarded: AtomicBool,
 }
 
 /// Of every registered destination, those that left the configuration included.
@@ -86,8 +86,8 @@ struct Inner {
     space: Arc<Space>,
     /// One place a signal; filled when something takes it for the first time, and never emptied.
     logs: BTreeMap<Signal, OnceLock<SignalLog>>,
-    quarantine: Quarantined,
-    librarian: indexer::Librarian,
+    quarantine: QuarantineLog,
+    librarian: indexer::Indexer,
     path: String,
     telemetry: Telemetry,
     /// What offers pass before they are laid.
@@ -101,7 +101,7 @@ pub struct Store(Arc<Inner>);
 impl Store {
     /// Opens the folder, recovers every served log, writes down the destinations and starts the commit threads.
     ///
-    /// Nothing is accepted before this start's registrations are synced (DESIGN 4, "Registration").
+    /// Nothing is accepted before this start's registrations are synced.
     pub fn open(config: &Config, telemetry: Telemetry) -> Result<Store, StoreError> {
         let path: &Path = &config.storage.path;
         let shown = path.display().to_string();
@@ -111,20 +111,20 @@ impl Store {
         names.push(QUARANTINE);
         let later: Vec<&str> = later.iter().map(|s| s.name()).collect();
         let space = Space::with_later(config.storage.max, &names, &later);
-        let place = Place { path: &shown, folder: &folder, space: &space, telemetry: &telemetry };
+        let place = LogLocation { path: &shown, folder: &folder, space: &space, telemetry: &telemetry };
         let logs: BTreeMap<Signal, OnceLock<SignalLog>> = Signal::ALL.map(|s| (s, OnceLock::new())).into();
         for signal in served {
             let _ = logs[&signal].set(place.signal(signal, config)?);
         }
         let log = place.open(QUARANTINE, Duration::ZERO)?;
-        log.register(&[Quarantined::keeper()], now_ns())
+        log.register(&[QuarantineLog::keeper()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
         let io = |source| StoreError::Io { path: shown.clone(), source };
-        let quarantine =
-            Quarantined::start(log, &config.node.name, config.storage.commit_window, telemetry.clone()).map_err(io)?;
+        let quarantine = QuarantineLog::start(log, &config.node.name, config.storage.commit_window, telemetry.clone())
+            .map_err(io)?;
         let open = logs.values().filter_map(OnceLock::get);
         let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
-        let librarian = indexer::Librarian::start(path.to_owned(), all).map_err(io)?;
+        let librarian = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
         let stages = ArcSwapOption::empty();
         Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, librarian, path: shown, telemetry, stages })))
     }
@@ -137,8 +137,8 @@ impl Store {
             match place.get() {
                 Some(log) => log.register(config, telemetry)?,
                 None if serves(config, *signal) => {
-                    space.admit(signal.name());
-                    let log = Place { path, folder, space, telemetry }.signal(*signal, config)?;
+                    space.activate(signal.name());
+                    let log = LogLocation { path, folder, space, telemetry }.signal(*signal, config)?;
                     librarian.add(log.log.clone());
                     let _ = place.set(log);
                 }
@@ -160,8 +160,8 @@ impl Store {
     }
 
     /// Whether anything takes this signal now.
-    pub fn takes(&self, signal: Signal) -> bool {
-        self.log(signal).is_some_and(|log| log.wanted.load(Ordering::Relaxed))
+    pub fn is_served(&self, signal: Signal) -> bool {
+        self.log(signal).is_some_and(|log| log.served.load(Ordering::Relaxed))
     }
 
     pub fn log(&self, signal: Signal) -> Option<&SignalLog> {
@@ -176,7 +176,7 @@ impl Store {
         &self.0.space
     }
 
-    pub fn quarantine(&self) -> &Quarantined {
+    pub fn quarantine(&self) -> &QuarantineLog {
         &self.0.quarantine
     }
 
@@ -193,14 +193,14 @@ impl Store {
 }
 
 /// Where logs are opened.
-struct Place<'a> {
+struct LogLocation<'a> {
     path: &'a str,
     folder: &'a Folder,
     space: &'a Arc<Space>,
     telemetry: &'a Telemetry,
 }
 
-impl Place<'_> {
+impl LogLocation<'_> {
     fn open(&self, name: &'static str, retain: Duration) -> Result<Log, StoreError> {
         let disk = self.folder.disk(name).map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let nonce = Box::new(|| fastrand::u64(..));
@@ -225,7 +225,7 @@ impl Place<'_> {
                 .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
         let (wanted, travels) = Default::default();
-        let served = SignalLog { signal, log, committer, ledgers, draining, wanted, travels };
+        let served = SignalLog { signal, log, committer, ledgers, draining, served: wanted, forwarded: travels };
         served.register(config, self.telemetry)?;
         Ok(served)
     }
@@ -240,7 +240,7 @@ impl SignalLog {
         self.ledgers.load().get(id).cloned()
     }
 
-    /// Nothing is accepted for a new destination before its registration is synced (DESIGN 4, "Registration").
+    /// Nothing is accepted for a new destination before its registration is synced.
     fn register(&self, config: &Config, telemetry: &Telemetry) -> Result<(), StoreError> {
         let (signal, wanted) = (self.signal, destinations_of(config, self.signal));
         let before: BTreeSet<_> = self.log.stats().destinations.into_iter().map(|d| d.id).collect();
@@ -264,9 +264,9 @@ impl SignalLog {
         };
         self.ledgers.store(Arc::new(self.log.stats().destinations.into_iter().map(ledger).collect()));
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
-        self.wanted.store(!wanted.is_empty(), Ordering::Relaxed);
+        self.served.store(!wanted.is_empty(), Ordering::Relaxed);
         let travels = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
-        self.travels.store(travels, Ordering::Relaxed);
+        self.forwarded.store(travels, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -4,12 +4,14 @@
 //! milliseconds since 1970 as numbers. Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), beside a
 //! stopped one all of it is read for them.
 
-use crate::Quarantined;
-use crate::frame_json::{EpochName, Piece, Stored};
+use crate::QuarantineLog;
+use crate::frame_json::{EpochName, ExportedFrame, QuarantinedItem};
 use crate::quarantine::{self, Summary};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use wal::inspect::{CoverPage, DestinationView, Entry, Found, LogView, Placed, SegmentInfo, Unreadable, Verified};
+use wal::inspect::{
+    DestinationView, Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable, Verified,
+};
 use wal::{DestinationId, Frame, OnRemove, QUARANTINE, StateFound};
 
 /// Segments of one log that are listed, the newest ones; all are counted.
@@ -53,7 +55,7 @@ pub fn stats(view: &LogView, now_ns: u64, configured: &dyn Fn(&DestinationId) ->
         "oldest_seq": segments.first().map_or(view.next_seq, |s| s.first_seq),
         "state": state(view.state),
         "closed": view.frozen,
-        "left_over": view.ghosts,
+        "left_over": view.stale_segments,
         "files": shown.iter().map(|s| segment(s)).collect::<Vec<_>>(),
         "destinations": view.destinations().into_iter().map(destination).collect::<Vec<_>>(),
     })
@@ -63,7 +65,7 @@ fn state(found: StateFound) -> &'static str {
     match found {
         StateFound::Empty => "empty",
         StateFound::Whole => "whole",
-        StateFound::Hurt => "hurt",
+        StateFound::PartlyDamaged => "hurt",
         StateFound::Lost => "lost",
     }
 }
@@ -75,10 +77,10 @@ fn segment(s: &SegmentInfo) -> Value {
         "end": s.end,
         "synced": s.synced,
         "cover": match s.cover {
-            CoverPage::Whole => "whole",
-            CoverPage::Lost => "lost",
-            CoverPage::Unknown => "unknown",
-            CoverPage::Later => "later",
+            HeaderCondition::Whole => "whole",
+            HeaderCondition::Lost => "lost",
+            HeaderCondition::Unknown => "unknown",
+            HeaderCondition::Later => "later",
         },
         "epoch": s.epoch.map(EpochName::from),
         "first_seq": s.first_seq,
@@ -127,7 +129,7 @@ pub fn unreadable(log: &str, u: &Unreadable) -> Value {
 
 /// Where the operator's quarantine begins: what lies below was dropped to make room.
 pub fn quarantine_start(view: &LogView) -> u64 {
-    view.cursor(&Quarantined::keeper().id()).map_or(0, |cursor| cursor.seq)
+    view.cursor(&QuarantineLog::keeper().id()).map_or(0, |cursor| cursor.seq)
 }
 
 /// The newest `limit` quarantined pieces older than `before`, newest first. `summary`: of this log; it is brought up to date.
@@ -165,7 +167,7 @@ pub fn quarantined(view: &LogView) -> impl Iterator<Item = Frame> {
 /// Every frame from this number on, pieces and notes.
 pub fn frames(view: &LogView, from: u64) -> impl Iterator<Item = Frame> {
     view.walk(from).filter_map(|found| match found {
-        Found::Record(Placed { entry: Entry::Frame(frame), .. }) => Some(*frame),
+        Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(*frame),
         _ => None,
     })
 }
@@ -198,11 +200,11 @@ pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option
     summary.update(view);
     let frame = frames(view, id.max(quarantine_start(view))).next();
     let frame = frame.filter(|frame| frame.seq == id && !summary.is_dealt_with(frame))?;
-    Some(piece(&Stored::new(QUARANTINE, frame).quarantined(DECODED_BYTES_MAX)?))
+    Some(piece(&ExportedFrame::new(QUARANTINE, frame).quarantined(DECODED_BYTES_MAX)?))
 }
 
 /// A quarantined piece, whole.
-pub fn piece(piece: &Piece) -> Value {
+pub fn piece(piece: &QuarantinedItem) -> Value {
     let mut value = head(piece.id, &piece.header, piece.bytes, usize::MAX);
     value["payload"] = serde_json::to_value(&piece.payload).unwrap_or_default();
     value
@@ -214,13 +216,13 @@ pub fn export_page(view: &LogView, from: u64, mut room: usize) -> Value {
     for found in view.walk(from) {
         match found {
             Found::Unreadable(u) if bad.len() < wal::inspect::STRETCHES_MAX => bad.push(unreadable(&view.name, &u)),
-            Found::Record(Placed { entry: Entry::Frame(frame), .. }) => {
+            Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
                 if room == 0 {
                     next = Some(frame.seq);
                     break;
                 }
                 room = room.saturating_sub(frame.payload.len().max(1));
-                lines.push(serde_json::to_value(Stored::new(&view.name, *frame)).unwrap_or_default());
+                lines.push(serde_json::to_value(ExportedFrame::new(&view.name, *frame)).unwrap_or_default());
             }
             _ => {}
         }

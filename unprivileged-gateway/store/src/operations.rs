@@ -2,7 +2,7 @@
 //!
 //! WALs that this start does not serve are shown and not changed. Verifying reads the disk and competes with delivery.
 
-use crate::{Quarantined, Store, destinations_of, log_json};
+use crate::{QuarantineLog, Store, destinations_of, log_json};
 use config::Config;
 use model::signal::Signal;
 use serde_json::{Value, json};
@@ -40,14 +40,14 @@ pub enum ForgetError {
 
 /// What was given up with a destination, by log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Given {
+pub struct DroppedBacklog {
     pub log: String,
     pub records: u64,
     pub bytes: u64,
 }
 
 /// The answer to `forget`.
-pub fn given(destination: &str, given: &[Given]) -> Value {
+pub fn given(destination: &str, given: &[DroppedBacklog]) -> Value {
     json!({
         "destination": destination,
         "records": given.iter().map(|g| g.records).sum::<u64>(),
@@ -60,7 +60,7 @@ pub fn given(destination: &str, given: &[Given]) -> Value {
 pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
     match Signal::ALL.into_iter().find(|s| s.name() == log) {
         Some(signal) => destinations_of(config, signal).iter().any(|d| d.id() == *id),
-        None => log == QUARANTINE && Quarantined::keeper().id() == *id,
+        None => log == QUARANTINE && QuarantineLog::keeper().id() == *id,
     }
 }
 
@@ -76,7 +76,7 @@ impl Store {
             let view = LogView::live(log).map_err(|source| LookError::Log { log: log.name().to_owned(), source })?;
             views.push((view, Some(log)));
         }
-        let seen = Inspection::held(self.folder())?;
+        let seen = Inspection::of_open_folder(self.folder())?;
         let open: BTreeSet<&str> = self.open_logs().map(Log::name).collect();
         for name in seen.logs.iter().filter(|name| !open.contains(name.as_str())) {
             views.push((seen.log(name)?, None));
@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Gives up what waits for a destination in every log where it is no longer configured; synced when it returns.
-    pub fn forget(&self, destination: &DestinationId, config: &Config) -> Result<Vec<Given>, ForgetError> {
+    pub fn forget(&self, destination: &DestinationId, config: &Config) -> Result<Vec<DroppedBacklog>, ForgetError> {
         let (mut known, mut kept, mut done) = (BTreeSet::new(), false, Vec::new());
         for log in self.open_logs() {
             for d in log.stats().destinations {
@@ -156,7 +156,7 @@ impl Store {
                     continue;
                 }
                 let gone = log.forget(destination, now_ns()).map_err(|e| ForgetError::Failed(e.to_string()))?;
-                done.push(Given { log: log.name().to_owned(), records: gone.items, bytes: gone.bytes });
+                done.push(DroppedBacklog { log: log.name().to_owned(), records: gone.items, bytes: gone.bytes });
             }
         }
         let destination = destination.to_string();

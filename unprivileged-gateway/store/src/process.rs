@@ -1,19 +1,19 @@
-//! Applies `process` to everything that is appended ([`Stages::work`]), except frames of other gateways.
+//! Applies `process` to everything that is appended ([`Stages::apply`]), except frames of other gateways.
 //!
 //! Invariants: dropped and redacted text never reaches the disk; drops are counted only once the rest is appended; a numbered piece
 //! that is dropped whole leaves an empty frame, so it is not requested again. After a restart or a change of stages, the rest of a line
 //! that spans two chunks is matched alone.
 
-use crate::intake::{Offered, Refusal, RefusalClass};
+use crate::intake::{IncomingFrame, Refusal, RefusalClass};
 use crate::reader::file_lines;
 use bytes::Bytes;
 use config::Config;
-use model::chunk::{FileLabels, Source};
+use model::chunk::{FileLabels, LogFileInfo};
 use model::envelope::{FileRef, Kind};
-use model::process::lines::{Open, Piece};
-use model::process::{Chain, Dropped, Failed, Hasher, Over};
+use model::process::lines::{ContinuedLines, FileChunk};
+use model::process::{DropCounts, EditError, Hasher, StagePipeline, StageSignal};
 use model::signal::Signal;
-use pods::Pods;
+use pods::PodIndex;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::path::Path;
@@ -32,46 +32,46 @@ const KEY_BYTES_MAX: u64 = 4096;
 
 /// The compiled section `process`.
 pub struct Stages {
-    chain: Chain,
+    chain: StagePipeline,
     labels: Arc<FileLabels>,
-    pods: Pods,
+    pods: PodIndex,
     /// By container or file: what is being written there at the moment.
-    open: Mutex<HashMap<String, Going>>,
+    open: Mutex<HashMap<String, ContinuedLine>>,
 }
 
 /// A line that goes on in the next piece of its file, or in the file that a rotation puts in its place.
 #[derive(Clone, Copy)]
-struct Going {
+struct ContinuedLine {
     file: FileKey,
     /// Where in the file the next byte should come from.
     at: u64,
     rotated: bool,
-    open: Open,
+    open: ContinuedLines,
 }
 
-impl Going {
+impl ContinuedLine {
     /// What a piece is to know of the one before it.
-    fn behind(self, file: FileKey, offset: u64) -> Open {
+    fn behind(self, file: FileKey, offset: u64) -> ContinuedLines {
         let same = file == self.file;
         let follows = if self.rotated { !same && offset == 0 } else { same && offset == self.at };
-        if follows { self.open } else { Open::default() }
+        if follows { self.open } else { ContinuedLines::default() }
     }
 }
 
 /// What became of an offer.
 #[derive(Default)]
-pub struct Worked {
+pub struct ProcessedFrame {
     /// None: it goes on as it came.
-    pub offered: Option<Offered>,
+    pub offered: Option<IncomingFrame>,
     /// Nothing is left of it.
     pub is_gone: bool,
-    dropped: Dropped,
-    going: Option<(String, Going)>,
+    dropped: DropCounts,
+    going: Option<(String, ContinuedLine)>,
 }
 
 impl Stages {
     /// None: the configuration has none. Errors: a key that cannot be read, as a sentence.
-    pub fn new(config: &Config, pods: &Pods) -> Result<Option<Arc<Stages>>, String> {
+    pub fn new(config: &Config, pods: &PodIndex) -> Result<Option<Arc<Stages>>, String> {
         let mut stages = Vec::new();
         for stage in &config.process {
             let hasher = hasher(stage.key_file().as_deref())
@@ -81,13 +81,13 @@ impl Stages {
         if stages.is_empty() {
             return Ok(None);
         }
-        // `check` has said all of it already, with lines and cures.
-        let say = |bad: Vec<model::process::Bad>| {
+        // `check` has said all of it already, with lines and fixs.
+        let say = |bad: Vec<model::process::StageError>| {
             bad.first().map_or_else(String::new, |bad| {
                 format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)
             })
         };
-        let chain = Chain::new(&stages).map_err(say)?;
+        let chain = StagePipeline::new(&stages).map_err(say)?;
         // Every label can be asked for, whichever of them a stream carries.
         let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
         Ok(Some(Arc::new(Stages { chain, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
@@ -95,15 +95,15 @@ impl Stages {
 
     /// Every rule that may drop something appears at zero.
     pub fn announce(&self, telemetry: &Telemetry) {
-        for (over, name) in self.chain.droppers() {
+        for (over, name) in self.chain.dropping_stages() {
             telemetry.processed(signal_of(over), name, 0);
         }
     }
 
     /// Sends an offer through the stages of its signal. Errors: they would make it too large; a smaller piece may pass.
-    pub fn work(&self, offered: &Offered) -> Result<Worked, Refusal> {
+    pub fn apply(&self, offered: &IncomingFrame) -> Result<ProcessedFrame, Refusal> {
         let Some(over) = over(offered.signal).filter(|over| self.chain.is_for(*over)) else {
-            return Ok(Worked::default());
+            return Ok(ProcessedFrame::default());
         };
         let raw = match &offered.body[..] {
             [only] => Cow::Borrowed(&only[..]),
@@ -114,53 +114,59 @@ impl Stages {
             Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics => self.request(over, offered, &raw, max),
             Kind::Series => self.chain.series(&raw, max).map(|passed| worked(offered, passed.body, passed.dropped)),
             Kind::LogChunk => self.lines(offered, &raw, max),
-            Kind::Pprof | Kind::Quarantined | Kind::Ingest => return Ok(Worked::default()),
+            Kind::Pprof | Kind::Quarantined | Kind::PyroscopeIngest => return Ok(ProcessedFrame::default()),
         };
         worked.map_err(refused)
     }
 
     /// Names of the stages that let something of an offer fall.
-    pub fn droppers<'a>(&'a self, worked: &'a Worked) -> impl Iterator<Item = &'a str> {
+    pub fn droppers<'a>(&'a self, worked: &'a ProcessedFrame) -> impl Iterator<Item = &'a str> {
         worked.dropped.iter().map(|(stage, _)| self.chain.name(*stage))
     }
 
-    fn request(&self, over: Over, offered: &Offered, raw: &[u8], max: usize) -> Result<Worked, Failed> {
-        let passed = self.chain.otlp(over, raw, &offered.sidecar.resources, max)?;
+    fn request(
+        &self,
+        over: StageSignal,
+        offered: &IncomingFrame,
+        raw: &[u8],
+        max: usize,
+    ) -> Result<ProcessedFrame, EditError> {
+        let passed = self.chain.otlp(over, raw, &offered.intake_meta.resources, max)?;
         let mut worked = worked(offered, passed.body, passed.dropped);
         if let (Some(now), Some(resources)) = (&mut worked.offered, passed.resources) {
-            now.sidecar.resources = resources;
+            now.intake_meta.resources = resources;
         }
         Ok(worked)
     }
 
-    fn lines(&self, offered: &Offered, raw: &[u8], max: usize) -> Result<Worked, Failed> {
-        let Some(file) = &offered.sidecar.file else { return Ok(Worked::default()) };
+    fn lines(&self, offered: &IncomingFrame, raw: &[u8], max: usize) -> Result<ProcessedFrame, EditError> {
+        let Some(file) = &offered.intake_meta.file else { return Ok(ProcessedFrame::default()) };
         let id = FileKey { id: file.id, generation: file.generation };
-        let source = Source::new(file, &offered.sidecar.enrichment);
+        let source = LogFileInfo::new(file, &offered.intake_meta.enrichment);
         let (key, known) = (source.key(file), self.known(&source));
         let open = self.open().get(&key).map(|going| going.behind(id, file.offset)).unwrap_or_default();
-        let piece = Piece { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
+        let piece = FileChunk { raw, offset: file.offset, is_pods: source.is_pods(), known: &known, open };
         let passed = self.chain.lines(&piece, max)?;
         let is_written = !passed.labels.is_empty();
         let mut worked = worked(offered, passed.body, passed.dropped);
         if worked.offered.is_some() || is_written {
             let now = worked.offered.get_or_insert_with(|| again(offered, offered.body.clone(), offered.items));
             let len = file.len.or((now.body != offered.body).then_some(raw.len() as u64));
-            now.sidecar.file = Some(FileRef { len, labels: passed.labels, ..file.clone() });
+            now.intake_meta.file = Some(FileRef { len, labels: passed.labels, ..file.clone() });
         }
         let (at, rotated) =
             (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
         let open = match &file.end {
             None => passed.open,
             Some(_) if rotated => passed.open.handed_on(),
-            Some(_) => Open::default(),
+            Some(_) => ContinuedLines::default(),
         };
-        worked.going = Some((key, Going { file: id, at, rotated, open }));
+        worked.going = Some((key, ContinuedLine { file: id, at, rotated, open }));
         Ok(worked)
     }
 
     /// What can be asked of lines: their labels, what else is known of them, and their pod's own labels.
-    fn known(&self, source: &Source) -> Vec<(String, String)> {
+    fn known(&self, source: &LogFileInfo) -> Vec<(String, String)> {
         let (mut known, metadata) = self.labels.of(source, None);
         known.extend(metadata);
         if let Some(pod) = source.pod.as_ref().and_then(|pod| self.pods.by_uid(&pod.uid)) {
@@ -172,7 +178,7 @@ impl Stages {
     }
 
     /// The offer is laid: what fell is counted, and an open line remembered.
-    pub fn laid(&self, worked: Worked, signal: Signal, telemetry: &Telemetry) {
+    pub fn appended(&self, worked: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
         for (stage, records) in worked.dropped {
             telemetry.processed(signal, self.chain.name(stage), records.into());
         }
@@ -185,42 +191,50 @@ impl Stages {
         }
     }
 
-    fn open(&self) -> std::sync::MutexGuard<'_, HashMap<String, Going>> {
+    fn open(&self) -> std::sync::MutexGuard<'_, HashMap<String, ContinuedLine>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn over(signal: Signal) -> Option<Over> {
+fn over(signal: Signal) -> Option<StageSignal> {
     match signal {
-        Signal::Logs => Some(Over::Logs),
-        Signal::Traces => Some(Over::Traces),
-        Signal::Metrics => Some(Over::Metrics),
+        Signal::Logs => Some(StageSignal::Logs),
+        Signal::Traces => Some(StageSignal::Traces),
+        Signal::Metrics => Some(StageSignal::Metrics),
         Signal::Profiles => None,
     }
 }
 
-fn signal_of(over: Over) -> Signal {
+fn signal_of(over: StageSignal) -> Signal {
     match over {
-        Over::Logs => Signal::Logs,
-        Over::Traces => Signal::Traces,
-        Over::Metrics => Signal::Metrics,
+        StageSignal::Logs => Signal::Logs,
+        StageSignal::Traces => Signal::Traces,
+        StageSignal::Metrics => Signal::Metrics,
     }
 }
 
-fn worked(offered: &Offered, body: Option<Vec<u8>>, dropped: Dropped) -> Worked {
+fn worked(offered: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
     let fallen = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
     let is_gone = body.as_ref().is_some_and(Vec::is_empty);
     let items = if is_gone { 0 } else { offered.items.saturating_sub(fallen) };
     let offered = body.map(|body| again(offered, vec![Bytes::from(body)], items));
-    Worked { offered, is_gone, dropped, going: None }
+    ProcessedFrame { offered, is_gone, dropped, going: None }
 }
 
-fn again(offered: &Offered, body: Vec<Bytes>, items: u32) -> Offered {
-    let Offered { signal, kind, source, .. } = *offered;
-    Offered { signal, kind, items, sidecar: offered.sidecar.clone(), body, source, origin: offered.origin.clone() }
+fn again(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame {
+    let IncomingFrame { signal, kind, source, .. } = *offered;
+    IncomingFrame {
+        signal,
+        kind,
+        items,
+        intake_meta: offered.intake_meta.clone(),
+        body,
+        source,
+        origin: offered.origin.clone(),
+    }
 }
 
-fn refused(failed: Failed) -> Refusal {
+fn refused(failed: EditError) -> Refusal {
     let message = format!("this request cannot pass `process`: {failed}; send less at once");
     Refusal { class: RefusalClass::Invalid, reason: "too_large", message, retry_after: None }
 }

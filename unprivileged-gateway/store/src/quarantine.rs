@@ -5,7 +5,7 @@
 //!
 //! Payload of a frame: envelope (kind 7) | header length u32 LE | header (MessagePack map, [`Header`]) | the refused bytes.
 //!
-//! [`Quarantined::cross_off`] appends the hashes of resolved items. Their space is freed when all older ones are resolved too.
+//! [`QuarantineLog::mark_resolved`] appends the hashes of resolved items. Their space is freed when all older ones are resolved too.
 
 mod summary;
 #[cfg(test)]
@@ -16,7 +16,7 @@ pub use summary::Summary;
 use crate::Committer;
 use crate::intake::{Refusal, RefusalClass};
 use bytes::Bytes;
-use model::envelope::{self, Kind, Sidecar};
+use model::envelope::{self, IntakeMetadata, Kind};
 use model::signal::Signal;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::AtomicBool;
@@ -28,8 +28,8 @@ use wal::inspect::LogView;
 use wal::{Appended, Codec, DestinationId, NewFrame, Outcome, QUARANTINE, Refused, Stream};
 
 /// The only reader that holds quarantined items back from deletion: the operator.
-const KEEPER: (&str, &str) = ("operator", "keep");
-/// Records dropped at a time when the cupboard is full. Unit: bytes.
+const OPERATOR_READER: (&str, &str) = ("operator", "keep");
+/// Records dropped at a time when the quarantine is full. Unit: bytes.
 const MAKE_ROOM: usize = 1 << 20;
 /// How often room is made for one piece, and commits that are awaited for it.
 const MAKE_ROOM_MAX: u32 = 4;
@@ -82,7 +82,7 @@ pub struct QuarantineItem {
     pub reason: &'static str,
     pub items: u64,
     payload: Bytes,
-    /// It is synced: [`Quarantined::keep_all`] passes it over when it is called again.
+    /// It is synced: [`QuarantineLog::keep_all`] passes it over when it is called again.
     is_kept: Once,
 }
 
@@ -148,7 +148,7 @@ pub fn crossed_off(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
 }
 
 fn read(payload: &[u8]) -> Option<(Header, &[u8])> {
-    let (Kind::Quarantined, _, raw) = envelope::open(payload).ok()? else { return None };
+    let (Kind::Quarantined, _, raw) = envelope::decode(payload).ok()? else { return None };
     let length = u32::from_le_bytes(raw.get(..4)?.try_into().ok()?) as usize;
     let header = rmp_serde::from_slice(raw.get(4..4usize.checked_add(length)?)?).ok()?;
     Some((header, raw.get(4 + length..)?))
@@ -165,24 +165,30 @@ struct Inner {
 
 /// A cheap handle to the quarantine log.
 #[derive(Clone)]
-pub struct Quarantined(Arc<Inner>);
+pub struct QuarantineLog(Arc<Inner>);
 
-impl Quarantined {
+impl QuarantineLog {
     pub(super) fn start(
         log: wal::Log,
         node: &str,
         window: Duration,
         telemetry: Telemetry,
-    ) -> std::io::Result<Quarantined> {
+    ) -> std::io::Result<QuarantineLog> {
         let committer = Committer::start(QUARANTINE, log.clone(), window, telemetry.clone())?;
-        Ok(Quarantined(Arc::new(Inner { log, summary: Mutex::default(), node: node.to_owned(), committer, telemetry })))
+        Ok(QuarantineLog(Arc::new(Inner {
+            log,
+            summary: Mutex::default(),
+            node: node.to_owned(),
+            committer,
+            telemetry,
+        })))
     }
 
     /// The destination that stands for the operator in the quarantine log.
     pub fn keeper() -> wal::Destination {
         wal::Destination {
-            kind: KEEPER.0.into(),
-            name: KEEPER.1.into(),
+            kind: OPERATOR_READER.0.into(),
+            name: OPERATOR_READER.1.into(),
             from: wal::From::Oldest,
             was: None,
             on_remove: wal::OnRemove::Keep,
@@ -200,7 +206,7 @@ impl Quarantined {
     /// Resolves when the item is synced.
     ///
     /// Errors: the quarantine log is full even after its oldest items went, or its disk fails; the caller keeps the piece.
-    pub async fn keep(&self, item: &QuarantineItem) -> Result<(), Refusal> {
+    pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
         let seq = self.append_item(item).await?;
         self.nudge();
         self.synced(seq).await
@@ -208,7 +214,7 @@ impl Quarantined {
 
     /// Lays down all items and waits for one sync, or for one each 4 MiB. Resolves when all are synced.
     ///
-    /// Errors: as [`Quarantined::keep`]. Some may be kept by then; call again with the same items, and only the others are laid down.
+    /// Errors: as [`QuarantineLog::store`]. Some may be kept by then; call again with the same items, and only the others are laid down.
     pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
         let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept.0.load(Relaxed)).collect();
         let mut rest = rest.into_iter().peekable();
@@ -255,12 +261,12 @@ impl Quarantined {
     /// Crosses off pieces by the hashes of their frames; resolves when that is synced. Makes no room: that would cost others.
     ///
     /// Errors: the log is full, or its disk fails; the pieces are still there.
-    pub async fn cross_off(&self, frames: &[u128]) -> Result<(), Refusal> {
+    pub async fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
         let now = now_ns();
         let head = head(&Header { format: NOTE.into(), at: now, ..Header::default() })?;
         let hashes: Vec<u8> = frames.iter().flat_map(|hash| hash.to_le_bytes()).collect();
         let seq = match self.0.log.append(frame(&[&head, &hashes], 0, now)) {
-            Ok(Appended::New { seq } | Appended::Held { seq }) => seq,
+            Ok(Appended::New { seq } | Appended::Duplicate { seq }) => seq,
             Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
             Err(e) => return Err(refusal("full", e.to_string())),
         };
@@ -270,8 +276,8 @@ impl Quarantined {
     }
 
     /// Everything older than the piece or note number `seq` is dealt with. Its room is given back with whole segments.
-    pub fn pass(&self, seq: u64, items: u64) {
-        self.0.log.advance(&Quarantined::keeper().id(), seq, items, seq);
+    pub fn release_up_to(&self, seq: u64, items: u64) {
+        self.0.log.advance(&QuarantineLog::keeper().id(), seq, items, seq);
     }
 
     /// Lays a frame down, in the place of the oldest ones if there is no room. Gives its number, or that of what holds it already.
@@ -289,7 +295,7 @@ impl Quarantined {
         let mut tries = 0;
         loop {
             match self.0.log.append(frame) {
-                Ok(Appended::New { seq } | Appended::Held { seq }) => return Ok(seq),
+                Ok(Appended::New { seq } | Appended::Duplicate { seq }) => return Ok(seq),
                 Ok(other) => return Err(refusal("origin", format!("the quarantine log answered {other:?}"))),
                 Err(Refused::Full { .. }) if tries < MAKE_ROOM_MAX => {
                     tries += 1;
@@ -305,7 +311,7 @@ impl Quarantined {
     /// Waits until the operator's cursor is synced at `upto`, which deletes what lies below it, and nothing else waits for its sync: only
     /// synced pieces can be dropped. Gives up after a few commits.
     async fn passed(&self, upto: u64) {
-        let keeper = Quarantined::keeper().id();
+        let keeper = QuarantineLog::keeper().id();
         for _ in 0..MAKE_ROOM_MAX {
             // A commit that had begun before the cursor moved does not carry it.
             let mut rounds = self.0.committer.rounds();
@@ -332,9 +338,9 @@ impl Quarantined {
     pub async fn reached(&self, stream: &Stream, upto: u64) -> Result<(), Refusal> {
         let mut rounds = self.0.committer.rounds();
         loop {
-            match self.0.log.reach(stream) {
+            match self.0.log.stream_progress(stream) {
                 reach if reach.synced >= upto => return Ok(()),
-                reach if reach.laid < upto => return Err(refusal("closed", UNSYNCED.into())),
+                reach if reach.appended < upto => return Err(refusal("closed", UNSYNCED.into())),
                 _ => drop(rounds.changed().await),
             }
         }
@@ -362,7 +368,7 @@ impl Quarantined {
 
     /// The same, unless so much is to be read that the destinations would feel it: then the first look at quarantine takes its time.
     pub(super) fn count_some(&self) {
-        let bytes = self.0.log.waiting(&Quarantined::keeper().id()).bytes;
+        let bytes = self.0.log.waiting(&QuarantineLog::keeper().id()).bytes;
         if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
             self.count();
         }
@@ -370,7 +376,7 @@ impl Quarantined {
 
     /// The oldest items go out, counted: nobody holds them any more. Returns the number of the oldest one that stays.
     fn make_room(&self) -> u64 {
-        let id = DestinationId::new(KEEPER.0, KEEPER.1);
+        let id = DestinationId::new(OPERATOR_READER.0, OPERATOR_READER.1);
         let from = self.0.log.cursor(&id).map_or(0, |c| c.seq);
         let Ok(batch) = self.0.log.reader(from).read(MAKE_ROOM) else { return from };
         let Some(last) = batch.frames.last() else { return from };
@@ -397,7 +403,8 @@ impl Quarantined {
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
     let known = rmp_serde::to_vec_named(header)
         .map_err(|e| refusal("encoding", format!("quarantine header cannot be encoded: {e}")))?;
-    let mut head = envelope::header(Kind::Quarantined, &Sidecar { received_at: header.at, ..Sidecar::default() });
+    let mut head =
+        envelope::header(Kind::Quarantined, &IntakeMetadata { received_at: header.at, ..IntakeMetadata::default() });
     head.extend_from_slice(&(known.len() as u32).to_le_bytes());
     head.extend_from_slice(&known);
     Ok(head)

@@ -8,7 +8,7 @@ use crate::intake::Refusal;
 use model::signal::Signal;
 use telemetry::now_ns;
 use telemetry::source::Source;
-use wal::{Appended, Codec, DestinationId, Epoch, NewFrame, NodeId, Origin, Reach, Stream};
+use wal::{Appended, Codec, DestinationId, Epoch, NewFrame, NodeId, Origin, Stream, StreamProgress};
 
 /// A frame of another gateway's log.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ pub struct Relayed<'a> {
 impl Store {
     /// Lays a frame behind the one before it. False: it is held already. Err: the sender still holds it.
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
-        let l = self.served(signal)?;
+        let l = self.log_for(signal)?;
         self.has_room(l, source)?;
         let draining = l.draining.load();
         let both: Vec<DestinationId>;
@@ -40,7 +40,7 @@ impl Store {
                 &both
             }
         };
-        let origin = Origin::Hop { node: frame.node, epoch: frame.epoch, seq: frame.seq };
+        let origin = Origin::Gateway { node: frame.node, epoch: frame.epoch, seq: frame.seq };
         let new = NewFrame {
             parts: &[frame.payload],
             items: frame.items,
@@ -57,7 +57,7 @@ impl Store {
                 l.committer.nudge(l.log.pending().bytes, true);
                 Ok(true)
             }
-            Appended::Held { .. } => Ok(false),
+            Appended::Duplicate { .. } => Ok(false),
             // What lay before it was refused after all, by a disk that failed.
             Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
                 Err(unavailable("order", format!("the {signal} log needs frame {to} before frame {}", frame.seq)))
@@ -65,7 +65,7 @@ impl Store {
         }
     }
 
-    /// Another gateway begins to send the frames of one of its starts: see [`wal::Log::begin_hop`].
+    /// Another gateway begins to send the frames of one of its starts: see [`wal::Log::begin_epoch`].
     pub fn begin_relay(
         &self,
         signal: Signal,
@@ -73,24 +73,24 @@ impl Store {
         first: u64,
         next: u64,
     ) -> Result<(), Refusal> {
-        let l = self.served(signal)?;
-        l.log.begin_hop(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(l, &e))
+        let l = self.log_for(signal)?;
+        l.log.begin_epoch(node, epoch, (first, next), now_ns()).map_err(|e| self.refusal(l, &e))
     }
 
     /// Destinations for which another member's frames are waiting are known here too, and on the disk, before the first of them comes.
     /// Blocks on the disk if one is new.
     pub fn adopt(&self, signal: Signal, ids: &[DestinationId]) -> Result<(), Refusal> {
-        let l = self.served(signal)?;
+        let l = self.log_for(signal)?;
         l.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
     }
 
     /// Everything of a node's log below this number is held here, or needed by nobody. Waits for what is on its way to the disk.
-    pub async fn held_of(&self, signal: Signal, node: NodeId) -> u64 {
+    pub async fn stored_up_to(&self, signal: Signal, node: NodeId) -> u64 {
         let Some(l) = self.log(signal) else { return 0 };
         let mut rounds = l.committer.rounds();
-        let laid = l.log.reach_of(node).laid;
+        let laid = l.log.node_progress(node).appended;
         loop {
-            let synced = l.log.reach_of(node).synced;
+            let synced = l.log.node_progress(node).synced;
             if synced >= laid || rounds.changed().await.is_err() {
                 return synced;
             }
@@ -98,7 +98,7 @@ impl Store {
     }
 
     /// Waits until every cursor is on the disk as it is in memory.
-    pub async fn cursors_kept(&self) {
+    pub async fn wait_cursors_synced(&self) {
         for l in self.logs() {
             let mut rounds = l.committer.rounds();
             while l.log.pending().cursors && rounds.changed().await.is_ok() {}
@@ -113,22 +113,22 @@ impl Store {
         (from, to): (u64, u64),
         cause: &str,
     ) -> Result<(), Refusal> {
-        let l = self.served(signal)?;
+        let l = self.log_for(signal)?;
         l.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(l, &e))?;
         l.committer.nudge(l.log.pending().bytes, true);
         Ok(())
     }
 
     /// How far a stream is held without a hole.
-    pub fn reach(&self, signal: Signal, stream: &Stream) -> Reach {
-        self.log(signal).map(|l| l.log.reach(stream)).unwrap_or_default()
+    pub fn reach(&self, signal: Signal, stream: &Stream) -> StreamProgress {
+        self.log(signal).map(|l| l.log.stream_progress(stream)).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Imagined, Request, load};
+    use config::{FakeEnvironment, Request, load};
     use telemetry::Telemetry;
 
     const NODE: NodeId = NodeId([3; 16]);
@@ -142,7 +142,7 @@ mod tests {
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{}}\n", dir.join("wal").display());
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
-        let loaded = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"));
+        let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         Store::open(&loaded.config, Telemetry::new()).expect("a fresh folder opens")
     }
 
@@ -157,7 +157,7 @@ mod tests {
     fn starts_that_are_over_are_forgotten_and_no_others() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let store = store(dir.path());
-        let laid = |counter| store.reach(Signal::Logs, &Stream::Hop(NODE, start(counter))).laid;
+        let laid = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, start(counter))).appended;
         let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, start(counter)), first, next);
         assert!(begin(1, 5, 5).is_ok());
         assert_eq!([5, 6, 5, 8].map(|seq| lay(&store, start(1), seq)), [Ok(true), Ok(true), Ok(false), Err("order")]);

@@ -59,17 +59,18 @@ fn limit(store: &Store, id: &DestinationId, at_most: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::intake::{Intake, Offered};
-    use config::{Imagined, Request, load};
-    use model::envelope::{Kind, Sidecar};
+    use crate::intake::{IncomingFrame, Intake};
+    use config::{FakeEnvironment, Request, load};
+    use model::envelope::{IntakeMetadata, Kind};
     use model::signal::Signal;
     use telemetry::source::Source;
     use telemetry::{Telemetry, now_ns};
 
     async fn offer(store: &Store, signal: Signal, kind: Kind) {
-        let sidecar = Sidecar { received_at: now_ns(), ..Sidecar::default() };
+        let intake_meta = IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() };
         let body = vec![vec![7_u8; 100 << 10].into()];
-        let offered = Offered { signal, kind, items: 1, sidecar, body, source: Source::OtlpHttp, origin: None };
+        let offered =
+            IncomingFrame { signal, kind, items: 1, intake_meta, body, source: Source::OtlpHttp, origin: None };
         store.accept(offered).await.expect("there is room");
     }
 
@@ -84,7 +85,7 @@ mod tests {
         );
         std::fs::write(&file, text).expect("written");
         let request = Request { files: vec![file], ..Request::default() };
-        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
         let floor = |name: &str, signal| {
             let log = store.log(signal).expect("served");

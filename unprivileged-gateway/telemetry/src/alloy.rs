@@ -3,7 +3,7 @@
 //! Where Alloy counts something that cannot happen here (a queue that refuses), the series exists and stays at zero. Queue size and
 //! capacity are the WAL's bytes, so their ratio is right.
 
-use crate::destination::{Destination, NOT_OTLP, Wire, lock};
+use crate::destination::{Destination, ExportProtocol, NOT_OTLP, lock};
 use crate::exposition::{Family, Labels};
 use crate::source::Source;
 use crate::{Arc, DestinationStatus, LedgerSnapshot, StatusSnapshot, Telemetry, remote_storage};
@@ -120,7 +120,7 @@ pub fn memory_bytes() -> (u64, u64) {
 }
 
 /// The three words of the collector for a record, with the family names that contain them; profiles have none.
-struct Word {
+struct SignalNames {
     signal: Signal,
     data_type: &'static str,
     accepted: &'static str,
@@ -131,8 +131,8 @@ struct Word {
     enqueue_failed: &'static str,
 }
 
-const WORDS: [Word; 3] = [
-    Word {
+const WORDS: [SignalNames; 3] = [
+    SignalNames {
         signal: Signal::Logs,
         data_type: "logs",
         accepted: "otelcol_receiver_accepted_log_records",
@@ -142,7 +142,7 @@ const WORDS: [Word; 3] = [
         send_failed: "otelcol_exporter_send_failed_log_records",
         enqueue_failed: "otelcol_exporter_enqueue_failed_log_records",
     },
-    Word {
+    SignalNames {
         signal: Signal::Traces,
         data_type: "traces",
         accepted: "otelcol_receiver_accepted_spans",
@@ -152,7 +152,7 @@ const WORDS: [Word; 3] = [
         send_failed: "otelcol_exporter_send_failed_spans",
         enqueue_failed: "otelcol_exporter_enqueue_failed_spans",
     },
-    Word {
+    SignalNames {
         signal: Signal::Metrics,
         data_type: "metrics",
         accepted: "otelcol_receiver_accepted_metric_points",
@@ -172,10 +172,10 @@ fn transport(source: Source) -> Option<&'static str> {
         Source::Probe
         | Source::Journal
         | Source::Host
-        | Source::Own
+        | Source::SelfMetrics
         | Source::Scrape
         | Source::Edge
-        | Source::Leaver => None,
+        | Source::HandOver => None,
     }
 }
 
@@ -220,9 +220,13 @@ fn client_calls(destinations: &[Arc<Destination>]) -> Vec<Family> {
         let Some(id) = destination.info().component_id() else { continue };
         for ((signal, status), histogram) in lock(&destination.durations).iter() {
             let (family, labels) = match destination.info().wire {
-                Wire::OtlpGrpc => (&mut rpc, grpc_labels(*signal, &status.to_string())),
-                Wire::OtlpHttp => (&mut http, http_labels(*signal, &status.to_string())),
-                Wire::LokiPush | Wire::PyroscopePush | Wire::RemoteWrite | Wire::Hop | Wire::None => continue,
+                ExportProtocol::OtlpGrpc => (&mut rpc, grpc_labels(*signal, &status.to_string())),
+                ExportProtocol::OtlpHttp => (&mut http, http_labels(*signal, &status.to_string())),
+                ExportProtocol::LokiPush
+                | ExportProtocol::PyroscopePush
+                | ExportProtocol::RemoteWrite
+                | ExportProtocol::Edge
+                | ExportProtocol::None => continue,
             };
             family.observe([component(&id), labels].concat(), histogram.clone());
         }
@@ -251,10 +255,12 @@ fn http_labels(signal: Signal, status: &str) -> Labels {
 fn exporter(info: &crate::DestinationInfo) -> Option<(String, String)> {
     let id = info.component_id()?;
     let kind = match info.wire {
-        Wire::LokiPush => "loki",
-        Wire::OtlpGrpc => "otlp",
-        Wire::OtlpHttp => "otlphttp",
-        Wire::PyroscopePush | Wire::RemoteWrite | Wire::Hop | Wire::None => return None,
+        ExportProtocol::LokiPush => "loki",
+        ExportProtocol::OtlpGrpc => "otlp",
+        ExportProtocol::OtlpHttp => "otlphttp",
+        ExportProtocol::PyroscopePush | ExportProtocol::RemoteWrite | ExportProtocol::Edge | ExportProtocol::None => {
+            return None;
+        }
     };
     let label = format!("{kind}/{id}");
     Some((id, label))
@@ -343,7 +349,7 @@ fn request_sizes(destinations: &[Arc<Destination>]) -> Vec<Family> {
 }
 
 fn is_loki(info: &crate::DestinationInfo) -> Option<Labels> {
-    (info.wire == Wire::LokiPush).then(|| {
+    (info.wire == ExportProtocol::LokiPush).then(|| {
         let id = format!("loki.write.{}", info.name);
         with(component(&id), &[("host", &info.host), ("tenant", &info.tenant)])
     })
@@ -389,7 +395,7 @@ fn pyroscope_totals(snapshot: &StatusSnapshot) -> Vec<Family> {
     let mut retries = Family::counter("pyroscope_write_retries", "Pushes that were sent again.");
     for (destination, ledger) in ledgers(snapshot, Signal::Profiles) {
         let info = &destination.info;
-        let Some(id) = info.component_id().filter(|_| info.wire == Wire::PyroscopePush) else { continue };
+        let Some(id) = info.component_id().filter(|_| info.wire == ExportProtocol::PyroscopePush) else { continue };
         let labels = || with(component(&id), &[("endpoint", &info.url)]);
         sent_bytes.count(labels(), ledger.sent_bytes);
         sent.count(labels(), ledger.sent);

@@ -1,4 +1,4 @@
-//! Histogram bounds. Those of Alloy's names are Alloy's (alloy-parity 9.5, 9.6).
+//! Histogram bounds. Those of Alloy's names are Alloy's.
 
 /// Seconds; the Prometheus client's defaults.
 pub(super) const REQUEST_S: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];

@@ -1,8 +1,8 @@
-//! What a member of a cluster counts, under Alloy's names (alloy-parity 9.1, 9.2). A gateway by itself has none of them.
+//! What a member of a cluster counts, under Alloy's names. A gateway by itself has none of them.
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
-use ::cluster::{Counters, State};
+use ::cluster::{Counters, MemberState};
 use prometheus_client::metrics::histogram::Histogram;
 use serde::{Deserialize, Serialize};
 
@@ -13,10 +13,10 @@ pub(super) fn families(snapshot: &StatusSnapshot, [shared, shared_here]: [u64; 2
     let counters = &look.counters;
     let mut peers = Family::gauge("cluster_node_peers", "Members of the cluster, this one included, by state.");
     for (state, count) in look.members {
-        peers.count([name(), vec![("state", state.word().to_owned())]].concat(), count);
+        peers.count([name(), vec![("state", state.as_str().to_owned())]].concat(), count);
     }
     let mut info = Family::gauge("cluster_node_info", "The state of this member; always 1.");
-    info.count([name(), vec![("state", look.state.word().to_owned())]].concat(), 1);
+    info.count([name(), vec![("state", look.state.as_str().to_owned())]].concat(), 1);
     let mut refused = Family::counter("bulkhead_cluster_refused", "Messages of others that were not used, by reason.");
     for (why, count) in counters.refused() {
         refused.count([name(), vec![("reason", why.reason().to_owned())]].concat(), count);
@@ -106,11 +106,11 @@ pub(super) fn families(snapshot: &StatusSnapshot, [shared, shared_here]: [u64; 2
 
 /// For `/metrics`.
 #[derive(Clone, Debug)]
-pub struct Look {
+pub struct ClusterSnapshot {
     pub name: String,
-    pub state: State,
+    pub state: MemberState,
     /// How many members are in each state.
-    pub members: [(State, u64); 3],
+    pub members: [(MemberState, u64); 3],
     pub counters: Counters,
     pub unsent: u64,
     /// Exchanges of ours under way.
@@ -119,17 +119,17 @@ pub struct Look {
     pub observers: u64,
     pub size_wanted: u64,
     pub at_work: bool,
-    pub orphans: Vec<Orphan>,
+    pub orphans: Vec<OrphanedLog>,
 }
 
-impl Look {
+impl ClusterSnapshot {
     /// Of a member that has done nothing yet, for tests of what shows it.
     #[cfg(test)]
-    pub fn played() -> Look {
-        Look {
+    pub fn played() -> ClusterSnapshot {
+        ClusterSnapshot {
             name: "c1".to_owned(),
-            state: State::Participant,
-            members: [(State::Viewer, 0), (State::Participant, 3), (State::Terminating, 0)],
+            state: MemberState::Participant,
+            members: [(MemberState::Viewer, 0), (MemberState::Participant, 3), (MemberState::Terminating, 0)],
             counters: Counters::default(),
             unsent: 0,
             streams: 0,
@@ -137,14 +137,14 @@ impl Look {
             observers: 2,
             size_wanted: 0,
             at_work: true,
-            orphans: vec![Orphan { node: "gateway-4".to_owned(), records: 7, bytes: 900, since_ms: 1 }],
+            orphans: vec![OrphanedLog { node: "gateway-4".to_owned(), records: 7, bytes: 900, since_ms: 1 }],
         }
     }
 }
 
 /// What lies on a volume that nobody has mounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orphan {
+pub struct OrphanedLog {
     /// Of the member that left.
     pub node: String,
     pub records: u64,

@@ -4,7 +4,7 @@
 //! must not do I/O.
 
 use crate::remote_storage::RemoteStorage;
-use crate::snapshot::{Held, LedgerSnapshot, Loss};
+use crate::snapshot::{BacklogTotals, LedgerSnapshot, RecordsAndBytes};
 use model::signal::Signal;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,14 +13,14 @@ use std::time::{Duration, Instant};
 
 /// How the records travel; decides which of Alloy's metric names a destination also appears under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Wire {
+pub enum ExportProtocol {
     LokiPush,
     OtlpGrpc,
     OtlpHttp,
     PyroscopePush,
     RemoteWrite,
     /// QUIC to another gateway.
-    Hop,
+    Edge,
     /// Stays in this process (the local view) or is not known any more.
     None,
 }
@@ -31,7 +31,7 @@ pub struct DestinationInfo {
     /// The configuration key: `loki`, `otlp`, `pyroscope`, `remote_write`, `edge`, `view`.
     pub kind: String,
     pub name: String,
-    pub wire: Wire,
+    pub wire: ExportProtocol,
     pub signals: Vec<Signal>,
     /// With secrets masked; empty if there is none.
     pub url: String,
@@ -46,7 +46,7 @@ impl DestinationInfo {
         DestinationInfo {
             kind: kind.to_owned(),
             name: name.to_owned(),
-            wire: Wire::None,
+            wire: ExportProtocol::None,
             signals,
             url: String::new(),
             host: String::new(),
@@ -62,23 +62,23 @@ impl DestinationInfo {
     /// Alloy's component id for the same job, if there is one.
     pub fn component_id(&self) -> Option<String> {
         match self.wire {
-            Wire::LokiPush => Some(format!("loki.write.{}", self.name)),
-            Wire::OtlpGrpc => Some(format!("otelcol.exporter.otlp.{}", self.name)),
-            Wire::OtlpHttp => Some(format!("otelcol.exporter.otlphttp.{}", self.name)),
-            Wire::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
-            Wire::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
-            Wire::Hop | Wire::None => None,
+            ExportProtocol::LokiPush => Some(format!("loki.write.{}", self.name)),
+            ExportProtocol::OtlpGrpc => Some(format!("otelcol.exporter.otlp.{}", self.name)),
+            ExportProtocol::OtlpHttp => Some(format!("otelcol.exporter.otlphttp.{}", self.name)),
+            ExportProtocol::PyroscopePush => Some(format!("pyroscope.write.{}", self.name)),
+            ExportProtocol::RemoteWrite => Some(format!("prometheus.remote_write.{}", self.name)),
+            ExportProtocol::Edge | ExportProtocol::None => None,
         }
     }
 }
 
 /// Records that have left the waiting state, in one step.
 #[derive(Clone, Debug, Default)]
-pub struct Settled<'a> {
+pub struct FinishedRecords<'a> {
     pub sent: u64,
     pub sent_bytes: u64,
     /// (reason, what).
-    pub quarantined: &'a [(&'a str, Loss)],
+    pub quarantined: &'a [(&'a str, RecordsAndBytes)],
     /// (rule, records).
     pub dropped: &'a [(&'a str, u64)],
     pub damaged: u64,
@@ -106,7 +106,7 @@ pub struct Request {
 struct Account {
     sent: u64,
     sent_bytes: u64,
-    quarantined: BTreeMap<String, Loss>,
+    quarantined: BTreeMap<String, RecordsAndBytes>,
     dropped: BTreeMap<String, u64>,
     damaged: u64,
     cut: u64,
@@ -179,10 +179,10 @@ impl Destination {
         };
         // The answer that says "stored" exists from the start, so that a rate has a first point.
         let stored = match destination.info.wire {
-            Wire::LokiPush | Wire::RemoteWrite => Some(204),
-            Wire::OtlpGrpc => Some(0),
-            Wire::OtlpHttp | Wire::PyroscopePush => Some(200),
-            Wire::Hop | Wire::None => None,
+            ExportProtocol::LokiPush | ExportProtocol::RemoteWrite => Some(204),
+            ExportProtocol::OtlpGrpc => Some(0),
+            ExportProtocol::OtlpHttp | ExportProtocol::PyroscopePush => Some(200),
+            ExportProtocol::Edge | ExportProtocol::None => None,
         };
         if let Some(stored) = stored {
             let keys = destination.info.signals.iter().map(|signal| (*signal, stored));
@@ -194,10 +194,12 @@ impl Destination {
     /// Alloy counts a Loki push in seconds and an OTLP call in milliseconds.
     fn new_duration(&self) -> Histogram {
         match self.info.wire {
-            Wire::OtlpGrpc | Wire::OtlpHttp => Histogram::new(crate::buckets::CALL_MS),
-            Wire::LokiPush | Wire::PyroscopePush | Wire::RemoteWrite | Wire::Hop | Wire::None => {
-                Histogram::new(crate::buckets::REQUEST_S)
-            }
+            ExportProtocol::OtlpGrpc | ExportProtocol::OtlpHttp => Histogram::new(crate::buckets::CALL_MS),
+            ExportProtocol::LokiPush
+            | ExportProtocol::PyroscopePush
+            | ExportProtocol::RemoteWrite
+            | ExportProtocol::Edge
+            | ExportProtocol::None => Histogram::new(crate::buckets::REQUEST_S),
         }
     }
 
@@ -207,7 +209,7 @@ impl Destination {
 
     /// Books what left the waiting state and runs `advance`, which moves the cursor in the log, as one step for every reader.
     /// `advance` is memory work only. A signal that was not registered runs `advance` and books nothing.
-    pub fn settle<T>(&self, signal: Signal, settled: &Settled<'_>, advance: impl FnOnce() -> T) -> T {
+    pub fn record_finished<T>(&self, signal: Signal, settled: &FinishedRecords<'_>, advance: impl FnOnce() -> T) -> T {
         let Some(account) = self.accounts.get(&signal) else { return advance() };
         let mut account = lock(account);
         account.sent += settled.sent;
@@ -239,7 +241,8 @@ impl Destination {
 
     /// Notes duration and size of one request that has just ended.
     pub fn request(&self, request: Request) {
-        let scale = if matches!(self.info.wire, Wire::OtlpGrpc | Wire::OtlpHttp) { 1000.0 } else { 1.0 };
+        let scale =
+            if matches!(self.info.wire, ExportProtocol::OtlpGrpc | ExportProtocol::OtlpHttp) { 1000.0 } else { 1.0 };
         let key = (request.signal, request.status);
         lock(&self.durations).entry(key).or_insert_with(|| self.new_duration()).observe(request.seconds * scale);
         self.remote.batches.observe(request.seconds);
@@ -274,10 +277,10 @@ impl Destination {
         Some(Pace { records_per_s: items as f64 / span, p99_ms: p99 * 1000.0 })
     }
 
-    /// The account of `signal` now; `held` asks the log and runs under the same lock as [`Destination::settle`].
-    pub fn read(&self, signal: Signal, held: impl FnOnce() -> Held) -> LedgerSnapshot {
+    /// The account of `signal` now; `held` asks the log and runs under the same lock as [`Destination::record_finished`].
+    pub fn read(&self, signal: Signal, held: impl FnOnce() -> BacklogTotals) -> LedgerSnapshot {
         let mut ledger = LedgerSnapshot::new(signal);
-        let fill = |ledger: &mut LedgerSnapshot, held: Held| {
+        let fill = |ledger: &mut LedgerSnapshot, held: BacklogTotals| {
             ledger.accepted = held.accepted;
             ledger.waiting = held.waiting;
         };

@@ -36,7 +36,7 @@ struct State {
     bundled: BTreeMap<(String, Signal), u64>,
 }
 
-/// All dials of the hop.
+/// All counters of the hop.
 #[derive(Default)]
 pub struct Edges(Mutex<State>);
 
@@ -72,7 +72,7 @@ impl Edges {
         *lock(&self.0).missing.entry((signal, cause)).or_default() += records;
     }
 
-    /// A destination of ours exists: its dials begin at zero.
+    /// A destination of ours exists: its counters begin at zero.
     pub fn sends(&self, destination: &str, signals: &[Signal]) {
         let mut state = lock(&self.0);
         state.moves.entry(destination.to_owned()).or_default();
@@ -93,7 +93,7 @@ impl Edges {
         *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
-    /// Records that left pressed together, because the road takes few bytes.
+    /// Records that left pressed together, because the path takes few bytes.
     pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
         *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
     }
@@ -144,7 +144,7 @@ impl Edges {
         );
         let mut bundled = Family::counter(
             "bulkhead_core_bundled_records",
-            "Records that were pressed together for the way to a core, because the road takes few bytes.",
+            "Records that were sent to a core in compressed bundles, because the network path is slow.",
         );
         for (family, counts) in [(&mut repeated, &state.repeated), (&mut bundled, &state.bundled)] {
             for ((destination, signal), count) in counts {

@@ -58,7 +58,7 @@ impl Family {
         Family { name, help, kind: MetricKind::Histogram, rows: Vec::new() }
     }
 
-    /// Adds to the series with these labels, or starts it: two dials under one name and label set are one series.
+    /// Adds to the series with these labels, or starts it: two counters under one name and label set are one series.
     pub(super) fn count(&mut self, labels: Labels, add: u64) {
         if let Some(Row { value: Value::Whole(value), .. }) = self.rows.iter_mut().find(|row| row.labels == labels) {
             *value += add;

@@ -1,4 +1,4 @@
-//! What the Kubernetes watches have seen, under Prometheus' own names for it (alloy-parity 9.4).
+//! What the Kubernetes watches have seen, under Prometheus' own names for it.
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
@@ -36,7 +36,7 @@ pub const EVENTS: [&str; 3] = ["add", "update", "delete"];
 /// The API server as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "state", content = "why")]
-pub enum Reach {
+pub enum ApiState {
     /// Not wanted, or there is none.
     #[default]
     Off,
@@ -69,11 +69,11 @@ pub struct Rejected {
     pub why: String,
 }
 
-/// One photograph.
+/// One snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Look {
+pub struct KubernetesSnapshot {
     #[serde(flatten)]
-    pub reach: Reach,
+    pub reach: ApiState,
     /// URL of the API server; empty: none.
     pub server: String,
     /// By the plural name of the kind.

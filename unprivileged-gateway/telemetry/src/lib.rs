@@ -21,7 +21,7 @@ pub mod source;
 mod spans;
 
 pub use alloy::memory_bytes;
-pub use destination::{Destination, DestinationInfo, Pace, Request, Settled, Wire};
+pub use destination::{Destination, DestinationInfo, ExportProtocol, FinishedRecords, Pace, Request};
 pub use edge::{Edges, Peer};
 pub use exposition::{Format, negotiate};
 pub use listeners::Listeners;
@@ -29,9 +29,9 @@ pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
-    Condition, DestinationState, DestinationStatus, Held, LastError, LedgerSnapshot, LogStatus, Loss, MemoryStatus,
-    QUARANTINE, Ready, Rejection, StatusSnapshot, StatusSource, StorageState, StorageStatus, Suspects, THRESHOLDS,
-    Waiting,
+    BacklogTotals, Condition, DestinationState, DestinationStatus, LastError, LedgerSnapshot, LogStatus, MemoryStatus,
+    QUARANTINE, Ready, RecordsAndBytes, Rejection, StatusSnapshot, StatusSource, StorageState, StorageStatus, Suspects,
+    THRESHOLDS, Waiting,
 };
 
 pub use spans::{Commit, SERVICE as OWN_SERVICE};
@@ -51,13 +51,13 @@ pub(crate) const SOURCES: [Source; 9] = [
     Source::Probe,
     Source::Journal,
     Source::Host,
-    Source::Own,
+    Source::SelfMetrics,
     Source::Scrape,
     Source::Edge,
-    Source::Leaver,
+    Source::HandOver,
 ];
 
-/// Reasons of refusal that exist at zero from the start: the log's own, then the doors'. Others appear with their first count.
+/// Reasons of refusal that exist at zero from the start: the log's own, then the listeners'. Others appear with their first count.
 pub const REFUSAL_REASONS: [&str; 11] = [
     "full",
     "closed",
@@ -75,19 +75,19 @@ pub const REFUSAL_REASONS: [&str; 11] = [
 /// Commit durations kept for the percentiles of the status.
 const COMMITS_KEPT: usize = 1024;
 
-/// The dials. Cheap to clone; all clones share the same numbers.
+/// The counters. Cheap to clone; all clones share the same numbers.
 #[derive(Clone)]
 pub struct Telemetry(Arc<Inner>);
 
 #[derive(Default)]
-struct Taken {
+struct AcceptedCounters {
     items: AtomicU64,
     bytes: AtomicU64,
 }
 
 struct Inner {
     started_ms: u64,
-    accepted: [[Taken; 4]; SOURCES.len()],
+    accepted: [[AcceptedCounters; 4]; SOURCES.len()],
     refused: Mutex<BTreeMap<(Source, Signal, &'static str), u64>>,
     dropped: Mutex<BTreeMap<(Signal, String), u64>>,
     processed: Mutex<Processed>,
@@ -154,11 +154,11 @@ impl Default for Telemetry {
 }
 
 impl Telemetry {
-    /// All dials at zero; the process counts as started now.
+    /// All counters at zero; the process counts as started now.
     pub fn new() -> Telemetry {
         let mut refused = BTreeMap::new();
         for source in SOURCES {
-            let signals = Signal::ALL.into_iter().filter(|signal| source.brings(*signal));
+            let signals = Signal::ALL.into_iter().filter(|signal| source.can_carry(*signal));
             for (signal, reason) in signals.flat_map(|s| REFUSAL_REASONS.map(|r| (s, r))) {
                 refused.insert((source, signal, reason), 0);
             }
@@ -222,7 +222,7 @@ impl Telemetry {
         *lock(&self.0.damaged).entry((log, kind.to_owned())).or_default() += count;
     }
 
-    /// Until when the certificates in use are good, all of them anew.
+    /// Until when the certificates in use are good, all of them again.
     pub fn certificates(&self, expiries: Expiries) {
         *lock(&self.0.certificates) = expiries;
     }
@@ -266,7 +266,7 @@ impl Telemetry {
     }
 
     /// Opens the account of a destination, all at zero. The same destination again gives the account that is already open; the
-    /// same kind and name with another URL or other signals starts anew.
+    /// same kind and name with another URL or other signals starts again.
     pub fn register(&self, info: DestinationInfo) -> Arc<Destination> {
         let mut destinations = lock(&self.0.destinations);
         if let Some(known) = destinations.iter().find(|d| **d.info() == info) {
@@ -306,7 +306,7 @@ impl Telemetry {
         }
     }
 
-    /// The dials of the probe.
+    /// The counters of the probe.
     pub fn probe(&self) -> &Probe {
         &self.0.probe
     }
@@ -315,12 +315,12 @@ impl Telemetry {
         &self.0.listeners
     }
 
-    /// The dials of scraping.
+    /// The counters of scraping.
     pub fn scrapes(&self) -> &Scrapes {
         &self.0.scrapes
     }
 
-    /// The dials of the hop between gateways.
+    /// The counters of the hop between gateways.
     pub fn edges(&self) -> &Edges {
         &self.0.edges
     }
@@ -389,7 +389,7 @@ impl Telemetry {
                 });
             }
         }
-        rows.retain(|row| row.source.brings(row.signal) || row.accepted + row.refused > 0);
+        rows.retain(|row| row.source.can_carry(row.signal) || row.accepted + row.refused > 0);
         rows
     }
 
@@ -412,7 +412,7 @@ impl Telemetry {
         exposition::encode(families, format)
     }
 
-    fn sum_accepted(&self, signal: Signal, part: impl Fn(&Taken) -> &AtomicU64) -> u64 {
+    fn sum_accepted(&self, signal: Signal, part: impl Fn(&AcceptedCounters) -> &AtomicU64) -> u64 {
         SOURCES.iter().map(|s| part(&self.0.accepted[index_of(*s)][signal as usize]).load(Ordering::Relaxed)).sum()
     }
 }
@@ -424,10 +424,10 @@ fn index_of(source: Source) -> usize {
         Source::Probe => 2,
         Source::Journal => 3,
         Source::Host => 4,
-        Source::Own => 5,
+        Source::SelfMetrics => 5,
         Source::Scrape => 6,
         Source::Edge => 7,
-        Source::Leaver => 8,
+        Source::HandOver => 8,
     }
 }
 

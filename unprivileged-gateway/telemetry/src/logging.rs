@@ -52,7 +52,7 @@ type Swap = Box<dyn Fn(EnvFilter) -> Result<(), String> + Send + Sync>;
 
 static SWAP: OnceLock<Swap> = OnceLock::new();
 static FILTER: Mutex<String> = Mutex::new(String::new());
-static KEPT: Mutex<Drawer> = Mutex::new(Drawer { lines: VecDeque::new(), bytes: 0 });
+static KEPT: Mutex<RecentLines> = Mutex::new(RecentLines { lines: VecDeque::new(), bytes: 0 });
 
 /// Opens the log: text for people on a terminal, JSON lines for everything else. `filter`: see [`set_filter`]; without it `RUST_LOG`, then
 /// `info`.
@@ -62,7 +62,7 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
     let asked = filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
     let text = asked.unwrap_or_else(|| "info".to_owned());
     let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
-    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| Copying), understood(&text)?);
+    let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| TeeWriter), understood(&text)?);
     let swap: Swap = if json {
         let builder = builder.json().with_env_filter(filter).with_filter_reloading();
         let handle = builder.reload_handle();
@@ -133,12 +133,12 @@ fn with_crates(directive: &str) -> Vec<String> {
 }
 
 /// The newest lines.
-struct Drawer {
+struct RecentLines {
     lines: VecDeque<Box<[u8]>>,
     bytes: usize,
 }
 
-impl Drawer {
+impl RecentLines {
     fn keep(&mut self, line: &[u8]) {
         self.bytes += line.len();
         self.lines.push_back(line.into());
@@ -153,9 +153,9 @@ impl Drawer {
 }
 
 /// One event is one write.
-struct Copying;
+struct TeeWriter;
 
-impl Write for Copying {
+impl Write for TeeWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         KEPT.lock().unwrap_or_else(PoisonError::into_inner).keep(line);
         io::stderr().write_all(line).map(|()| line.len())
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_lines_are_kept() {
-        let mut drawer = Drawer { lines: VecDeque::new(), bytes: 0 };
+        let mut drawer = RecentLines { lines: VecDeque::new(), bytes: 0 };
         (0..3_000).for_each(|number| drawer.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes()));
         let lines = drawer.text();
         assert!(lines.len() <= KEPT_BYTES_MAX && lines.len() > KEPT_BYTES_MAX - 200);

@@ -3,8 +3,8 @@
 //! Each grows by the difference between two status messages. At most the last second before a restart is lost.
 
 use crate::exposition::Family;
-use ipc::stacks::End;
-use ipc::{Caps, Status};
+use ipc::stacks::UnwindEnd;
+use ipc::{CapabilitySets, Status};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -65,9 +65,9 @@ enum Kind {
     BpfNs,
 }
 
-/// One dial: where the probe's own number stood, and where ours stands.
+/// One counter: where the probe's own number stood, and where ours stands.
 #[derive(Clone, Copy, Default)]
-struct Dial {
+struct MonotonicCounter {
     seen: u64,
     total: u64,
 }
@@ -76,15 +76,15 @@ struct Dial {
 struct State {
     connected: bool,
     start: Option<[u8; 16]>,
-    dials: BTreeMap<(Kind, String), Dial>,
+    counters: BTreeMap<(Kind, String), MonotonicCounter>,
     gaps: BTreeMap<ProbeGap, u64>,
     file_faults: BTreeMap<(String, FileFault), u64>,
-    caps: Caps,
+    caps: CapabilitySets,
     rss_bytes: u64,
     hz_now: u32,
 }
 
-/// All dials of the probe.
+/// All counters of the probe.
 #[derive(Default)]
 pub struct Probe(Mutex<State>);
 
@@ -117,7 +117,7 @@ impl Probe {
     pub fn status(&self, start: [u8; 16], status: &Status) {
         let mut state = self.state();
         if state.start.replace(start).is_some_and(|before| before != start) {
-            state.dials.values_mut().for_each(|dial| dial.seen = 0);
+            state.counters.values_mut().for_each(|counter| counter.seen = 0);
         }
         for cpu in &status.cpus {
             state.turn(Kind::Samples, &cpu.cpu.to_string(), cpu.samples);
@@ -136,8 +136,8 @@ impl Probe {
         for (name, value) in [("read", log.read), ("sent", log.sent), ("durable", log.durable)] {
             state.turn(Kind::LogBytes, name, value);
         }
-        let nursery = &status.nursery;
-        for (name, value) in [("run", nursery.parsers_run), ("failed", nursery.failed), ("killed", nursery.killed)] {
+        let sandbox = &status.sandbox;
+        for (name, value) in [("run", sandbox.parsers_run), ("failed", sandbox.failed), ("killed", sandbox.killed)] {
             state.turn(Kind::Parsers, name, value);
         }
         state.turn(Kind::CpuNs, "", status.cpu_ns);
@@ -153,7 +153,7 @@ impl Probe {
 
     pub(super) fn families(&self) -> Vec<Family> {
         let state = self.state();
-        let mut connected = Family::gauge("bulkhead_probe_connected", "1 while the door to the probe is open.");
+        let mut connected = Family::gauge("bulkhead_probe_connected", "1 while the probe is connected.");
         connected.count(vec![], state.connected.into());
         let mut rate =
             Family::gauge("bulkhead_probe_rate_hertz", "Samples a second and processor that the probe takes now.");
@@ -203,23 +203,23 @@ impl Probe {
 impl State {
     fn turn(&mut self, kind: Kind, label: &str, value: u64) {
         let label = label.get(..label.floor_char_boundary(LABEL_BYTES_MAX)).unwrap_or_default().to_owned();
-        let full = self.dials.len() >= LABELS_MAX;
-        let dial = match self.dials.get_mut(&(kind, label.clone())) {
-            Some(dial) => dial,
+        let full = self.counters.len() >= LABELS_MAX;
+        let counter = match self.counters.get_mut(&(kind, label.clone())) {
+            Some(counter) => counter,
             None if full => return,
-            None => self.dials.entry((kind, label)).or_default(),
+            None => self.counters.entry((kind, label)).or_default(),
         };
         // A number that went back within one start began again at zero.
-        let grown = value.checked_sub(dial.seen).unwrap_or(value);
-        (dial.seen, dial.total) = (value, dial.total.saturating_add(grown));
+        let grown = value.checked_sub(counter.seen).unwrap_or(value);
+        (counter.seen, counter.total) = (value, counter.total.saturating_add(grown));
     }
 
     fn sum(&self, kind: Kind) -> u64 {
-        self.dials.iter().filter(|((k, _), _)| *k == kind).map(|(_, dial)| dial.total).sum()
+        self.counters.iter().filter(|((k, _), _)| *k == kind).map(|(_, counter)| counter.total).sum()
     }
 
     fn counters(&self) -> Vec<Family> {
-        let ends = End::ALL.map(End::name);
+        let ends = UnwindEnd::ALL.map(UnwindEnd::name);
         let table: [(Kind, &'static str, &'static str, &'static str, &[&str]); 7] = [
             (Kind::Samples, "bulkhead_probe_samples", "Stacks sampled by the probe.", "cpu", &[]),
             (Kind::Lost, "bulkhead_probe_samples_lost", "Samples that nobody has, by cause.", "cause", &[RING]),
@@ -257,7 +257,10 @@ impl State {
             let mut family = Family::counter(name, help);
             let mut rows: BTreeMap<&str, u64> = known.iter().map(|name| (*name, 0)).collect();
             rows.extend(
-                self.dials.iter().filter(|((k, _), _)| k == kind).map(|((_, n), dial)| (n.as_str(), dial.total)),
+                self.counters
+                    .iter()
+                    .filter(|((k, _), _)| k == kind)
+                    .map(|((_, n), counter)| (n.as_str(), counter.total)),
             );
             for (value, total) in rows {
                 family.count(vec![(label, value.to_owned())], total);
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dial_goes_on_where_it_stood_when_the_probe_starts_anew() {
+    fn a_counter_goes_on_where_it_stood_when_the_probe_starts_again() {
         let probe = Probe::default();
         probe.status([1; 16], &status(100, 2));
         probe.status([1; 16], &status(150, 2));
@@ -299,7 +302,7 @@ mod tests {
         let count = |i: u64| ipc::Count { name: format!("{i}{}", "é".repeat(500)), value: 1 };
         probe.status([1; 16], &Status { lost: (0..10_000).map(count).collect(), ..Status::default() });
         let state = probe.state();
-        assert_eq!(state.dials.len(), LABELS_MAX);
-        assert!(state.dials.keys().all(|(_, label)| label.len() <= LABEL_BYTES_MAX));
+        assert_eq!(state.counters.len(), LABELS_MAX);
+        assert!(state.counters.keys().all(|(_, label)| label.len() <= LABEL_BYTES_MAX));
     }
 }

@@ -1,14 +1,14 @@
-//! What went to a receiver of remote write, by kind of thing; printed under Prometheus' names (alloy-parity 9.4).
+//! What went to a receiver of remote write, by kind of thing; printed under Prometheus' names.
 //!
 //! The ledger counts records of the log, whatever they hold. Dashboards of remote write ask for samples, histograms and exemplars apart, and
-//! for how many requests there may be at once: these dials are turned by the same answers that move the ledger. For scraped series the
+//! for how many requests there may be at once: these counters are turned by the same answers that move the ledger. For scraped series the
 //! samples and histograms counted here are the ledger's `sent`.
 
 use crate::alloy::with;
-use crate::destination::{Destination, Wire, lock};
+use crate::destination::{Destination, ExportProtocol, lock};
 use crate::exposition::{Family, Labels};
 use crate::{LedgerSnapshot, StatusSnapshot, buckets};
-use model::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, RELABELLED, Tally};
+use model::remote_write::{CUSTOM_BUCKETS_DROPPED, HISTOGRAMS_OFF, ItemCounts, RELABELLED};
 use model::signal::Signal;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
@@ -61,15 +61,15 @@ const REASONS: [&str; 4] = ["too_old", "dropped_series", "unintentionally_droppe
 struct Kinds([AtomicU64; 4]);
 
 impl Kinds {
-    fn add(&self, tally: Tally) {
+    fn add(&self, tally: ItemCounts) {
         let counts = [tally.samples, tally.exemplars, tally.histograms, tally.families];
-        for (dial, count) in self.0.iter().zip(counts) {
-            dial.fetch_add(count.into(), Relaxed);
+        for (counter, count) in self.0.iter().zip(counts) {
+            counter.fetch_add(count.into(), Relaxed);
         }
     }
 }
 
-/// The dials of one destination; all at zero where it is no remote write.
+/// The counters of one destination; all at zero where it is no remote write.
 pub struct RemoteStorage {
     entered: Kinds,
     sent: Kinds,
@@ -129,29 +129,29 @@ impl RemoteStorage {
     }
 
     /// Read from the log, to be sent.
-    pub fn entered(&self, tally: Tally) {
+    pub fn entered(&self, tally: ItemCounts) {
         self.entered.add(tally);
     }
 
     /// Taken by the receiver. `bytes`: of the body. `newest`: unix nanoseconds of the newest record in it.
-    pub fn sent(&self, tally: Tally, bytes: u64, newest: u64) {
+    pub fn sent(&self, tally: ItemCounts, bytes: u64, newest: u64) {
         self.sent.add(tally);
         self.bytes.fetch_add(bytes, Relaxed);
         self.newest.fetch_max(newest / 1_000_000, Relaxed);
     }
 
     /// Descriptions of families were taken by the receiver. `bytes`: of the body.
-    pub fn described(&self, tally: Tally, bytes: u64) {
+    pub fn described(&self, tally: ItemCounts, bytes: u64) {
         self.sent.add(tally);
         self.metadata_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// Refused for good.
-    pub fn failed(&self, tally: Tally) {
+    pub fn failed(&self, tally: ItemCounts) {
         self.failed.add(tally);
     }
 
-    pub fn retried(&self, tally: Tally) {
+    pub fn retried(&self, tally: ItemCounts) {
         self.retried.add(tally);
     }
 
@@ -160,7 +160,7 @@ impl RemoteStorage {
         *lock(&self.dropped).entry(rule).or_default() += u64::from(count);
     }
 
-    /// Counters of OTLP deltas that had to begin anew.
+    /// Counters of OTLP deltas that had to begin again.
     pub fn restarted(&self, counters: u32) {
         self.restarted.fetch_add(counters.into(), Relaxed);
     }
@@ -204,7 +204,7 @@ pub(super) fn families(
 ) -> Vec<Family> {
     let ours: Vec<(&Arc<Destination>, Labels, Labels)> = destinations
         .iter()
-        .filter(|d| d.info().wire == Wire::RemoteWrite)
+        .filter(|d| d.info().wire == ExportProtocol::RemoteWrite)
         .filter_map(|d| {
             let part = crate::alloy::component(&d.info().component_id()?);
             let labels = with(part.clone(), &[("remote_name", &d.info().name), ("url", &d.info().url)]);
@@ -307,9 +307,9 @@ fn gauges(ours: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec
         ours.iter().for_each(|(d, _, labels)| family.real(labels.clone(), value(&d.remote)));
         family
     };
-    let read = |dial: &AtomicU64| dial.load(Relaxed) as f64;
+    let read = |counter: &AtomicU64| counter.load(Relaxed) as f64;
     let mut all = vec![
-        gauge("prometheus_remote_storage_shards", "Requests that may be on the road at once.", &|r| read(&r.shards)),
+        gauge("prometheus_remote_storage_shards", "Maximum number of concurrent requests.", &|r| read(&r.shards)),
         gauge("prometheus_remote_storage_shards_desired", "The same before rounding.", &|r| {
             f64::from_bits(r.wanted.load(Relaxed))
         }),

@@ -7,7 +7,7 @@ use crate::alloy::component;
 use crate::buckets;
 use crate::destination::lock;
 use crate::exposition::{Family, Labels};
-use model::scrape::Sums;
+use model::scrape::ScrapeCounts;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +44,7 @@ const LIMITS: [(&str, &str, &str); 4] = [
     ),
 ];
 
-/// The dials of scraping.
+/// The counters of scraping.
 #[derive(Default)]
 pub struct Scrapes {
     samples: AtomicU64,
@@ -111,8 +111,8 @@ impl Scrapes {
     }
 
     /// One scrape. `failed`: the reason of its failure.
-    pub fn scraped(&self, sums: &Sums, took: Duration, failed: Option<&'static str>) {
-        let add = |dial: &AtomicU64, count: u32| dial.fetch_add(count.into(), Ordering::Relaxed);
+    pub fn scraped(&self, sums: &ScrapeCounts, took: Duration, failed: Option<&'static str>) {
+        let add = |counter: &AtomicU64, count: u32| counter.fetch_add(count.into(), Ordering::Relaxed);
         add(&self.samples, sums.items);
         add(&self.duplicates, sums.duplicates);
         add(&self.out_of_order, sums.out_of_order);
@@ -130,7 +130,7 @@ impl Scrapes {
     }
 
     /// How long the log took to take a scrape's record, sync included.
-    pub fn laid_down(&self, took: Duration) {
+    pub fn appended(&self, took: Duration) {
         self.fanout().observe(took.as_secs_f64());
     }
 
@@ -156,7 +156,7 @@ impl Scrapes {
             family.count(component(SCRAPE_ID), value);
             family
         };
-        let read = |dial: &AtomicU64| dial.load(Ordering::Relaxed);
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let failed = lock(&self.failed).clone();
         let mut families = vec![
             one(
@@ -284,7 +284,7 @@ impl Scrapes {
 
 /// What has happened to the lists of targets since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct DiscoveryCounts {
     /// The board was read.
     pub syncs: u64,
     /// Jobs that came with other settings.
@@ -301,7 +301,7 @@ pub struct Tally {
 /// A snapshot of the scrape loop.
 #[derive(Default)]
 pub struct Pools {
-    pub tally: Tally,
+    pub tally: DiscoveryCounts,
     /// Skipped scrapes by reason.
     pub missed: BTreeMap<&'static str, u64>,
     pub sync_lengths: Summary,

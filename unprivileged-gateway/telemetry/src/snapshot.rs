@@ -1,7 +1,7 @@
 //! One consistent snapshot of the WALs and destinations, from which metrics, status and the web UI are printed.
 
 use crate::destination::{DestinationInfo, Pace};
-use crate::kubernetes::Look;
+use crate::kubernetes::KubernetesSnapshot;
 use model::signal::Signal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ pub struct StatusSnapshot {
     pub destinations: Vec<DestinationStatus>,
     /// Records that destinations refused for good. Those that were sent again count along while an older one stays.
     pub in_quarantine: u64,
-    pub kubernetes: Look,
+    pub kubernetes: KubernetesSnapshot,
     /// What `process` dropped.
     pub processed: crate::Processed,
     /// None: a gateway by itself.
-    pub cluster: Option<crate::cluster::Look>,
+    pub cluster: Option<crate::cluster::ClusterSnapshot>,
 }
 
 /// `/-/ready`: 200 only while `why` is empty. Each entry is a sentence.
@@ -63,7 +63,7 @@ pub enum StorageState {
     Closed,
 }
 
-/// Shares of a log's room at which it is called warn, high and critical (DESIGN 4 "Space").
+/// Shares of a log's room at which it is called warn, high and critical.
 pub const THRESHOLDS: [f64; 3] = [0.70, 0.85, 0.95];
 
 impl StorageState {
@@ -194,13 +194,13 @@ pub struct Waiting {
 /// The log's own answer: what entered it for this destination, and what is still there. `accepted` starts at a restart with the
 /// waiting count that recovery found.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Held {
+pub struct BacklogTotals {
     pub accepted: u64,
     pub waiting: Waiting,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Loss {
+pub struct RecordsAndBytes {
     pub records: u64,
     pub bytes: u64,
 }
@@ -215,7 +215,7 @@ pub struct LedgerSnapshot {
     pub sent_bytes: u64,
     pub waiting: Waiting,
     /// By reason.
-    pub quarantined: BTreeMap<String, Loss>,
+    pub quarantined: BTreeMap<String, RecordsAndBytes>,
     /// By rule.
     pub dropped: BTreeMap<String, u64>,
     /// Dropped by `process` before the log, by stage.
@@ -257,7 +257,7 @@ impl LedgerSnapshot {
         self.processed.values().sum()
     }
 
-    /// The law of the ledger (DESIGN 5): every accepted record is in exactly one place.
+    /// The law of the ledger: every accepted record is in exactly one place.
     pub fn adds_up(&self) -> bool {
         let dropped = self.dropped_records() + self.processed_records();
         self.accepted == self.sent + self.waiting.records + self.quarantined_records() + dropped + self.damaged

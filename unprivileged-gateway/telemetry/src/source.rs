@@ -14,13 +14,13 @@ pub enum Source {
     /// This machine's basics: processor, memory, disk, network, pressure.
     Host,
     /// The gateway's own spans and series.
-    Own,
+    SelfMetrics,
     /// Targets that were asked for their metrics.
     Scrape,
     /// Other gateways, over QUIC.
     Edge,
     /// Members of the cluster that left, with what they still held.
-    Leaver,
+    HandOver,
 }
 
 impl Source {
@@ -31,29 +31,29 @@ impl Source {
             Source::Probe => "probe",
             Source::Journal => "journal",
             Source::Host => "host",
-            Source::Own => "own",
+            Source::SelfMetrics => "own",
             Source::Scrape => "scrape",
             Source::Edge => "edge",
-            Source::Leaver => "leaver",
+            Source::HandOver => "leaver",
         }
     }
 
     /// Whether somebody holds the records until they are safe, and waits for the answer. What we fetch ourselves nobody holds.
-    pub const fn has_sender(self) -> bool {
-        !matches!(self, Source::Host | Source::Own | Source::Scrape)
+    pub const fn expects_ack(self) -> bool {
+        !matches!(self, Source::Host | Source::SelfMetrics | Source::Scrape)
     }
 
     /// Can this signal arrive here?
-    pub const fn brings(self, signal: Signal) -> bool {
+    pub const fn can_carry(self, signal: Signal) -> bool {
         match self {
             Source::OtlpGrpc => !matches!(signal, Signal::Profiles),
             // Profiles come to `/ingest`.
-            Source::OtlpHttp | Source::Edge | Source::Leaver => true,
+            Source::OtlpHttp | Source::Edge | Source::HandOver => true,
             Source::Probe => matches!(signal, Signal::Logs | Signal::Profiles),
             Source::Journal => matches!(signal, Signal::Logs),
             Source::Host => matches!(signal, Signal::Metrics),
             Source::Scrape => matches!(signal, Signal::Metrics | Signal::Profiles),
-            Source::Own => matches!(signal, Signal::Metrics | Signal::Traces),
+            Source::SelfMetrics => matches!(signal, Signal::Metrics | Signal::Traces),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! or failed, all within small numbers. A push is the child of the sampled commit that holds its last record. Spans go to the local
 //! view only, so they cause no further commits or pushes.
 
-use crate::destination::{DestinationInfo, Request, Wire, lock};
+use crate::destination::{DestinationInfo, ExportProtocol, Request, lock};
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -49,11 +49,11 @@ pub struct Commit {
 #[derive(Default)]
 pub(super) struct Spans {
     on: AtomicBool,
-    held: Mutex<Held>,
+    held: Mutex<SpanBuffer>,
 }
 
 #[derive(Default)]
-struct Held {
+struct SpanBuffer {
     waiting: Vec<Span>,
     /// Newest last.
     parents: VecDeque<Parent>,
@@ -120,7 +120,7 @@ impl Spans {
             return;
         }
         let stored = match to.wire {
-            Wire::OtlpGrpc => request.status == 0,
+            ExportProtocol::OtlpGrpc => request.status == 0,
             _ => (200..300).contains(&request.status),
         };
         let mut held = lock(&self.held);
@@ -141,7 +141,7 @@ impl Spans {
             text("server.address", &to.host),
         ];
         let code = match to.wire {
-            Wire::OtlpGrpc => "rpc.grpc.status_code",
+            ExportProtocol::OtlpGrpc => "rpc.grpc.status_code",
             _ => "http.response.status_code",
         };
         match request.status {
@@ -174,7 +174,7 @@ impl Spans {
     }
 }
 
-impl Held {
+impl SpanBuffer {
     /// Is there room for one more span of this name in this second?
     fn keeps(&mut self, name: &str, notable: bool, now_ns: u64) -> bool {
         let second = now_ns / 1_000_000_000;
@@ -259,7 +259,7 @@ mod tests {
         DestinationInfo {
             kind: "loki".to_owned(),
             name: "logs".to_owned(),
-            wire: Wire::LokiPush,
+            wire: ExportProtocol::LokiPush,
             signals: vec![Signal::Logs],
             url: "http://127.0.0.1:3100".to_owned(),
             host: "127.0.0.1:3100".to_owned(),
@@ -270,7 +270,7 @@ mod tests {
     fn taken(spans: &Spans) -> Vec<Span> {
         let Some((raw, count)) = spans.take("n1") else { return Vec::new() };
         let request = ExportTraceServiceRequest::decode(&raw[..]).unwrap();
-        assert_eq!(model::otlp::check(model::otlp::Request::Traces, &raw).unwrap().items, count);
+        assert_eq!(model::otlp::check(model::otlp::RequestKind::Traces, &raw).unwrap().items, count);
         request.resource_spans.into_iter().flat_map(|r| r.scope_spans).flat_map(|s| s.spans).collect()
     }
 

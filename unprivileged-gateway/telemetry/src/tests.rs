@@ -1,5 +1,5 @@
 use super::*;
-use crate::kubernetes::{Look, Watched};
+use crate::kubernetes::{KubernetesSnapshot, Watched};
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ fn loki(name: &str) -> DestinationInfo {
     DestinationInfo {
         kind: "loki".to_owned(),
         name: name.to_owned(),
-        wire: Wire::LokiPush,
+        wire: ExportProtocol::LokiPush,
         signals: vec![Signal::Logs],
         url: "http://127.0.0.1:3100/loki/api/v1/push".to_owned(),
         host: "127.0.0.1:3100".to_owned(),
@@ -19,7 +19,7 @@ fn tempo() -> DestinationInfo {
     DestinationInfo {
         kind: "otlp".to_owned(),
         name: "tempo".to_owned(),
-        wire: Wire::OtlpGrpc,
+        wire: ExportProtocol::OtlpGrpc,
         signals: vec![Signal::Traces, Signal::Logs, Signal::Metrics],
         host: "127.0.0.1:4317".to_owned(),
         ..loki("")
@@ -30,7 +30,7 @@ fn pyroscope() -> DestinationInfo {
     DestinationInfo {
         kind: "pyroscope".to_owned(),
         name: "profiles".to_owned(),
-        wire: Wire::PyroscopePush,
+        wire: ExportProtocol::PyroscopePush,
         signals: vec![Signal::Profiles],
         host: "127.0.0.1:4040".to_owned(),
         ..loki("")
@@ -41,7 +41,7 @@ fn mimir() -> DestinationInfo {
     DestinationInfo {
         kind: "remote_write".to_owned(),
         name: "mimir".to_owned(),
-        wire: Wire::RemoteWrite,
+        wire: ExportProtocol::RemoteWrite,
         signals: vec![Signal::Metrics],
         url: "http://127.0.0.1:9009/api/v1/push".to_owned(),
         host: "127.0.0.1:9009".to_owned(),
@@ -49,7 +49,7 @@ fn mimir() -> DestinationInfo {
     }
 }
 
-/// Four forwarders and the logs they read, with a photograph in which everything has happened once.
+/// Four forwarders and the logs they read, with a snapshot in which everything has happened once.
 /// One target of one job, which answered once and then no more.
 fn scraped(telemetry: &Telemetry) {
     use std::time::Duration;
@@ -86,16 +86,16 @@ fn busy() -> (Telemetry, StatusSnapshot) {
     for info in [loki("logs"), tempo(), pyroscope(), mimir()] {
         let destination = telemetry.register(info);
         for signal in destination.info().signals.clone() {
-            let quarantined = [("line_too_long", Loss { records: 1, bytes: 300_000 })];
-            let settled = Settled {
+            let quarantined = [("line_too_long", RecordsAndBytes { records: 1, bytes: 300_000 })];
+            let settled = FinishedRecords {
                 sent: 5,
                 sent_bytes: 900,
                 quarantined: &quarantined,
                 dropped: &[("discarded", 1)],
                 damaged: 1,
-                ..Settled::default()
+                ..FinishedRecords::default()
             };
-            destination.settle(signal, &settled, || ());
+            destination.record_finished(signal, &settled, || ());
             destination.retried(signal);
             destination.request(Request {
                 signal,
@@ -108,7 +108,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
             });
         }
         let waiting = Waiting { records: 2, bytes: 800, oldest_age_s: 1.5 };
-        let held = || Held { accepted: 10, waiting };
+        let held = || BacklogTotals { accepted: 10, waiting };
         let ledgers = destination.info().signals.iter().map(|signal| destination.read(*signal, held)).collect();
         destinations.push(DestinationStatus {
             info: destination.info().clone(),
@@ -135,8 +135,12 @@ fn busy() -> (Telemetry, StatusSnapshot) {
     };
     let logs = vec![log("logs"), log("traces"), log(QUARANTINE)];
     let pods = Watched { kind: "Pod", ..Watched::default() };
-    let kubernetes = Look { server: "https://10.0.0.1".to_owned(), kinds: [("pods", pods)].into(), ..Look::default() };
-    let cluster = Some(crate::cluster::Look::played());
+    let kubernetes = KubernetesSnapshot {
+        server: "https://10.0.0.1".to_owned(),
+        kinds: [("pods", pods)].into(),
+        ..KubernetesSnapshot::default()
+    };
+    let cluster = Some(crate::cluster::ClusterSnapshot::played());
     (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, ..StatusSnapshot::default() })
 }
 
@@ -188,8 +192,8 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
         move || {
             while !stop.load(Ordering::Relaxed) {
                 lock(&log).0 += 3;
-                let settled = Settled { sent: 2, damaged: 1, ..Settled::default() };
-                destination.settle(Signal::Logs, &settled, || lock(&log).1 += 3);
+                let settled = FinishedRecords { sent: 2, damaged: 1, ..FinishedRecords::default() };
+                destination.record_finished(Signal::Logs, &settled, || lock(&log).1 += 3);
             }
         }
     });
@@ -197,7 +201,7 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
         let ledger = destination.read(Signal::Logs, || {
             let (entered, finished) = *lock(&log);
             let waiting = Waiting { records: entered - finished, ..Waiting::default() };
-            Held { accepted: entered, waiting }
+            BacklogTotals { accepted: entered, waiting }
         });
         assert!(ledger.adds_up(), "{ledger:?}");
     }
@@ -220,17 +224,18 @@ fn nobody_reads_between_the_moved_cursor_and_the_booked_records() {
             started.recv().unwrap();
             let ledger = destination.read(Signal::Logs, || {
                 let waiting = Waiting { records: 5 - finished.load(Ordering::SeqCst), ..Waiting::default() };
-                Held { accepted: 5, waiting }
+                BacklogTotals { accepted: 5, waiting }
             });
             tell.send(ledger).unwrap();
         }
     });
-    let early = destination.settle(Signal::Logs, &Settled { sent: 5, ..Settled::default() }, || {
-        finished.store(5, Ordering::SeqCst);
-        go.send(()).unwrap();
-        // Nothing must come; a reader that could come in would do so at once.
-        seen.recv_timeout(Duration::from_millis(100))
-    });
+    let early =
+        destination.record_finished(Signal::Logs, &FinishedRecords { sent: 5, ..FinishedRecords::default() }, || {
+            finished.store(5, Ordering::SeqCst);
+            go.send(()).unwrap();
+            // Nothing must come; a reader that could come in would do so at once.
+            seen.recv_timeout(Duration::from_millis(100))
+        });
     assert!(early.is_err(), "read in between: {early:?}");
     assert!(seen.recv().unwrap().adds_up());
     reader.join().unwrap();
@@ -275,7 +280,7 @@ fn a_registered_destination_is_there_at_zero() {
         state: DestinationState::Idle,
         last_error: None,
         next_try_ms: None,
-        ledgers: vec![destination.read(Signal::Logs, Held::default)],
+        ledgers: vec![destination.read(Signal::Logs, BacklogTotals::default)],
         condition: Condition::default(),
     };
     let snapshot = StatusSnapshot { destinations: vec![status], ..StatusSnapshot::default() };
@@ -291,11 +296,11 @@ fn a_registered_destination_is_there_at_zero() {
 fn registering_twice_keeps_the_account_and_a_new_url_opens_another() {
     let telemetry = Telemetry::new();
     let first = telemetry.register(loki("logs"));
-    first.settle(Signal::Logs, &Settled { sent: 4, ..Settled::default() }, || ());
+    first.record_finished(Signal::Logs, &FinishedRecords { sent: 4, ..FinishedRecords::default() }, || ());
     let again = telemetry.register(loki("logs"));
-    assert_eq!(again.read(Signal::Logs, Held::default).sent, 4);
+    assert_eq!(again.read(Signal::Logs, BacklogTotals::default).sent, 4);
     let moved = telemetry.register(DestinationInfo { host: "other:3100".to_owned(), ..loki("logs") });
-    assert_eq!(moved.read(Signal::Logs, Held::default).sent, 0);
+    assert_eq!(moved.read(Signal::Logs, BacklogTotals::default).sent, 0);
     assert_eq!(lock(&telemetry.0.destinations).len(), 1);
 }
 

@@ -8,7 +8,7 @@ use e2e::pods::Pods;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::{binary, free_port, skip, wait_for, workspace};
 use loadgen::sink::Sink;
-use loadgen::sink::record::Lane;
+use loadgen::sink::record::RecordKind;
 use loadgen::targets::{self, Targets};
 use loadgen::{Protocol, Signal};
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ const SECRETS: &str = "/etc/bulkhead/secrets";
 /// The file of the deployment with its backends replaced by ours.
 fn deployed(name: &str, sink: &Sink) -> String {
     let path = workspace().join("unprivileged-gateway/convert/tests/alloy").join(name);
-    let open = |door: Option<std::net::SocketAddr>| door.expect("an open door").to_string();
+    let open = |listener: Option<std::net::SocketAddr>| listener.expect("a listener").to_string();
     let (loki, series, profiles) = (open(sink.loki), open(sink.remote_write), open(sink.pyroscope));
     fs::read_to_string(path)
         .expect("a file of ours")
@@ -120,24 +120,24 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
     let _stage = shared().await;
     let sink = sink().await;
     let options = targets::Options { count: TARGETS, series: SERIES, ..targets::Options::default() };
-    let street = Targets::start(options).await.expect("a free port");
+    let fixture = Targets::start(options).await.expect("a free port");
     let listed: Vec<String> =
-        street.generated().map(|at| format!("{{ __address__ = \"{at}\", app = \"histograms\" }}")).collect();
+        fixture.generated().map(|at| format!("{{ __address__ = \"{at}\", app = \"histograms\" }}")).collect();
     let written = "{\n\t\t__address__ = \"histograms.demo.svc:8080\",\n\t\tapp         = \"histograms\",\n\t}";
     let alloy = deployed("gateway.alloy", &sink).replace("\"15s\"", "\"1s\"");
     assert!(alloy.contains(written), "the file of the deployment lists another target");
     let alloy = alloy.replace(written, &listed.join(", "));
     let page = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let doors = [page(free_port()), page(free_port())];
+    let listeners = [page(free_port()), page(free_port())];
     let start = |n: usize| {
-        let setup = Setup { name: format!("n{}", n + 1), http: doors[n], ..Setup::default() };
+        let setup = Setup { name: format!("n{}", n + 1), http: listeners[n], ..Setup::default() };
         let alloy = alloy
             .replace("0.0.0.0:4317", &setup.grpc.to_string())
             .replace("0.0.0.0:4318", &setup.otlp_http.to_string());
         let mut line = copied_line(&setup, &convert(setup.scratch.path(), &alloy, 0));
         // As Alloy's chart has it: members meet at the port of the page.
         line.push("--cluster.enabled=true".to_owned());
-        line.push(format!("--cluster.join-addresses={}", doors[1 - n]));
+        line.push(format!("--cluster.join-addresses={}", listeners[1 - n]));
         line.push(format!("--cluster.node-name={}", setup.name));
         line.extend(["--set", "cluster.transport=http"].map(str::to_owned));
         Member { gateway: setup.spawn(&line), setup }
@@ -146,7 +146,7 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
     members.iter_mut().for_each(Member::wait);
     let all = names(&members);
     wait_for("both see both", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
-    let wanted: BTreeSet<String> = street.generated().map(|at| format!("http://{at}/metrics")).collect();
+    let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
     wait_for("each target is on one list, and each list has some", PATIENCE, || {
         let lists = members.each_ref().map(Member::asks);
         let asked: BTreeSet<String> = lists.iter().flatten().cloned().collect();
@@ -184,7 +184,7 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     wait_for("profiles", PATIENCE, || (!sink.profiles().by_id.is_empty()).then_some(()));
     let written = pods.stop();
     wait_for("every line of every pod", PATIENCE, || {
-        let missing: u64 = written.iter().map(|(sender, lines)| sink.missing(Lane::Loki, *sender, *lines)).sum();
+        let missing: u64 = written.iter().map(|(sender, lines)| sink.missing(RecordKind::Loki, *sender, *lines)).sum();
         (missing == 0).then_some(())
     });
     let lines = sink.recent();

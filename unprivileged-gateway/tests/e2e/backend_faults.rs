@@ -1,11 +1,11 @@
-//! Backends as they are on a bad day: absent, slow, refusing, talking nonsense. Data waits; what cannot be taken is set aside.
+//! Backends as they are on a bad day: absent, slow, refusing, talking invalid data. Data waits; what cannot be taken is set aside.
 
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sent, sink, sink_at};
 use e2e::{binary, wait_for};
 use loadgen::sink::Sink;
-use loadgen::sink::fault::{Fault, Nonsense};
+use loadgen::sink::fault::{Fault, InvalidResponse};
 use loadgen::{Protocol, Signal};
 use std::net::SocketAddr;
 use std::process::Command;
@@ -26,7 +26,7 @@ async fn under(fault: Fault) -> (Setup, Gateway, Sink, Sent) {
 }
 
 fn faults_met(sink: &Sink) -> u64 {
-    sink.report(false).doors.get("loki").map_or(0, |d| d.faulted.values().sum())
+    sink.report(false).listeners.get("loki").map_or(0, |d| d.faulted.values().sum())
 }
 
 async fn waits_and_delivers(fault: Fault) {
@@ -54,16 +54,16 @@ async fn a_backend_that_is_out_of_quota_is_asked_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nonsense_is_not_taken_for_a_yes() {
+async fn invalid_data_is_not_taken_for_a_yes() {
     let _stage = shared().await;
-    waits_and_delivers(Fault { nonsense: Some(Nonsense::OddStatus), ..Fault::default() }).await;
-    waits_and_delivers(Fault { nonsense: Some(Nonsense::Close), ..Fault::default() }).await;
+    waits_and_delivers(Fault { invalid: Some(InvalidResponse::OddStatus), ..Fault::default() }).await;
+    waits_and_delivers(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_lost_on_the_way_costs_repeats_and_nothing_else() {
     let _stage = shared().await;
-    let fault = Fault { nonsense: Some(Nonsense::Close), stores: true, ..Fault::default() };
+    let fault = Fault { invalid: Some(InvalidResponse::Close), stores: true, ..Fault::default() };
     let (_setup, _gateway, sink, sent) = under(fault).await;
     wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
     sink.fault(Fault::default());
@@ -109,7 +109,7 @@ async fn a_400_sets_the_batch_aside_until_somebody_sends_it_again() {
 async fn a_400_with_an_endless_body_is_read_with_a_cap() {
     let _stage = alone().await;
     let (_setup, mut gateway, sink, _sent) =
-        under(Fault { nonsense: Some(Nonsense::Endless), ..Fault::default() }).await;
+        under(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
     wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
     tokio::time::sleep(Duration::from_secs(1)).await; // long enough for gigabytes, were they read
     let (now, peak) = gateway.memory();

@@ -1,7 +1,7 @@
-//! Six gateways that share a thousand targets out: they find each other, one is killed, one leaves; and a network that is cut and mended.
+//! Six gateways that share a thousand targets out: they find each other, one is killed, one leaves; and a network that is cut and repaired.
 //!
 //! Who asks which target is read off the gateways and off the visitors' book of the targets. When somebody learnt of something is taken from
-//! that gateway's own list of events, not from when this scene looked.
+//! that gateway's own list of events, not from when this scenario looked.
 
 use crate::{alone, shared};
 use e2e::dns::{Dns, Entry};
@@ -115,9 +115,9 @@ fn agree(members: &[Member]) {
 }
 
 /// From outside: over three intervals no target is asked as often as two members would, or not at all.
-fn each_asked_by_one(street: &Targets) {
-    street.forget();
-    let book = || street.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
+fn each_asked_by_one(fixture: &Targets) {
+    fixture.forget();
+    let book = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
     wait_for("three rounds", PATIENCE, || (book().requests >= 3 * TARGETS as u64).then_some(()));
     let book = book();
     assert_eq!(book.targets as usize, TARGETS, "{book:?}");
@@ -128,19 +128,21 @@ fn each_asked_by_one(street: &Targets) {
 async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let _stage = alone().await;
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
-    let street = Targets::start(options).await.expect("a free port");
-    let shelf = e2e::Scratch::default();
-    let (key, file) = (shelf.path().join("key"), shelf.path().join("targets.json"));
+    let fixture = Targets::start(options).await.expect("a free port");
+    let stored = e2e::Scratch::default();
+    let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
     std::fs::write(&key, "a key that all six of them know").expect("a file");
-    std::fs::write(&file, street.file_sd().to_string()).expect("a file");
-    let doors: Vec<SocketAddr> = (0..MEMBERS).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
+    std::fs::write(&file, fixture.file_sd().to_string()).expect("a file");
+    let listeners: Vec<SocketAddr> = (0..MEMBERS).map(|_| SocketAddr::from(([127, 0, 0, 1], free_port()))).collect();
     // Each knows two of the others; the rest is gossip.
-    let of = |n: usize| setup(&format!("n{}", n + 1), doors[n], &[doors[(n + 1) % MEMBERS], doors[0]], &key, &file);
+    let of = |n: usize| {
+        setup(&format!("n{}", n + 1), listeners[n], &[listeners[(n + 1) % MEMBERS], listeners[0]], &key, &file)
+    };
     let mut members: Vec<Member> =
         (0..MEMBERS).map(of).map(|setup| Member { gateway: setup.spawn(&setup.command()), setup }).collect();
     members.iter_mut().for_each(Member::wait);
     agree(&members);
-    each_asked_by_one(&street);
+    each_asked_by_one(&fixture);
     let opinions = get(members[0].setup.http, "/api/v1/cluster/compare");
     let agrees = |one: &Value| {
         one["answered"] == true && ["misses", "adds", "differs"].iter().all(|key| one[key] == Value::Array(Vec::new()))
@@ -154,18 +156,18 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     assert!(missed <= KILLED_KNOWN, "{missed:?}");
     agree(&members);
 
-    let leaver = members.remove(1);
-    let (name, at_ms) = (leaver.setup.name.clone(), now_ms());
-    leaver.gateway.signal(Signal::SIGTERM);
+    let leaving_node = members.remove(1);
+    let (name, at_ms) = (leaving_node.setup.name.clone(), now_ms());
+    leaving_node.gateway.signal(Signal::SIGTERM);
     let left = known_after(&members, &name, "left", at_ms);
     assert!(left <= LEFT_KNOWN, "{left:?}");
     say(&format!(
         "cluster of {MEMBERS}: a killed member is known to all after {missed:?}, one that leaves after {left:?}"
     ));
-    let (status, took) = leaver.gateway.terminate();
+    let (status, took) = leaving_node.gateway.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
     agree(&members);
-    each_asked_by_one(&street);
+    each_asked_by_one(&fixture);
 
     let config = members[0].setup.write();
     let ask = |words: &[&str]| {
@@ -185,8 +187,8 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_alone() {
     let _stage = shared().await;
-    let shelf = e2e::Scratch::default();
-    let (key, other) = (shelf.path().join("key"), shelf.path().join("other"));
+    let stored = e2e::Scratch::default();
+    let (key, other) = (stored.path().join("key"), stored.path().join("other"));
     std::fs::write(&key, "a key that two of them know").expect("a file");
     std::fs::write(&other, "a key that only the third knows").expect("a file");
     let first = free_port();
@@ -217,8 +219,8 @@ async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
     let _stage = shared().await;
-    let shelf = e2e::Scratch::default();
-    let dns = match Dns::open(shelf.path()).await {
+    let stored = e2e::Scratch::default();
+    let dns = match Dns::open(stored.path()).await {
         Ok(dns) => dns,
         Err(why) => return skip("members_are_found_by_every_kind_of_name", &why),
     };
@@ -261,36 +263,36 @@ fn ip(words: &str) -> Result<(), String> {
     if said.status.success() { Ok(()) } else { Err(format!("ip {words}: {error}")) }
 }
 
-/// Rooms (network namespaces) in two houses with one cable between them, and a second network on which this scene looks in.
-struct Town {
+/// Rooms (network namespaces) in two houses with one cable between them, and a second network on which this scenario looks in.
+struct NetworkNamespaces {
     id: String,
 }
 
-impl Town {
+impl NetworkNamespaces {
     /// Room `n` (from 0) gossips at 10.77.0.N+1 and is looked at 10.78.0.N+1. Errors: why this machine has no such rooms.
-    fn build(rooms: usize) -> Result<Town, String> {
-        let town = Town { id: format!("bh{}", std::process::id() % 10_000) };
+    fn build(rooms: usize) -> Result<NetworkNamespaces, String> {
+        let town = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
         let id = &town.id;
         ip(&format!("netns add {id}x"))?;
-        for house in ["left", "right"] {
-            ip(&format!("-n {id}x link add name {house} type bridge"))?;
-            ip(&format!("-n {id}x link set {house} up"))?;
+        for fixture in ["left", "right"] {
+            ip(&format!("-n {id}x link add name {fixture} type bridge"))?;
+            ip(&format!("-n {id}x link set {fixture} up"))?;
         }
         ip(&format!("-n {id}x link add name cable type veth peer name elbac"))?;
-        for (end, house) in [("cable", "left"), ("elbac", "right")] {
-            ip(&format!("-n {id}x link set {end} master {house}"))?;
+        for (end, fixture) in [("cable", "left"), ("elbac", "right")] {
+            ip(&format!("-n {id}x link set {end} master {fixture}"))?;
             ip(&format!("-n {id}x link set {end} up"))?;
         }
         ip(&format!("link add name {id}w type bridge"))?;
         ip(&format!("addr add 10.78.0.254/24 dev {id}w"))?;
         ip(&format!("link set {id}w up"))?;
         for n in 0..rooms {
-            let (room, house) = (format!("{id}r{n}"), if n < rooms / 2 { "left" } else { "right" });
+            let (room, fixture) = (format!("{id}r{n}"), if n < rooms / 2 { "left" } else { "right" });
             ip(&format!("netns add {room}"))?;
             ip(&format!("-n {room} link set lo up"))?;
             ip(&format!("link add name {id}g{n} netns {id}x type veth peer name gossip netns {room}"))?;
             ip(&format!("link add name {id}v{n} type veth peer name view netns {room}"))?;
-            ip(&format!("-n {id}x link set {id}g{n} master {house}"))?;
+            ip(&format!("-n {id}x link set {id}g{n} master {fixture}"))?;
             ip(&format!("-n {id}x link set {id}g{n} up"))?;
             ip(&format!("link set {id}v{n} master {id}w"))?;
             ip(&format!("link set {id}v{n} up"))?;
@@ -302,13 +304,13 @@ impl Town {
         Ok(town)
     }
 
-    /// Cuts the cable between the houses, or mends it.
+    /// Cuts the cable between the houses, or fixs it.
     fn cable(&self, state: &str) {
         ip(&format!("-n {}x link set cable {state}", self.id)).expect("the cable is there");
     }
 }
 
-impl Drop for Town {
+impl Drop for NetworkNamespaces {
     fn drop(&mut self) {
         let _ = ip(&format!("link del {}w", self.id));
         for n in 0..MEMBERS {
@@ -321,12 +323,12 @@ impl Drop for Town {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
     let _stage = shared().await;
-    let town = match Town::build(MEMBERS) {
+    let town = match NetworkNamespaces::build(MEMBERS) {
         Ok(town) => town,
         Err(why) => return skip("partition_heal", &format!("it needs network namespaces, and {why}")),
     };
-    let shelf = e2e::Scratch::default();
-    let (key, file) = (shelf.path().join("key"), shelf.path().join("targets.json"));
+    let stored = e2e::Scratch::default();
+    let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
     std::fs::write(&key, "a key that all six of them know").expect("a file");
     // Nobody lives there: who would ask is the question, not what is answered.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();

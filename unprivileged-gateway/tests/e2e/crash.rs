@@ -6,31 +6,31 @@ use e2e::load::{Load, Sending, Sent, sink};
 use e2e::{rounds, wait_for};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
-use loadgen::sink::record::Lane;
+use loadgen::sink::record::RecordKind;
 use loadgen::{Protocol, Signal};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// interface.md, "Times": ready within 2 s, whatever the backlog and after kill -9.
+/// Ready within 2 s, whatever the backlog and after kill -9.
 const READY_AFTER_KILL: Duration = Duration::from_secs(2);
-/// interface.md, "Times": sent again after a crash, at most what was sent in the last second; plus what two pushes hold.
+/// Sent again after a crash, at most what was sent in the last second; plus what two pushes hold.
 const AGAIN_S: f64 = 1.0;
 const AGAIN_SLACK: u64 = 20_000;
 /// Records a second of each signal.
 const RATE: f64 = 4_000.0;
 
 /// How many records a sink had received at past moments: the yardstick for duplicates.
-struct Meter {
+struct ReceiveRate {
     samples: Arc<Mutex<Vec<(Instant, u64)>>>,
     task: tokio::task::JoinHandle<()>,
 }
 
 fn received(sink: &Sink) -> u64 {
-    sink.report(false).doors.values().map(|d| d.records).sum()
+    sink.report(false).listeners.values().map(|d| d.records).sum()
 }
 
-impl Meter {
-    fn start(sink: &Arc<Sink>) -> Meter {
+impl ReceiveRate {
+    fn start(sink: &Arc<Sink>) -> ReceiveRate {
         let samples = Arc::new(Mutex::new(Vec::new()));
         let task = tokio::spawn({
             let (sink, samples) = (sink.clone(), samples.clone());
@@ -41,7 +41,7 @@ impl Meter {
                 }
             }
         });
-        Meter { samples, task }
+        ReceiveRate { samples, task }
     }
 
     /// Records received within `window` before now.
@@ -53,7 +53,7 @@ impl Meter {
     }
 }
 
-impl Drop for Meter {
+impl Drop for ReceiveRate {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -66,9 +66,9 @@ fn loads(setup: &Setup) -> Vec<Sending> {
 }
 
 /// What the backend does during a round. The first rounds have none at all: no cursor was ever written.
-fn weather(round: u32) -> (&'static str, Fault) {
+fn backend_faults(round: u32) -> (&'static str, Fault) {
     let fault = match round {
-        0..3 => Fault { nonsense: Some(loadgen::sink::fault::Nonsense::Close), ..Fault::default() },
+        0..3 => Fault { invalid: Some(loadgen::sink::fault::InvalidResponse::Close), ..Fault::default() },
         _ => match round % 4 {
             0 => Fault { status: Some(503), ratio: Some(0.5), ..Fault::default() },
             1 => Fault { stall: true, ..Fault::default() },
@@ -89,12 +89,12 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
         "protocol: grpc, signals: [ traces ]",
     );
     setup.storage_max = "128MiB".into(); // segments of 2 MiB: some kills fall into a roll
-    let meter = Meter::start(&sink);
+    let meter = ReceiveRate::start(&sink);
     let (mut sent, mut allowed, mut slowest) = (Vec::new(), 0, Duration::ZERO);
     let kills = rounds("BULKHEAD_KILLS", 10);
     let mut gateway = setup.start();
     for round in 0..kills {
-        let (name, fault) = weather(round);
+        let (name, fault) = backend_faults(round);
         sink.fault(fault);
         let loads = loads(&setup);
         // Moments spread over a commit window and over a second of cursors, the same in every run.
@@ -120,7 +120,7 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
         "{duplicates} records twice, more than the {allowed} of the last second before each kill"
     );
     assert!(slowest <= READY_AFTER_KILL, "ready only after {slowest:?}");
-    assert!(sink.missing(Lane::Loki, u32::MAX, 1) == 1, "a sender that never sent is missing");
+    assert!(sink.missing(RecordKind::Loki, u32::MAX, 1) == 1, "a sender that never sent is missing");
 }
 
 /// Judges every load; gives the duplicates.

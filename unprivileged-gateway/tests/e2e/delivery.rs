@@ -1,4 +1,4 @@
-//! What comes in goes out: all of it, once, whichever door, form and compression.
+//! What comes in goes out: all of it, once, whichever listener, form and compression.
 
 use crate::shared;
 use e2e::gateway::Setup;

@@ -52,15 +52,15 @@ fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
 async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     let _stage = shared().await;
     let sink = sink().await;
-    let to = sink.remote_write.expect("an open door");
+    let to = sink.remote_write.expect("a listener");
     let extra = format!("send: {{ remote_write: {{ sink: {{ url: \"http://{to}/api/v1/write\" }} }} }}\n");
     let setup = Setup { extra, ..Setup::default() };
     let mut gateway = setup.start();
     let begin_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
     let acked = Arc::new(AtomicU64::new(0));
     let sender = {
-        let (door, acked) = (setup.otlp_http, acked.clone());
-        std::thread::spawn(move || send_all(door, begin_ms, &acked))
+        let (listener, acked) = (setup.otlp_http, acked.clone());
+        std::thread::spawn(move || send_all(listener, begin_ms, &acked))
     };
     for kill in 1..=KILLS {
         let far = || (acked.load(SeqCst) >= kill * DELTAS / (KILLS + 1)).then_some(());
@@ -89,10 +89,10 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use() {
     let _stage = shared().await;
-    let scene = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
+    let scenario = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
     let binary = match binary() {
         Ok(binary) => binary,
-        Err(why) => return skip(scene, &why),
+        Err(why) => return skip(scenario, &why),
     };
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let extra = format!("send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }} }}\n");
@@ -103,7 +103,7 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
         let endpoint = format!("http://{}", setup.otlp_http);
         let wanted = match tokio::task::block_in_place(|| tool::python_metrics(form, &endpoint, 5)) {
             Ok(wanted) => wanted,
-            Err(why) => return skip(scene, &why),
+            Err(why) => return skip(scenario, &why),
         };
         for (query, value) in wanted.as_object().expect("queries and values") {
             let mut found = Vec::new();
@@ -120,10 +120,10 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others() {
     let _stage = shared().await;
-    let scene = "prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others";
+    let scenario = "prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others";
     let binary = match binary() {
         Ok(binary) => binary,
-        Err(why) => return skip(scene, &why),
+        Err(why) => return skip(scenario, &why),
     };
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let extra = format!("send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\" }} }} }}\n");

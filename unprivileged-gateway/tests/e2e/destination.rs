@@ -51,7 +51,7 @@ async fn a_renamed_destination_goes_on_where_the_old_one_stopped() {
     let waiting = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(3_000).send().await;
     assert_eq!(gateway.terminate().0.code(), Some(0));
 
-    setup.loki = vec![("new".into(), sink.loki.expect("an open door"), "was: old".into())];
+    setup.loki = vec![("new".into(), sink.loki.expect("a listener"), "was: old".into())];
     sink.fault(Fault::default());
     let gateway = setup.start();
     for sent in [&delivered, &waiting] {

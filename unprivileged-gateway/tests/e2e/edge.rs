@@ -6,7 +6,7 @@ use crate::{alone, shared};
 use e2e::dns::Dns;
 use e2e::gateway::{Gateway, Setup};
 use e2e::load::{Load, Sending, sink};
-use e2e::udp::Bridge;
+use e2e::udp::UdpProxy;
 use e2e::{free_port, http, rounds, skip, wait_for};
 use loadgen::certificates::Authority;
 use loadgen::sink::Sink;
@@ -20,12 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Records a second of each signal.
 const RATE: f64 = 1_000.0;
 
-/// The certificates of a scene, in the core's folder.
-struct Papers(Authority);
+/// The certificates of a scenario, in the core's folder.
+struct Certificates(Authority);
 
-impl Papers {
-    fn new(setup: &Setup) -> Papers {
-        Papers(Authority::new(&setup.scratch.path().join("tls")).expect("an authority"))
+impl Certificates {
+    fn new(setup: &Setup) -> Certificates {
+        Certificates(Authority::new(&setup.scratch.path().join("tls")).expect("an authority"))
     }
 
     /// `tls` of an edge or a core called `name`, in flow form; the same files again with new keys, if it is called again.
@@ -39,15 +39,15 @@ impl Papers {
 }
 
 /// A core on `at` that hands logs and traces to the sink.
-fn core(sink: &Sink, papers: Option<&Papers>, name: &str, at: SocketAddr) -> (Setup, Option<Papers>) {
+fn core(sink: &Sink, papers: Option<&Certificates>, name: &str, at: SocketAddr) -> (Setup, Option<Certificates>) {
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
-    let own = papers.is_none().then(|| Papers::new(&setup));
+    let own = papers.is_none().then(|| Certificates::new(&setup));
     let papers = papers.or(own.as_ref()).expect("one of them");
     setup.receive = format!("edge: {{ listen: \"{at}\", {} }}", papers.tls(name));
     (setup, own)
 }
 
-fn edge(papers: &Papers, to: &str) -> Setup {
+fn edge(papers: &Certificates, to: &str) -> Setup {
     let send = format!("edge: {{ core: {{ endpoint: \"{to}\", {} }} }}", papers.tls("edge"));
     Setup { send, ..Setup::default() }
 }
@@ -78,8 +78,8 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     let at = core.receive.split('"').nth(1).expect("an address").to_owned();
     core.send = format!(
         "pyroscope: {{ p: {{ url: \"http://{}\" }} }}\n  remote_write: {{ m: {{ url: \"http://{}/api/v1/write\" }} }}",
-        sink.pyroscope.expect("an open door"),
-        sink.remote_write.expect("an open door")
+        sink.pyroscope.expect("a listener"),
+        sink.remote_write.expect("a listener")
     );
     let mut edge = edge(&papers.expect("they are new"), &at);
     edge.extra = "scrape: { self: { interval: 1s }, host: { interval: 1s } }\n".into();
@@ -105,9 +105,9 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
     println!("through two gateways: {} records of {} series, {ledger:?}", series.samples, series.series);
 }
 
-/// What is done to the road in a round.
+/// What is done to the path in a round.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Cut {
+enum Interruption {
     KillEdge,
     KillCore,
     /// For less than anybody's patience.
@@ -120,15 +120,15 @@ enum Cut {
     Readdress,
 }
 
-const CUTS: [Cut; 8] = [
-    Cut::KillEdge,
-    Cut::KillCore,
-    Cut::Silence,
-    Cut::StopCore,
-    Cut::KillBoth,
-    Cut::Papers,
-    Cut::StopEdge,
-    Cut::Readdress,
+const CUTS: [Interruption; 8] = [
+    Interruption::KillEdge,
+    Interruption::KillCore,
+    Interruption::Silence,
+    Interruption::StopCore,
+    Interruption::KillBoth,
+    Interruption::Papers,
+    Interruption::StopEdge,
+    Interruption::Readdress,
 ];
 
 /// Stops a process in the way the round asks for, and starts it again.
@@ -149,7 +149,7 @@ async fn edge_core_cut() {
     let port = free_port();
     let (core, papers) = core(&sink, None, "core", local(port));
     let papers = papers.expect("they are new");
-    let bridge = Bridge::open(local(port)).await;
+    let bridge = UdpProxy::open(local(port)).await;
     let edge = edge(&papers, &bridge.at.to_string());
     // Nothing leaves the core before the end, and then each record once: what arrives twice was stored twice.
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -162,25 +162,27 @@ async fn edge_core_cut() {
         // Moments spread over commits, confirmations and cursors, the same in every run.
         tokio::time::sleep(Duration::from_millis(200 + u64::from(round) * 617 % 900)).await;
         match cut {
-            Cut::KillEdge | Cut::StopEdge => here = again(&edge, here, cut == Cut::KillEdge),
-            Cut::KillCore | Cut::StopCore => there = again(&core, there, cut == Cut::KillCore),
-            Cut::KillBoth => {
+            Interruption::KillEdge | Interruption::StopEdge => here = again(&edge, here, cut == Interruption::KillEdge),
+            Interruption::KillCore | Interruption::StopCore => {
+                there = again(&core, there, cut == Interruption::KillCore)
+            }
+            Interruption::KillBoth => {
                 there.signal(Signal::SIGKILL);
                 here = again(&edge, here, true);
                 there = again(&core, there, true);
             }
-            Cut::Papers => {
+            Interruption::Papers => {
                 papers.tls("edge");
                 papers.tls("core");
                 here = again(&edge, here, false);
             }
-            Cut::Silence => {
-                bridge.raise(true);
+            Interruption::Silence => {
+                bridge.set_blocked(true);
                 // Shorter than a connection waits for a sign of life: it must go on by itself.
                 tokio::time::sleep(Duration::from_millis(300)).await;
-                bridge.raise(false);
+                bridge.set_blocked(false);
             }
-            Cut::Readdress => bridge.forget(),
+            Interruption::Readdress => bridge.change_source_ports(),
         }
         for load in loads {
             sent.push(load.stop().await);
@@ -189,7 +191,7 @@ async fn edge_core_cut() {
     }
     settled(&here);
     let took = begun.elapsed().as_secs();
-    // A new start knocks at once, where the old one may have learned to wait for a minute.
+    // A new start connects at once, where the old one may have learned to wait for a minute.
     let there = again(&core, there, false);
     sink.fault(Fault::default());
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {

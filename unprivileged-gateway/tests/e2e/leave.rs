@@ -1,6 +1,6 @@
 //! A gateway that is taken away while its backend is down: another one sends what it held, each record once.
 //!
-//! `BULKHEAD_LEAVES` sets the number of rounds, `BULKHEAD_LEAVE_MB` what waits in each. Every twentieth leaver, and the second in any case, is
+//! `BULKHEAD_LEAVES` sets the number of rounds, `BULKHEAD_LEAVE_MB` what waits in each. Every twentieth leaving node, and the second in any case, is
 //! killed in the middle of it and starts again on its disk.
 
 use crate::{alone, shared};
@@ -35,17 +35,17 @@ fn member(name: &str, sink: &loadgen::sink::Sink, (own, other): (SocketAddr, Soc
 
 /// The one that stays and the one that goes, and where their key lies.
 fn pair(names: [&str; 2], sink: &loadgen::sink::Sink) -> (e2e::Scratch, [Setup; 2]) {
-    let shelf = e2e::Scratch::default();
-    let key = shelf.path().join("key");
+    let stored = e2e::Scratch::default();
+    let key = stored.path().join("key");
     std::fs::write(&key, "a key that both of them know").expect("a file");
     let [one, other] = [free_port(), free_port()].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let both = [member(names[0], sink, (one, other), &key), member(names[1], sink, (other, one), &key)];
-    (shelf, both)
+    (stored, both)
 }
 
 /// Records that came to it from members that left.
-fn taken(heir: &Setup) -> u64 {
-    heir.metric("bulkhead_accepted_records_total", "leaver").unwrap_or_default() as u64
+fn taken(successor: &Setup) -> u64 {
+    successor.metric("bulkhead_accepted_records_total", "leaver").unwrap_or_default() as u64
 }
 
 fn sees_both(at: &Setup) -> Option<()> {
@@ -58,14 +58,14 @@ fn sees_both(at: &Setup) -> Option<()> {
 async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
     let _stage = alone().await;
     let sink = sink().await;
-    let (_shelf, [stays, goes]) = pair(["stays", "goes"], &sink);
-    let heir = stays.start();
+    let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
+    let successor = stays.start();
     let megabytes: u64 = std::env::var("BULKHEAD_LEAVE_MB").ok().and_then(|n| n.parse().ok()).unwrap_or(4);
     let records = (megabytes << 20) / RECORD_BYTES;
     let (mut killed, mut slowest, mut handed) = (0, Duration::ZERO, 0);
     let all = rounds("BULKHEAD_LEAVES", 3);
     for round in 0..all {
-        let leaver = goes.start();
+        let leaving_node = goes.start();
         wait_for("each sees the other", PATIENCE, || sees_both(&goes).and(sees_both(&stays)));
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let logs = Load::new(&goes, Protocol::Grpc, Records::Logs).records(records / 2).send().await;
@@ -73,7 +73,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
         let before = taken(&stays);
         let begun = Instant::now();
         let kill = round % 20 == 1;
-        let left = leave(&goes, leaver, kill, || taken(&stays) > before);
+        let left = leave(&goes, leaving_node, kill, || taken(&stays) > before);
         if kill {
             killed += 1;
             // Its disk is mounted again.
@@ -88,7 +88,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
             handed += taken(&stays) - before;
             sink.fault(Fault::default());
         }
-        settled(&heir);
+        settled(&successor);
         for sent in [logs, traces] {
             sent.assert_complete_and_once(&sink);
         }
@@ -113,7 +113,7 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
         });
         api.apply(set).expect("a kind that it knows");
     };
-    let (_shelf, mut replicas) = pair(["gateway-0", "gateway-1"], &sink);
+    let (_stored, mut replicas) = pair(["gateway-0", "gateway-1"], &sink);
     let start = |setup: &Setup| {
         let pod = format!("POD_NAME={}", setup.name);
         let mut gateway =
@@ -126,7 +126,7 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
     }
     let [stays, goes] = &replicas;
     want(2);
-    let (heir, restarted) = (start(stays), start(goes));
+    let (successor, restarted) = (start(stays), start(goes));
     let sent = Load::new(goes, Protocol::Grpc, Records::Logs).records(1_000).send().await;
     let (status, took) = restarted.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
@@ -140,7 +140,7 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
     assert!(status.success(), "{status}");
     assert_eq!(taken(stays), sent.summary.acked);
     sink.fault(Fault::default());
-    settled(&heir);
+    settled(&successor);
     sent.assert_complete_and_once(&sink);
 }
 
@@ -158,24 +158,25 @@ async fn a_disk_that_goes_with_its_gateway_does_not_go_in_silence() {
     assert!(log.contains("lost with the disk") && log.contains(&format!("{} records", sent.summary.acked)), "{log}");
 }
 
-/// Nobody could read the cupboard of a disk that is gone.
+/// Nobody could read the quarantine of a disk that is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_refused_for_good_outlives_a_disk_that_goes_with_its_gateway() {
     let _stage = shared().await;
     let sink = sink().await;
-    let (_shelf, [stays, goes]) = pair(["stays", "goes"], &sink);
-    let _heir = stays.start();
-    let mut leaver = goes.spawn(&[goes.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
-    leaver.wait_ready(READY_MAX);
+    let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
+    let _successor = stays.start();
+    let mut leaving_node =
+        goes.spawn(&[goes.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
+    leaving_node.wait_ready(READY_MAX);
     sink.fault(Fault { status: Some(400), ..Fault::default() });
     let refused = Load::new(&goes, Protocol::Grpc, Records::Logs).records(100).send().await.summary.acked;
     wait_for("all of it is laid aside", PATIENCE, || {
-        Some(leaver.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
+        Some(leaving_node.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
     });
     wait_for("each sees the other", PATIENCE, || sees_both(&goes).and(sees_both(&stays)));
     let (held, before) = (quarantine(&goes), quarantine(&stays));
     assert_eq!((records(&held), records(&before)), (refused, 0), "{held:#?}");
-    let (status, _) = leaver.terminate();
+    let (status, _) = leaving_node.terminate();
     let log = std::fs::read_to_string(goes.stderr_path()).expect("its log");
     assert_eq!(status.code(), Some(0), "{log}");
     assert_eq!(quarantine(&stays), held);

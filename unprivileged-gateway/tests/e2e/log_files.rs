@@ -6,7 +6,7 @@ use e2e::load::sink;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::rotation::{BusyContainer, LINE_BYTES, Written};
 use e2e::{rounds, say, skip, wait_for};
-use loadgen::sink::record::Lane;
+use loadgen::sink::record::RecordKind;
 use loadgen::sink::{Options, Sink};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -54,11 +54,11 @@ fn campaign(sink: &Sink, signal: Signal) -> u64 {
         SENDERS
             .iter()
             .zip(&written)
-            .all(|(sender, all)| sink.missing(Lane::Loki, *sender, all.lines) == 0)
+            .all(|(sender, all)| sink.missing(RecordKind::Loki, *sender, all.lines) == 0)
             .then_some(())
     });
     let report = sink.report(false);
-    let loki = &report.doors["loki"];
+    let loki = &report.listeners["loki"];
     assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "broken lines");
     let sum = |of: fn(&Written) -> u64| written.iter().map(of).sum::<u64>();
     say(&format!(

@@ -1,8 +1,8 @@
 #![forbid(unsafe_code)]
-//! Capability tests: short scenes with the real gateway, one file a capability.
+//! Capability tests: short scenarios with the real gateway, one file a capability.
 //!
-//! Scenes whose clock matters play alone, the others side by side. `BULKHEAD_KILLS` sets the rounds of the kill scene,
-//! `BULKHEAD_CUTS` those of the road between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
+//! Scenarios whose clock matters play alone, the others side by side. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
+//! `BULKHEAD_CUTS` those of the path between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
 //! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not play prints `SKIP name: reason`.
 
 mod alloy_migration;
@@ -45,7 +45,7 @@ async fn shared() -> RwLockReadGuard<'static, ()> {
     STAGE.read().await
 }
 
-/// Nobody else plays: the scene measures time or memory.
+/// Nobody else plays: the scenario measures time or memory.
 async fn alone() -> RwLockWriteGuard<'static, ()> {
     STAGE.write().await
 }

@@ -1,6 +1,6 @@
 //! Members of a cluster come, leave and die, again and again: who owns what meanwhile, and what reaches the receiver.
 //!
-//! `BULKHEAD_CHANGES=100` makes the first scene a measurement, `BULKHEAD_TARGETS=1000` the second.
+//! `BULKHEAD_CHANGES=100` makes the first scenario a measurement, `BULKHEAD_TARGETS=1000` the second.
 
 use crate::alone;
 use crate::cluster::{Member, known_after, names, now_ms};
@@ -97,7 +97,7 @@ async fn whoever_comes_leaves_or_dies_each_target_has_one_owner() {
     assert_eq!((nobody, two), (0, 0));
 }
 
-/// What a receiver has of the street.
+/// What a receiver has of the targets.
 #[derive(Debug, Default)]
 struct Tally {
     targets: usize,
@@ -153,13 +153,13 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     };
     let count = rounds("BULKHEAD_TARGETS", 200) as usize;
     let options = targets::Options { count, series: 1, ..targets::Options::default() };
-    let street = Targets::start(options).await.expect("a free port");
-    let shelf = e2e::Scratch::default();
-    let file = shelf.path().join("targets.json");
-    std::fs::write(&file, street.file_sd().to_string()).expect("a file");
+    let fixture = Targets::start(options).await.expect("a free port");
+    let stored = e2e::Scratch::default();
+    let file = stored.path().join("targets.json");
+    std::fs::write(&file, fixture.file_sd().to_string()).expect("a file");
     // One receiver takes late samples, as we advise; the other is as Prometheus comes.
     let receive =
-        |name: &str, config: &str| Prometheus::start(&binary, &shelf.path().join(name), config, local(free_port()));
+        |name: &str, config: &str| Prometheus::start(&binary, &stored.path().join(name), config, local(free_port()));
     let patient = receive("patient", "storage: { tsdb: { out_of_order_time_window: 30m } }\n");
     let strict = receive("strict", "global: {}\n");
     let to = |name: &str, at: SocketAddr| format!("{name}: {{ url: \"http://{at}/api/v1/write\" }}");
@@ -194,11 +194,11 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     part("six");
     rest();
     part("four leave");
-    let mut leavers = Vec::new();
+    let mut leaving_nodes = Vec::new();
     for member in members.split_off(2) {
         ask(&member);
         assert!(member.gateway.terminate().0.success());
-        leavers.push(member.setup);
+        leaving_nodes.push(member.setup);
     }
     met(&members);
     part("two again");
@@ -206,7 +206,7 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     members.iter().for_each(&mut ask);
     say(&format!(
         "2-6-2 members, {count} targets: left out by the gateways themselves {left_out:?}; the street saw {:?}",
-        street.report(INTERVAL)
+        fixture.report(INTERVAL)
     ));
     let look = |when: &str| {
         for (name, receiver) in [("with an out-of-order window", &patient), ("without", &strict)] {
@@ -220,7 +220,7 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     let quarantined =
         |gateway: &Gateway| ["patient", "strict"].map(|name| gateway.destination("remote_write", name).quarantined);
     let mut refused = Vec::new();
-    for mut setup in leavers {
+    for mut setup in leaving_nodes {
         setup.extra = format!("local_view: {{}}\n{send}");
         let gateway = setup.start();
         wait_for("all is sent", PATIENCE, || {

@@ -7,7 +7,7 @@ use e2e::pods::Pods;
 use e2e::probe::{Probe, ProbeSetup, UID, missing};
 use e2e::{rounds, skip, wait_for};
 use loadgen::sink::Sink;
-use loadgen::sink::record::Lane;
+use loadgen::sink::record::RecordKind;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::process::{Child, Command, Stdio};
@@ -16,14 +16,14 @@ use std::time::Duration;
 /// Containers, and the lines they write together each second.
 const PODS: std::ops::Range<u32> = 9_000..9_004;
 const LINES_A_SECOND: u64 = 2_000;
-/// interface.md, "Times": sent again after a crash, at most what was sent in the last second; pod logs with an open partial: 5 s.
+/// Sent again after a crash, at most what was sent in the last second; pod logs with an open partial: 5 s.
 const AGAIN_S: u64 = 5;
 /// What one push or one window in flight holds beyond it.
 const AGAIN_SLACK: u64 = 4_000;
-/// Seconds of one window of stacks in these scenes.
+/// Seconds of one window of stacks in these scenarios.
 const WINDOW_S: u64 = 1;
 
-struct Street {
+struct ProbeScenario {
     sink: Sink,
     setup: Setup,
     probe: ProbeSetup,
@@ -34,8 +34,8 @@ struct Street {
     acknowledged_now: u64,
 }
 
-impl Street {
-    async fn build() -> Street {
+impl ProbeScenario {
+    async fn build() -> ProbeScenario {
         let sink = sink().await;
         let mut setup = Setup::default().loki("logs", sink.loki, "");
         let mut probe = ProbeSetup::default();
@@ -43,10 +43,10 @@ impl Street {
         setup.storage_max = "256MiB".into();
         setup.extra = format!(
             "  pyroscope:\n    profiles: {{ url: \"http://{}\" }}\nprobe: {{ socket: {} }}\nlogs:\n  pods: {{}}\nprofiles:\n  cpu: {{ window: {WINDOW_S}s }}\n",
-            sink.pyroscope.expect("an open door"),
+            sink.pyroscope.expect("a listener"),
             probe.socket().display()
         );
-        Street { sink, setup, probe, probe_runs: None, gateway: None, acknowledged: 0, acknowledged_now: 0 }
+        ProbeScenario { sink, setup, probe, probe_runs: None, gateway: None, acknowledged: 0, acknowledged_now: 0 }
     }
 
     fn open(&mut self) {
@@ -79,21 +79,21 @@ impl Street {
     }
 
     /// The probe notices, and asks to be started again.
-    fn kill_nursery(&mut self) {
+    fn kill_sandbox(&mut self) {
         let probe = self.probe_runs.take().expect("it runs");
-        let nursery = wait_for("a nursery", Duration::from_secs(5), || probe.nursery());
-        kill(Pid::from_raw(nursery as i32), Signal::SIGKILL).expect("a grandchild of ours");
+        let sandbox = wait_for("a nursery", Duration::from_secs(5), || probe.sandbox());
+        kill(Pid::from_raw(sandbox as i32), Signal::SIGKILL).expect("a grandchild of ours");
         let status = probe.wait(Duration::from_secs(10));
-        assert_eq!(status.code(), Some(75), "a probe without its nursery asks to be started again");
+        assert_eq!(status.code(), Some(75), "a probe without its parser sandbox asks to be started again");
         self.probe_runs = Some(self.probe.start());
     }
 
     fn missing(&self, written: &[(u32, u64)]) -> u64 {
-        written.iter().map(|(sender, n)| self.sink.missing(Lane::Loki, *sender, *n)).sum()
+        written.iter().map(|(sender, n)| self.sink.missing(RecordKind::Loki, *sender, *n)).sum()
     }
 }
 
-/// Keeps one processor busy while the scene plays, so that there are stacks to lose.
+/// Keeps one processor busy while the scenario plays, so that there are stacks to lose.
 struct Busy(Child);
 
 impl Busy {
@@ -111,24 +111,24 @@ impl Drop for Busy {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_9_of_gateway_probe_and_nursery_loses_no_log_byte_and_no_acknowledged_profile() {
+async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledged_profile() {
     if let Some(why) = missing() {
         return skip("kill -9 of gateway, probe and nursery", &why);
     }
     let _stage = alone().await;
-    let mut street = Street::build().await;
-    street.open();
+    let mut fixture = ProbeScenario::build().await;
+    fixture.open();
     let _busy = Busy::start();
-    let pods = Pods::start(&street.probe.log_root, PODS, LINES_A_SECOND);
+    let pods = Pods::start(&fixture.probe.log_root, PODS, LINES_A_SECOND);
     let kills = rounds("BULKHEAD_PROBE_KILLS", 2);
     for round in 0..kills * 3 {
         // Moments spread over a commit, a save of positions and a window, the same in every run.
         tokio::time::sleep(Duration::from_millis(300 + u64::from(round) * 617 % 2_300)).await;
         let victim = ["gateway", "probe", "nursery"][round as usize % 3];
         tokio::task::block_in_place(|| match victim {
-            "gateway" => street.kill_gateway(),
-            "probe" => street.kill_probe(),
-            _ => street.kill_nursery(),
+            "gateway" => fixture.kill_gateway(),
+            "probe" => fixture.kill_probe(),
+            _ => fixture.kill_sandbox(),
         });
         println!("round {round}: {victim} killed");
     }
@@ -138,17 +138,17 @@ async fn kill_9_of_gateway_probe_and_nursery_loses_no_log_byte_and_no_acknowledg
     let lines: u64 = written.iter().map(|w| w.1).sum();
     tokio::task::block_in_place(|| {
         wait_for("every line at the backend", Duration::from_secs(60), || {
-            (street.missing(&written) == 0).then_some(())
+            (fixture.missing(&written) == 0).then_some(())
         });
-        street.look();
+        fixture.look();
     });
-    let report = street.sink.report(false);
+    let report = fixture.sink.report(false);
     let again: u64 = report.senders.iter().filter(|s| PODS.contains(&s.sender)).map(|s| s.duplicates).sum();
     let allowed = u64::from(kills * 3) * (AGAIN_S * LINES_A_SECOND + AGAIN_SLACK);
-    let acknowledged = street.acknowledged + street.acknowledged_now;
+    let acknowledged = fixture.acknowledged + fixture.acknowledged_now;
     let profiles = tokio::task::block_in_place(|| {
         wait_for("every acknowledged profile at the backend", Duration::from_secs(20), || {
-            let profiles = street.sink.profiles();
+            let profiles = fixture.sink.profiles();
             (profiles.by_id.len() as u64 >= acknowledged).then_some(profiles)
         })
     });
@@ -161,7 +161,7 @@ async fn kill_9_of_gateway_probe_and_nursery_loses_no_log_byte_and_no_acknowledg
     );
     assert!(again <= allowed, "{again} lines twice, allowed {allowed}");
     assert!(acknowledged > 0 && profiles.stacks() > 0, "nothing was sampled");
-    let waiting = street.gateway.as_ref().expect("it runs").destination("loki", "logs");
+    let waiting = fixture.gateway.as_ref().expect("it runs").destination("loki", "logs");
     assert!(waiting.adds_up() && waiting.damaged == 0 && waiting.dropped == 0, "{waiting:?}");
 }
 
@@ -171,9 +171,9 @@ async fn the_three_processes_hold_what_they_need_and_no_more() {
         return skip("privileges of gateway, probe and nursery", &why);
     }
     let _stage = alone().await;
-    let mut street = Street::build().await;
-    street.open();
-    let probe = street.probe_runs.as_ref().expect("it runs");
+    let mut fixture = ProbeScenario::build().await;
+    fixture.open();
+    let probe = fixture.probe_runs.as_ref().expect("it runs");
     let field = |status: &str, name: &str| {
         let line = status.lines().find(|l| l.starts_with(name)).unwrap_or_default();
         line[name.len()..].trim().to_owned()
@@ -188,10 +188,10 @@ async fn the_three_processes_hold_what_they_need_and_no_more() {
     }
     assert!(field(&status, "Uid:").split_whitespace().all(|uid| uid == UID.to_string()), "{status}");
     assert_eq!(field(&status, "NoNewPrivs:"), "1");
-    let nursery = probe.nursery().expect("a nursery");
-    let status = std::fs::read_to_string(format!("/proc/{nursery}/status")).expect("its /proc entry");
+    let sandbox = probe.sandbox().expect("a nursery");
+    let status = std::fs::read_to_string(format!("/proc/{sandbox}/status")).expect("its /proc entry");
     for set in ["CapEff:", "CapPrm:", "CapInh:", "CapAmb:"] {
-        assert_eq!(field(&status, set), "0000000000000000", "{set} of the nursery");
+        assert_eq!(field(&status, set), "0000000000000000", "{set} of the parser sandbox");
     }
     assert_eq!((field(&status, "NoNewPrivs:"), field(&status, "Seccomp:")), ("1".into(), "2".into()));
 }

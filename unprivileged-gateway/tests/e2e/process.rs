@@ -5,7 +5,7 @@ use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{http, wait_for};
-use ipc::{DURABLE_BYTES, Durable, Hello, Index, LogBytes, Message, Opened, Root, VERSION};
+use ipc::{ACK_BYTES, Ack, Hello, LogBytes, Message, Opened, Root, StreamId, VERSION};
 use loadgen::sink::Sink;
 use loadgen::sink::settings::{self, Settings};
 use serde_json::{Value, json};
@@ -32,16 +32,16 @@ const STAGES: &str = "process:
 ";
 
 /// A probe that passes one container's log.
-struct Door(UnixListener);
+struct FakeProbe(UnixListener);
 
-impl Door {
+impl FakeProbe {
     fn greet(&self) -> Container {
         let (mut stream, _) = self.0.accept().expect("the gateway comes");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, ..Hello::default() };
         ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("the gateway reads");
         let mut container = Container { stream, seq: 0 };
-        for _ in Index::ALL {
+        for _ in StreamId::ALL {
             container.durable();
         }
         let (path, id) = (POD.into(), [3; 16]);
@@ -71,9 +71,9 @@ struct Container {
 
 impl Container {
     fn durable(&mut self) -> (u32, u64) {
-        let mut record = [0; DURABLE_BYTES];
+        let mut record = [0; ACK_BYTES];
         self.stream.read_exact(&mut record).expect("a number comes");
-        let record = Durable::from_bytes(record);
+        let record = Ack::from_bytes(record);
         (record.index, record.seq)
     }
 
@@ -86,7 +86,7 @@ impl Container {
         let text: String = lines.iter().map(|line| format!("2026-01-01T00:00:00Z stdout F {line}\n")).collect();
         self.seq += 1;
         self.say(self.seq, &Message::LogBytes(LogBytes { file: 1, offset }), text.as_bytes());
-        while self.durable() != (Index::Logs as u32, self.seq) {}
+        while self.durable() != (StreamId::Logs as u32, self.seq) {}
         offset + text.len() as u64
     }
 }
@@ -184,7 +184,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         "protocol: grpc, signals: [ traces ]",
     );
     let socket = setup.scratch.path().join("probe.sock");
-    let door = Door(UnixListener::bind(&socket).expect("a socket in a temporary folder"));
+    let listener = FakeProbe(UnixListener::bind(&socket).expect("a socket in a temporary folder"));
     let rest = format!(
         "probe: {{ socket: {} }}\nlogs: {{ pods: {{}} }}\nlocal_view: {{}}\nscrape: {{ static: {{ t: {{ targets: [ \"{}\" ], interval: 1s }} }} }}\n",
         socket.display(),
@@ -196,7 +196,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         logs(&setup, &["GET /healthz 200"]);
         logs(&setup, &["GET /healthz 200", &format!("ann paid with {CARD}"), "hello"]);
         traces(&setup);
-        let mut container = door.greet();
+        let mut container = listener.greet();
         let noise = ["GET /healthz 200", "GET /healthz 200"];
         let behind = container.lines(0, &noise);
         let end = container.lines(behind, &["GET /healthz 200", &format!("bob paid with {CARD}"), "bye"]);
@@ -249,7 +249,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         let changed = setup.yaml();
         setup.extra = format!("{rest}{STAGES}");
         let gateway = setup.start();
-        let mut container = door.greet();
+        let mut container = listener.greet();
         assert_eq!(container.lines(0, &noise), behind);
         assert_eq!(gateway.status()["signals"]["logs"]["dropped"]["no-health"], 0, "it is held, and not judged again");
         container.lines(end, &["GET /healthz 200"]);

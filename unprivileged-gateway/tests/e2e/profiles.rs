@@ -6,8 +6,8 @@ use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::{free_port, http, wait_for};
-use ipc::stacks::{End, Kind, Location, Stack, Strings, Table};
-use ipc::{DURABLE_BYTES, Durable, Hello, Index, Message, Process, Stacks, VERSION};
+use ipc::stacks::{Kind, Location, Stack, StringTable, Table, UnwindEnd};
+use ipc::{ACK_BYTES, Ack, Hello, Message, Process, Stacks, StreamId, VERSION};
 use loadgen::sink::fault::Fault;
 use std::io::Read;
 use std::net::SocketAddr;
@@ -22,27 +22,27 @@ const SECOND_NS: u64 = 1_000_000_000;
 const A_WINDOW: u64 = 10;
 
 /// A probe that follows a script.
-pub(crate) struct Probe(UnixListener);
+pub(crate) struct FakeProbe(UnixListener);
 
 /// One connection of it, and what the gateway holds of its stacks.
-pub(crate) struct Line {
+pub(crate) struct FakeConnection {
     stream: UnixStream,
     holds: u64,
 }
 
-impl Probe {
-    pub(crate) fn listen(setup: &Setup) -> Probe {
-        Probe(UnixListener::bind(socket(setup)).expect("a socket in a temporary folder"))
+impl FakeProbe {
+    pub(crate) fn listen(setup: &Setup) -> FakeProbe {
+        FakeProbe(UnixListener::bind(socket(setup)).expect("a socket in a temporary folder"))
     }
 
-    pub(crate) fn greet(&self) -> Line {
+    pub(crate) fn greet(&self) -> FakeConnection {
         let (mut stream, _) = self.0.accept().expect("the gateway comes");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, hz: 97, ..Hello::default() };
         ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("the gateway reads");
-        let mut line = Line { stream, holds: 0 };
-        for _ in Index::ALL {
-            if let (Index::Profiles, seq) = line.durable() {
+        let mut line = FakeConnection { stream, holds: 0 };
+        for _ in StreamId::ALL {
+            if let (StreamId::Profiles, seq) = line.durable() {
                 line.holds = seq;
             }
         }
@@ -50,12 +50,12 @@ impl Probe {
     }
 }
 
-impl Line {
-    fn durable(&mut self) -> (Index, u64) {
-        let mut record = [0; DURABLE_BYTES];
+impl FakeConnection {
+    fn durable(&mut self) -> (StreamId, u64) {
+        let mut record = [0; ACK_BYTES];
         self.stream.read_exact(&mut record).expect("a number comes");
-        let record = Durable::from_bytes(record);
-        (Index::from_number(record.index).expect("a stream"), record.seq)
+        let record = Ack::from_bytes(record);
+        (StreamId::from_number(record.index).expect("a stream"), record.seq)
     }
 
     /// Windows of 15 s, the last of which ends now.
@@ -72,12 +72,12 @@ impl Line {
             ipc::write_frame(&mut self.stream, seq, &Message::Stacks(head), &table.encode())
                 .expect("the gateway reads");
         }
-        while self.durable() != (Index::Profiles, last) {}
+        while self.durable() != (StreamId::Profiles, last) {}
     }
 }
 
 fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
-    let mut strings = Strings::default();
+    let mut strings = StringTable::default();
     let functions = ["work", "main"].map(|name| strings.number(name));
     let location = |function| Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
     let count = (seq * A_WINDOW) as u32;
@@ -85,7 +85,7 @@ fn window(seq: u64, to_ns: u64) -> (Stacks, Table) {
         strings: strings.into_list(),
         mappings: vec![],
         locations: functions.map(location).into(),
-        stacks: vec![Stack { process: 0, count, end: End::Complete, locations: vec![0, 1] }],
+        stacks: vec![Stack { process: 0, count, end: UnwindEnd::Complete, locations: vec![0, 1] }],
     };
     let head = Stacks {
         from_ns: to_ns - 15 * SECOND_NS,
@@ -117,8 +117,8 @@ pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
 async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
     let _stage = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("an open door"));
-    let probe = Probe::listen(&setup);
+    let setup = setup(sink.pyroscope.expect("a listener"));
+    let probe = FakeProbe::listen(&setup);
     sink.fault(Fault { status: Some(503), text: Some(r#"{"code":"unavailable"}"#.into()), ..Fault::default() });
     let gateway = setup.start();
     probe.greet().windows(1..=10);
@@ -156,7 +156,7 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
 async fn what_an_sdk_pushes_survives_a_kill_and_arrives_in_its_own_words() {
     let _stage = shared().await;
     let sink = sink().await;
-    let setup = setup(sink.pyroscope.expect("an open door"));
+    let setup = setup(sink.pyroscope.expect("a listener"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let gateway = setup.start();
     let push = |query: &str, body: &[u8]| {
@@ -193,14 +193,14 @@ analytics: {{ reporting_enabled: false }}
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_pyroscope_answers_a_query_with_every_sample() {
     let _stage = shared().await;
-    let scene = "a_real_pyroscope_answers_a_query_with_every_sample";
+    let scenario = "a_real_pyroscope_answers_a_query_with_every_sample";
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let setup = setup(at);
     let folder = setup.scratch.path().join("pyroscope");
     let yaml = pyroscope_yaml(&folder, at.port(), free_port());
-    let Some(_pyroscope) = start("BULKHEAD_PYROSCOPE_BIN", scene, &folder, &yaml) else { return };
+    let Some(_pyroscope) = start("BULKHEAD_PYROSCOPE_BIN", scenario, &folder, &yaml) else { return };
     wait_for("Pyroscope is ready", UP, || http::get(at, "/ready").ok().filter(|a| a.status == 200));
-    let probe = Probe::listen(&setup);
+    let probe = FakeProbe::listen(&setup);
     let gateway = setup.start();
     probe.greet().windows(1..=3);
     wait_for("three windows are sent", UP, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 3));

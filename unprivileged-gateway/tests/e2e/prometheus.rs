@@ -22,10 +22,10 @@ impl Drop for Prometheus {
 }
 
 /// `BULKHEAD_PROMETHEUS_BIN`, else Debian's, which `make test` unpacks and names in `BULKHEAD_PROMETHEUS`.
-fn start(folder: &Path, at: SocketAddr, scene: &str) -> Option<Prometheus> {
+fn start(folder: &Path, at: SocketAddr, scenario: &str) -> Option<Prometheus> {
     let named = ["BULKHEAD_PROMETHEUS_BIN", "BULKHEAD_PROMETHEUS"].into_iter().find_map(std::env::var_os);
     let Some(binary) = named.filter(|name| !name.is_empty()) else {
-        skip(scene, "BULKHEAD_PROMETHEUS is not set; `make test` unpacks one");
+        skip(scenario, "BULKHEAD_PROMETHEUS is not set; `make test` unpacks one");
         return None;
     };
     fs::create_dir_all(folder).expect("its folder");
@@ -66,7 +66,7 @@ fn shown(setup: &Setup, name: &str, job: &str) -> Vec<(i64, f64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides() {
     let _stage = shared().await;
-    let scene = "a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides";
+    let scenario = "a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides";
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let extra = format!(
         "scrape: {{ self: {{ interval: 1s }}, host: {{ interval: 1s }} }}
@@ -76,7 +76,7 @@ send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\", exte
     );
     let setup = Setup { extra, ..Setup::default() };
     let folder = setup.scratch.path().join("prometheus");
-    let Some(prometheus) = start(&folder, at, scene) else { return };
+    let Some(prometheus) = start(&folder, at, scenario) else { return };
     let gateway = setup.start();
     let host = r#"up{cluster="c1",job="host"}"#;
     wait_for("some samples", PATIENCE, || (samples(at, host).len() >= 4).then_some(()));
@@ -91,7 +91,7 @@ send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\", exte
     });
     gateway.kill();
     let gateway: Gateway = setup.start();
-    let _prometheus = start(&folder, at, scene).expect("it started before");
+    let _prometheus = start(&folder, at, scenario).expect("it started before");
     // The page reads its window again after a start.
     let all = |job: &str| shown(&setup, "up", job).iter().any(|(at_ms, _)| *at_ms >= last);
     wait_for("the page", PATIENCE, || (all("host") && all("bulkhead")).then_some(()));

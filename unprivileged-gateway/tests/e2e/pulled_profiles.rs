@@ -34,15 +34,15 @@ fn program(setup: &Setup, at: SocketAddr) -> Option<Program> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use() {
     let _stage = shared().await;
-    let scene = "five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use";
+    let scenario = "five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use";
     let sink = sink().await;
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let pull = format!("profiles: {{ pull: {{ interval: 2s, static: {{ shop: {{ targets: [ \"{at}\" ] }} }} }} }}");
-    let to = sink.pyroscope.expect("an open door");
+    let to = sink.pyroscope.expect("a listener");
     let extra = format!("{pull}\nsend: {{ pyroscope: {{ p: {{ url: \"http://{to}\" }} }} }}\n");
     let setup = Setup { extra, ..Setup::default() };
     let Some(_program) = program(&setup, at) else {
-        return skip(scene, "no `go` in PATH: Debian's golang-go provides it");
+        return skip(scenario, "no `go` in PATH: Debian's golang-go provides it");
     };
     wait_for("the program listens", PATIENCE, || http::get(at, "/debug/pprof/").ok());
     let gateway = setup.start();

@@ -1,4 +1,4 @@
-//! Starts a real backend that the environment names. Scenes that need no probe are in `tests/real` (`make real`).
+//! Starts a real backend that the environment names. Scenarios that need no probe are in `tests/real` (`make real`).
 
 use e2e::skip;
 use std::fs;
@@ -17,9 +17,9 @@ impl Drop for Backend {
     }
 }
 
-pub(crate) fn start(variable: &str, scene: &str, folder: &Path, yaml: &str) -> Option<Backend> {
+pub(crate) fn start(variable: &str, scenario: &str, folder: &Path, yaml: &str) -> Option<Backend> {
     let Some(binary) = std::env::var_os(variable) else {
-        skip(scene, &format!("{variable} is not set"));
+        skip(scenario, &format!("{variable} is not set"));
         return None;
     };
     fs::create_dir_all(folder).expect("the backend's folder");

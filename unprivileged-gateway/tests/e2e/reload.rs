@@ -48,7 +48,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     let gateway = setup.start();
     let early = Load::new(&setup, Protocol::Grpc, Kind::Logs).rate(1_000.0, 120.0).begin();
 
-    setup.loki.push(("moving".into(), moving.loki.expect("an open door"), String::new()));
+    setup.loki.push(("moving".into(), moving.loki.expect("a listener"), String::new()));
     setup.write();
     let answer = post(&setup);
     assert_eq!((answer.status, answer.text().contains("send.loki.moving")), (200, true), "{}", answer.text());
@@ -82,7 +82,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             assert_eq!(setup.metric("alloy_config_last_load_successful", ""), Some(1.0));
             more_at(&moving);
 
-            // Good, by request: other doors on the same ports, under both loads.
+            // Good, by request: other listeners on the same ports, under both loads.
             setup.otlp_more = format!("max_connection_age: {}m", 10 + round);
             setup.write();
             let answer = post(&setup);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 const PATIENCE: Duration = Duration::from_secs(40);
-/// Targets of the large scene; `BULKHEAD_TARGETS` sets another number. More than 1000 are asked every 30 s instead of every 2.
+/// Targets of the large scenario; `BULKHEAD_TARGETS` sets another number. More than 1000 are asked every 30 s instead of every 2.
 const TARGETS: u32 = 600;
 
 fn get(at: SocketAddr, path: &str) -> Value {
@@ -20,7 +20,7 @@ fn get(at: SocketAddr, path: &str) -> Value {
     answer.json()
 }
 
-async fn street(count: usize) -> Targets {
+async fn fixture(count: usize) -> Targets {
     let options = targets::Options { count, series: 20, ..targets::Options::default() };
     Targets::start(options).await.expect("a free port")
 }
@@ -53,8 +53,8 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
     let (mute, good) = (all * 3 / 10, all - all * 3 / 10);
     let (interval, timeout, turns) = if all > 1000 { (30, 10, 3) } else { (2, 1, 6) };
     let patience = PATIENCE + Duration::from_secs(interval * turns);
-    let (street, silent) = (street(good).await, silence().await);
-    let mut list = street.file_sd();
+    let (fixture, silent) = (fixture(good).await, silence().await);
+    let mut list = fixture.file_sd();
     let silents = (0..mute).map(|n| {
         json!({ "targets": [silent], "labels": { "instance": format!("silent-{n}"), "__metrics_path__": format!("/{n}") } })
     });
@@ -77,7 +77,7 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
         assert_eq!(up["series"][0]["points"][0][1], 0.0, "{up}");
     }
 
-    let visits = || street.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
+    let visits = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
     wait_for("some rounds", patience, || Some(()).filter(|()| visits().requests > turns * good as u64));
     let visits = visits();
     if all > 1000 {
@@ -100,7 +100,7 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_asks_at_the_same_moments_and_ends_no_series() {
     let _stage = shared().await;
-    let one = street(1).await;
+    let one = fixture(1).await;
     let at = one.generated().next().expect("one target");
     let job = format!("{{ targets: [ '{at}' ], interval: 1s }}");
     let extra = format!("scrape: {{ static: {{ one: {job} }} }}\nlocal_view: {{}}\n");

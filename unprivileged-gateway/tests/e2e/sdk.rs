@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const RECORDS: usize = 70;
-/// interface.md, "Labels and names": resource attributes that become stream labels.
+/// Resource attributes that become stream labels.
 const LABELS: [(&str, &str); 2] = [("service.name", "service_name"), ("service.namespace", "service_namespace")];
 
-struct Scene {
+struct SdkSetup {
     setup: Setup,
     sink: Sink,
     _gateway: e2e::gateway::Gateway,
 }
 
-async fn scene() -> Scene {
+async fn scenario() -> SdkSetup {
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "").otlp(
         "tempo",
@@ -27,20 +27,20 @@ async fn scene() -> Scene {
         "protocol: grpc, signals: [ traces ], compression: gzip",
     );
     let gateway = setup.start();
-    Scene { setup, sink, _gateway: gateway }
+    SdkSetup { setup, sink, _gateway: gateway }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_sdk_is_delivered_value_by_value() {
     let _stage = shared().await;
     for protocol in ["grpc", "http"] {
-        let scene = scene().await;
+        let scenario = scenario().await;
         let endpoint = match protocol {
-            "grpc" => scene.setup.grpc.to_string(),
-            _ => format!("http://{}", scene.setup.otlp_http),
+            "grpc" => scenario.setup.grpc.to_string(),
+            _ => format!("http://{}", scenario.setup.otlp_http),
         };
         match tokio::task::block_in_place(|| tool::python(protocol, &endpoint, RECORDS)) {
-            Ok(sent) => compare(&sent, &scene.sink),
+            Ok(sent) => compare(&sent, &scenario.sink),
             Err(why) => return skip("the_python_sdk_is_delivered_value_by_value", &why),
         }
     }
@@ -50,10 +50,10 @@ async fn the_python_sdk_is_delivered_value_by_value() {
 async fn the_javascript_sdk_is_delivered_value_by_value() {
     let _stage = shared().await;
     for form in ["json", "proto"] {
-        let scene = scene().await;
-        let endpoint = format!("http://{}", scene.setup.otlp_http);
+        let scenario = scenario().await;
+        let endpoint = format!("http://{}", scenario.setup.otlp_http);
         match tokio::task::block_in_place(|| tool::javascript(form, &endpoint, RECORDS)) {
-            Ok(sent) => compare(&sent, &scene.sink),
+            Ok(sent) => compare(&sent, &scenario.sink),
             Err(why) => return skip("the_javascript_sdk_is_delivered_value_by_value", &why),
         }
     }
@@ -70,7 +70,7 @@ fn text(value: &Value) -> &str {
 fn compare(sent: &Value, sink: &Sink) {
     let (logs, spans) = (list(&sent["logs"]), list(&sent["spans"]));
     assert_eq!((logs.len(), spans.len()), (RECORDS, 2 * RECORDS));
-    let records = |door: &str| sink.report(false).doors.get(door).map_or(0, |d| d.records);
+    let records = |listener: &str| sink.report(false).listeners.get(listener).map_or(0, |d| d.records);
     wait_for("all lines and spans at the backends", Duration::from_secs(20), || {
         (records("loki") >= RECORDS as u64 && records("otlp/grpc") >= 2 * RECORDS as u64).then_some(())
     });

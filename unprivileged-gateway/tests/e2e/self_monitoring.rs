@@ -120,7 +120,7 @@ async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_
     );
     let rates: Vec<f64> =
         answer["series"][0]["points"].as_array().unwrap().iter().filter_map(|point| point[1].as_f64()).collect();
-    // After the reset the count begins anew.
+    // After the reset the count begins again.
     assert_eq!(rates, [6.0, 4.0]);
     let view = gateway.destination("view", "local");
     assert!(view.adds_up() && view.sent == 3, "{view:?}");

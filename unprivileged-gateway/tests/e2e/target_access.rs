@@ -129,8 +129,8 @@ fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
 async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_alone() {
     let _stage = shared().await;
     let options = targets::Options { count: 1, series: 20, scripts: vec![liar()], ..targets::Options::default() };
-    let street = Targets::start(options).await.expect("a free port");
-    let (plain, liar) = (street.generated().next().expect("one"), street.scripts().next().expect("one").1);
+    let fixture = Targets::start(options).await.expect("a free port");
+    let (plain, liar) = (fixture.generated().next().expect("one"), fixture.scripts().next().expect("one").1);
     let authority = authority();
     let (secure, (proxy, asked)) = (guarded(&authority, plain).await, proxy().await);
     let mut setup = Setup::default();
@@ -191,7 +191,7 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
         format!("ca_file: '{}', cert_file: '{}', key_file: '{}'", file("ca.pem"), file("our.crt"), file("our.key"));
     let mut entries = Vec::new();
     for (protocol, behind) in [("grpc", sink.otlp_grpc), ("http", sink.otlp_http)] {
-        let at = guarded(&authority, behind.expect("an open door")).await;
+        let at = guarded(&authority, behind.expect("a listener")).await;
         let to = format!("endpoint: 'https://localhost:{}', protocol: {protocol}", at.port());
         entries.push(format!("{protocol}: {{ {to}, signals: [ traces ], tls: {{ {tls} }} }}"));
     }

@@ -40,10 +40,10 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Listens on a loopback address that no other scene uses. `shelf`: a folder for one file. Errors: why this machine does not let us.
-    pub async fn open(shelf: &Path) -> Result<Dns, String> {
+    /// Listens on a loopback address that no other scenario uses. `stored`: a folder for one file. Errors: why this machine does not let us.
+    pub async fn open(stored: &Path) -> Result<Dns, String> {
         let (socket, at) = listen().await?;
-        let resolv_conf = shelf.join("resolv.conf");
+        let resolv_conf = stored.join("resolv.conf");
         std::fs::write(&resolv_conf, format!("nameserver {at}\noptions timeout:1 attempts:2\n")).expect("a file");
         let book = Book::default();
         let task = tokio::spawn(answer(socket, book.clone()));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// interface.md, "Times": ready within 2 s of a start. Debug builds on shared machines get more where it is not the question.
+/// Ready within 2 s of a start. Debug builds on shared machines get more where it is not the question.
 pub const READY_MAX: Duration = Duration::from_secs(20);
 
 /// What stands in `gateway.yaml`.
@@ -65,13 +65,13 @@ impl Default for Setup {
 impl Setup {
     /// A Loki destination; `more` is further keys in flow form, such as `was: old` or nothing.
     pub fn loki(mut self, name: &str, at: Option<SocketAddr>, more: &str) -> Setup {
-        self.loki.push((name.into(), at.expect("an open door"), more.into()));
+        self.loki.push((name.into(), at.expect("a listener"), more.into()));
         self
     }
 
     /// An OTLP destination; `more` names at least `signals` and `protocol`.
     pub fn otlp(mut self, name: &str, at: Option<SocketAddr>, more: &str) -> Setup {
-        self.otlp.push((name.into(), at.expect("an open door"), more.into()));
+        self.otlp.push((name.into(), at.expect("a listener"), more.into()));
         self
     }
 
@@ -115,7 +115,7 @@ impl Setup {
         path
     }
 
-    /// The command line, so that a scene can put something before it.
+    /// The command line, so that a scenario can put something before it.
     pub fn command(&self) -> Vec<String> {
         let gateway = binary("gateway").display().to_string();
         vec![gateway, "run".into(), "-c".into(), self.write().display().to_string()]
@@ -149,7 +149,7 @@ impl Setup {
     }
 
     /// Runs it where it is expected to refuse; gives exit code and stderr.
-    pub fn start_in_vain(&self) -> (Option<i32>, String) {
+    pub fn start_expecting_failure(&self) -> (Option<i32>, String) {
         let _ = fs::remove_file(self.stderr_path());
         let mut gateway = self.spawn(&self.command());
         let status = gateway.wait_exit(Duration::from_secs(10));
@@ -160,7 +160,7 @@ impl Setup {
 /// One process.
 pub struct Gateway {
     child: Child,
-    /// Of the gateway; under a tracer the scene sets it to the traced process.
+    /// Of the gateway; under a tracer the scenario sets it to the traced process.
     pub pid: u32,
     http: SocketAddr,
     log: PathBuf,

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 request on one connection, as bytes: what a scene needs to look at answers that no client library would show.
+//! One HTTP/1.1 request on one connection, as bytes: what a scenario needs to look at answers that no client library would show.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

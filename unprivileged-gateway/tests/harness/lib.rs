@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Prints why a scene (or a part of it) does not play. `make test` collects these lines.
+/// Prints why a scenario (or a part of it) does not play. `make test` collects these lines.
 pub fn skip(name: &str, reason: &str) {
     say(&format!("SKIP {name}: {reason}"));
 }
@@ -85,7 +85,7 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut found: impl FnMut() -> Optio
     }
 }
 
-/// A folder on a real disk that goes away with the scene; kept and named when the scene fails.
+/// A folder on a real disk that goes away with the scenario; kept and named when the scenario fails.
 pub struct Scratch(Option<tempfile::TempDir>);
 
 impl Default for Scratch {

@@ -2,9 +2,9 @@
 
 use crate::gateway::Setup;
 use loadgen::run::{Options, Summary, run};
-use loadgen::send_log::Ledger;
+use loadgen::send_log::SendLog;
 use loadgen::sink::{self, Sink};
-use loadgen::verify::{Verdict, judge_patiently};
+use loadgen::verify::{Verification, verify_until_idle};
 use loadgen::{Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use tokio::sync::watch;
 /// A sink that received nothing new for this long has received all it will.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// All doors open on free ports, the last 20,000 records kept.
+/// All listeners open on free ports, the last 20,000 records kept.
 pub async fn sink() -> Sink {
     sink_at(None).await
 }
 
-/// The same with Loki's door on a chosen port: a backend that comes late.
+/// The same with Loki's listener on a chosen port: a backend that comes late.
 pub async fn sink_at(loki: Option<SocketAddr>) -> Sink {
     let any = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
     let options = sink::Options {
@@ -30,7 +30,7 @@ pub async fn sink_at(loki: Option<SocketAddr>) -> Sink {
         otlp_http: any,
         pyroscope: any,
         remote_write: any,
-        order: sink::series::Order::Prometheus,
+        order: sink::series::OrderingRules::Prometheus,
         control: any,
         keep: 20_000,
         ..sink::Options::default()
@@ -72,10 +72,10 @@ impl Load {
     pub async fn send(self) -> Sent {
         let (_stop, stopping) = watch::channel(false);
         let summary = run(self.options, stopping).await.expect("a whole ledger");
-        Sent { summary, ledger: Ledger::read(&self.out).expect("our own ledger") }
+        Sent { summary, ledger: SendLog::read(&self.out).expect("our own ledger") }
     }
 
-    /// Beside what the scene does meanwhile.
+    /// Beside what the scenario does meanwhile.
     pub fn begin(self) -> Sending {
         let (stop, stopping) = watch::channel(false);
         let out = self.out;
@@ -97,24 +97,24 @@ impl Sending {
 
     pub async fn end(self) -> Sent {
         let summary = self.task.await.expect("no panic").expect("a whole ledger");
-        Sent { summary, ledger: Ledger::read(&self.out).expect("our own ledger") }
+        Sent { summary, ledger: SendLog::read(&self.out).expect("our own ledger") }
     }
 }
 
 pub struct Sent {
     pub summary: Summary,
-    pub ledger: Ledger,
+    pub ledger: SendLog,
 }
 
 impl Sent {
     /// Waits until nothing is missing at the sink, or nothing new comes any more.
-    pub fn verdict(&self, sink: &Sink) -> Verdict {
-        let judged = || judge_patiently(&self.ledger, PATIENCE, || Ok(sink.report(true)));
+    pub fn verdict(&self, sink: &Sink) -> Verification {
+        let judged = || verify_until_idle(&self.ledger, PATIENCE, || Ok(sink.report(true)));
         tokio::task::block_in_place(judged).expect("a report that can be judged")
     }
 
     /// All that was acknowledged is there, once, and nothing else of ours.
-    pub fn assert_complete_and_once(&self, sink: &Sink) -> Verdict {
+    pub fn assert_complete_and_once(&self, sink: &Sink) -> Verification {
         let v = self.verdict(sink);
         assert_eq!((v.lost, v.duplicated, v.stored_though_refused), (0, 0, 0), "{v:?}");
         assert!(v.acked > 0, "nothing was acknowledged: {:?}", self.summary);

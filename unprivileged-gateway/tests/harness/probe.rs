@@ -1,6 +1,6 @@
 //! The probe as an operator has it: its own uid, exactly three capabilities, a socket, a state folder.
 //!
-//! [`ProbeSetup`] can be started again and again; [`Probe`] is one run of the process. Dropping it kills it, and its nursery with it.
+//! [`ProbeSetup`] can be started again and again; [`Probe`] is one run of the process. Dropping it kills it, and its sandbox with it.
 
 use crate::{binary, wait_for};
 use nix::sys::signal::{Signal, kill};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// An identity that nobody else on the machine has.
 pub const UID: u32 = 62_474;
 
-/// Why a scene with a probe cannot play here. `None`: it can.
+/// Why a scenario with a probe cannot play here. `None`: it can.
 pub fn missing() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
         return Some("not root: the probe needs an identity and capabilities of its own; sudo make test".into());
@@ -31,7 +31,7 @@ pub fn missing() -> Option<String> {
 
 /// Where it works, between starts.
 pub struct ProbeSetup {
-    /// Goes away with the scene.
+    /// Goes away with the scenario.
     _held: tempfile::TempDir,
     pub folder: PathBuf,
     pub log_root: PathBuf,
@@ -136,7 +136,7 @@ impl Probe {
     }
 
     /// Its child: the process that forks parsers.
-    pub fn nursery(&self) -> Option<u32> {
+    pub fn sandbox(&self) -> Option<u32> {
         children(self.pid()).into_iter().next()
     }
 

@@ -1,7 +1,7 @@
 //! Senders of other languages, unpacked under `target/tools` when first needed.
 //!
 //! Each is installed once per list of versions: a stamp file holds the list that was installed. Limitation: needs the registries the
-//! first time; without them the scene is skipped and says so.
+//! first time; without them the scenario is skipped and says so.
 
 use crate::{free_port, http, tools, wait_for, workspace};
 use std::fs;
@@ -43,7 +43,7 @@ fn interpreter() -> Result<PathBuf, String> {
     let venv = tools().join("venv");
     let requirements = senders().join("python/requirements.txt");
     let list = fs::read_to_string(&requirements).map_err(|e| e.to_string())?;
-    // Scenes play side by side, and only one may install.
+    // Scenarios play side by side, and only one may install.
     let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     if !installed(&venv, &list) {
         call(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;

@@ -1,6 +1,6 @@
 //! A UDP relay that a test can cut.
 //!
-//! Each client gets its own outgoing socket; [`Bridge::forget`] replaces them, as a restarted NAT router does. Under overload it drops
+//! Each client gets its own outgoing socket; [`UdpProxy::change_source_ports`] replaces them, as a restarted NAT router does. Under overload it drops
 //! datagrams.
 
 use std::collections::HashMap;
@@ -13,35 +13,35 @@ use tokio::task::{JoinHandle, JoinSet};
 /// Longest datagram. Unit: bytes.
 const DATAGRAM: usize = 1 << 16;
 
-pub struct Bridge {
+pub struct UdpProxy {
     pub at: SocketAddr,
     raised: Arc<AtomicBool>,
     forgotten: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
-impl Bridge {
+impl UdpProxy {
     /// Carries everything that comes to `at` on to `to`, and the answers back.
-    pub async fn open(to: SocketAddr) -> Bridge {
+    pub async fn open(to: SocketAddr) -> UdpProxy {
         let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a free port"));
         let at = near.local_addr().expect("it is bound");
         let (raised, forgotten) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let task = tokio::spawn(carry(near, to, raised.clone(), forgotten.clone()));
-        Bridge { at, raised, forgotten, task }
+        UdpProxy { at, raised, forgotten, task }
     }
 
     /// Nothing passes while it is raised.
-    pub fn raise(&self, raised: bool) {
+    pub fn set_blocked(&self, raised: bool) {
         self.raised.store(raised, Relaxed);
     }
 
     /// Who comes from now on comes from another address.
-    pub fn forget(&self) {
+    pub fn change_source_ports(&self) {
         self.forgotten.fetch_add(1, Relaxed);
     }
 }
 
-impl Drop for Bridge {
+impl Drop for UdpProxy {
     fn drop(&mut self) {
         self.task.abort();
     }

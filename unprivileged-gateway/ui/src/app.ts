@@ -2,7 +2,7 @@
 import type { Stream } from './api/stream';
 import type { Status } from './api/types';
 import type { History } from './history';
-import type { Scope } from './scope';
+import type { Scope } from './page_lifecycle';
 import type { TimeWindow } from './timewindow';
 import type { IconName } from './dom/icon';
 

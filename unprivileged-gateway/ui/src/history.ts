@@ -4,7 +4,7 @@
 // a second the seconds of a step are averaged. A hole (hidden tab, gateway away) stays a hole: NaN, never a straight line.
 import { ask } from './api/client';
 import type { DestinationStatus, HistoryAnswer, SignalName, SourceStatus, Status } from './api/types';
-import { Topic } from './topic';
+import { Topic } from './event_emitter';
 
 /** Rates are shown over this many seconds, so that a burst a second apart does not make the number jump. */
 export const RATE_WINDOW_MS = 5_000;

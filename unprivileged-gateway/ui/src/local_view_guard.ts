@@ -3,7 +3,7 @@ import type { PageContext } from './app';
 import { ask } from './api/client';
 import type { ConfigAnswer } from './api/types';
 import { fill } from './dom/element';
-import { skeleton, viewOff } from './waiting';
+import { skeleton, viewOff } from './placeholders';
 
 export function withView(context: PageContext, heights_px: readonly number[], start: () => void): void {
   const begin = (enabled: boolean) => {

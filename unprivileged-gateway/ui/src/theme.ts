@@ -1,6 +1,6 @@
 // Light, dark, or what the system says until the reader chooses. Also the one place that reads tokens for canvases.
-import { Topic } from './topic';
-import { recall, remember } from './memory';
+import { Topic } from './event_emitter';
+import { recall, remember } from './preferences';
 
 export type Theme = 'light' | 'dark';
 

@@ -1,6 +1,6 @@
 // The stretch of time that every chart of a page shows: its length, whether it moves, and the moment under the pointer.
 // Pausing stops the window, never the data.
-import { Topic } from './topic';
+import { Topic } from './event_emitter';
 
 export const RANGES: readonly (readonly [number, string])[] = [
   [300, '5 m'],

@@ -25,11 +25,11 @@ pub use profiles::{
 pub use traces::{SPANS_MAX, ShownSpan, TRACES_MAX, TraceDetail, TraceOrder, TraceQuery, TraceRow, TracesAnswer};
 
 use log_line::Chunk;
-use logs::{Logs, Sieve};
+use logs::{CompiledFilter, Logs};
 use metrics::Metrics;
 use model::chunk::{FileLabels, join};
-use model::envelope::Sidecar;
-use model::translate::{Place, Translator};
+use model::envelope::IntakeMetadata;
+use model::translate::{ResumePoint, Translator};
 use profiles::Profiles;
 use serde::Serialize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,7 +45,7 @@ const TAIL_CHUNKS: usize = 1024;
 
 /// The time that the view can speak about, by receipt; both zero while it is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Covers {
+pub struct CoveredRange {
     pub from_ms: u64,
     pub to_ms: u64,
     /// Lines, spans or samples let go for want of room; those that left with the window are not counted.
@@ -66,7 +66,7 @@ pub struct ViewStats {
     pub profiles: u64,
     pub stacks_evicted: u64,
     /// Over all signals; `None` while it is empty.
-    pub covers: Option<Covers>,
+    pub covers: Option<CoveredRange>,
     /// Traces ever begun, for "how many are new".
     pub traces_seen: u64,
 }
@@ -87,14 +87,14 @@ pub struct View(Arc<Inner>);
 struct Inner {
     max: usize,
     window: u64,
-    held: Mutex<Held>,
+    held: Mutex<SignalBuffers>,
     /// Sums up metrics that come as deltas. Taken before `held`, never behind it.
     translator: Mutex<Translator>,
     tail: broadcast::Sender<Arc<Chunk>>,
 }
 
 #[derive(Default)]
-struct Held {
+struct SignalBuffers {
     logs: Logs,
     traces: Traces,
     metrics: Metrics,
@@ -111,13 +111,13 @@ impl View {
         View(Arc::new(Inner { max, window, held: Mutex::default(), translator, tail }))
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, SignalBuffers> {
         self.0.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Shows one frame of the logs' log; gives its number of lines. A frame at or below the last one is already shown (0).
     /// Errors: [`NotShown`]; the view is unchanged.
-    pub fn logs(&self, seq: u64, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn logs(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         let seen = {
             let logs = &self.held().logs;
             if logs.last_seq.is_some_and(|last| seq <= last) {
@@ -125,13 +125,13 @@ impl View {
             }
             logs.seen
         };
-        let chunks = log_line::decode(seq, sidecar, raw, seen).map_err(|e| NotShown {
+        let chunks = log_line::decode(seq, intake_meta, raw, seen).map_err(|e| NotShown {
             seq,
             signal: "logs",
             source: e.into(),
         })?;
         let lines = chunks.iter().map(|chunk| chunk.lines.len() as u64).sum();
-        self.take_logs(seq, sidecar.received_at, chunks);
+        self.take_logs(seq, intake_meta.received_at, chunks);
         Ok(lines)
     }
 
@@ -169,57 +169,58 @@ impl View {
     }
 
     /// Shows one frame of the traces' log; gives its number of spans. Otherwise as [`View::logs`].
-    pub fn traces(&self, seq: u64, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn traces(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         if self.held().traces.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let spans = span::decode(sidecar, raw).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })?;
+        let spans = span::decode(intake_meta, raw).map_err(|e| NotShown { seq, signal: "traces", source: e.into() })?;
         let count = spans.len() as u64;
         let mut held = self.held();
         held.traces.last_seq = Some(seq);
-        held.traces.push(spans, sidecar.received_at);
+        held.traces.push(spans, intake_meta.received_at);
         held.make_room(self.0.max);
-        held.expire(sidecar.received_at.saturating_sub(self.0.window));
+        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         Ok(count)
     }
 
     /// Shows spans of the gateway itself, which no log holds. Errors: as [`View::traces`].
-    pub fn own_traces(&self, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
-        let spans = span::decode(sidecar, raw).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })?;
+    pub fn own_traces(&self, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
+        let spans =
+            span::decode(intake_meta, raw).map_err(|e| NotShown { seq: 0, signal: "traces", source: e.into() })?;
         let count = spans.len() as u64;
         let mut held = self.held();
-        held.traces.push(spans, sidecar.received_at);
+        held.traces.push(spans, intake_meta.received_at);
         held.make_room(self.0.max);
         Ok(count)
     }
 
     /// Shows one frame of series of the metrics' log; gives its number of samples. Otherwise as [`View::logs`], but samples before
     /// the damage of a damaged frame stay.
-    pub fn series(&self, seq: u64, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn series(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         let mut held = self.held();
         if held.metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         held.metrics.last_seq = Some(seq);
-        let taken = held.metrics.push(raw, sidecar.received_at);
+        let taken = held.metrics.push(raw, intake_meta.received_at);
         held.make_room(self.0.max);
-        held.expire(sidecar.received_at.saturating_sub(self.0.window));
+        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         taken.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
     }
 
     /// Shows one frame of the profiles' log; gives its number of samples. Otherwise as [`View::logs`].
-    pub fn profiles(&self, seq: u64, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn profiles(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         if self.held().profiles.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
-        let window = profiles::Window::read(sidecar, raw);
+        let window = profiles::Window::read(intake_meta, raw);
         let window = window.map_err(|e| NotShown { seq, signal: "profiles", source: e.into() })?;
         let samples = window.samples();
         let mut held = self.held();
         held.profiles.last_seq = Some(seq);
         held.profiles.push(window);
         held.make_room(self.0.max);
-        held.expire(sidecar.received_at.saturating_sub(self.0.window));
+        held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         Ok(samples)
     }
 
@@ -254,21 +255,21 @@ impl View {
     }
 
     /// The same for a frame of metrics that came as OTLP.
-    pub fn otlp_metrics(&self, seq: u64, sidecar: &Sidecar, raw: &[u8]) -> Result<u64, NotShown> {
+    pub fn otlp_metrics(&self, seq: u64, intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<u64, NotShown> {
         if self.held().metrics.last_seq.is_some_and(|last| seq <= last) {
             return Ok(0);
         }
         let shown = |e: model::Malformed| NotShown { seq, signal: "metrics", source: e.into() };
         let mut translator = self.0.translator.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut from, mut round, mut taken) = (Some(Place::default()), Vec::new(), 0);
+        let (mut from, mut round, mut taken) = (Some(ResumePoint::default()), Vec::new(), 0);
         while let Some(place) = from {
             round.clear();
-            from = translator.request(raw, sidecar, place, &mut round).map_err(shown)?.next;
+            from = translator.request(raw, intake_meta, place, &mut round).map_err(shown)?.next;
             let mut held = self.held();
             held.metrics.last_seq = Some(seq);
-            taken += held.metrics.push(&round, sidecar.received_at).map_err(shown)?;
+            taken += held.metrics.push(&round, intake_meta.received_at).map_err(shown)?;
             held.make_room(self.0.max);
-            held.expire(sidecar.received_at.saturating_sub(self.0.window));
+            held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         }
         Ok(taken)
     }
@@ -294,7 +295,7 @@ impl View {
         profiles::flame_graph(&windows, covers, query)
     }
 
-    fn windows(&self, query: &ProfileQuery) -> (Vec<Arc<profiles::Window>>, Covers) {
+    fn windows(&self, query: &ProfileQuery) -> (Vec<Arc<profiles::Window>>, CoveredRange) {
         let held = self.held();
         (held.profiles.matching(query), held.profiles.covers())
     }
@@ -303,7 +304,7 @@ impl View {
         let held = self.held();
         let sides = [held.logs.covers(), held.traces.covers(), held.metrics.covers(), held.profiles.covers()];
         let filled = sides.iter().filter(|covers| covers.to_ms > 0);
-        let covers = filled.copied().reduce(|a, b| Covers {
+        let covers = filled.copied().reduce(|a, b| CoveredRange {
             from_ms: a.from_ms.min(b.from_ms),
             to_ms: a.to_ms.max(b.to_ms),
             evicted: a.evicted + b.evicted,
@@ -333,7 +334,7 @@ impl View {
 }
 
 /// What one signal holds, oldest first.
-trait Shelf {
+trait SignalBuffer {
     fn bytes(&self) -> usize;
     /// When the oldest of it was received, unix nanoseconds; `None`: it is empty.
     fn oldest(&self) -> Option<u64>;
@@ -344,9 +345,9 @@ trait Shelf {
 }
 
 /// The shelves share their words, so that a further one is a line here.
-macro_rules! shelf {
-    ($($shelf:ty),*) => {$(
-        impl Shelf for $shelf {
+macro_rules! buffer {
+    ($($buffer:ty),*) => {$(
+        impl SignalBuffer for $buffer {
             fn bytes(&self) -> usize {
                 self.bytes
             }
@@ -362,10 +363,10 @@ macro_rules! shelf {
         }
     )*};
 }
-shelf!(Logs, Traces, Metrics, Profiles);
+buffer!(Logs, Traces, Metrics, Profiles);
 
-impl Held {
-    fn shelves(&mut self) -> [&mut dyn Shelf; 4] {
+impl SignalBuffers {
+    fn shelves(&mut self) -> [&mut dyn SignalBuffer; 4] {
         [&mut self.logs, &mut self.traces, &mut self.metrics, &mut self.profiles]
     }
 
@@ -377,19 +378,19 @@ impl Held {
     fn make_room(&mut self, max: usize) {
         while self.bytes() > max {
             // Four signals cannot all be within their quarter while the whole is full.
-            let shelves = self.shelves().into_iter().filter(|shelf| shelf.bytes() > max / 4);
-            let oldest = shelves.filter_map(|shelf| Some((shelf.oldest()?, shelf))).min_by_key(|(at, _)| *at);
+            let shelves = self.shelves().into_iter().filter(|buffer| buffer.bytes() > max / 4);
+            let oldest = shelves.filter_map(|buffer| Some((buffer.oldest()?, buffer))).min_by_key(|(at, _)| *at);
             match oldest {
-                Some((_, shelf)) => shelf.evict_oldest(),
+                Some((_, buffer)) => buffer.evict_oldest(),
                 None => return,
             }
         }
     }
 
     fn expire(&mut self, before: u64) {
-        for shelf in self.shelves() {
-            while shelf.oldest().is_some_and(|at| at < before) {
-                shelf.drop_oldest();
+        for buffer in self.shelves() {
+            while buffer.oldest().is_some_and(|at| at < before) {
+                buffer.drop_oldest();
             }
         }
     }
@@ -428,7 +429,7 @@ impl Tail {
     fn take(&mut self, chunk: &Chunk) -> Tailed {
         let skipped = chunk.first_number.saturating_sub(self.next);
         self.next = chunk.first_number + chunk.lines.len() as u64;
-        let sieve = Sieve::new(&self.filter);
+        let sieve = CompiledFilter::new(&self.filter);
         let passing = chunk.lines.iter().enumerate().filter(|(_, line)| sieve.passes(&chunk.group, line));
         Tailed { lines: passing.filter_map(|(place, _)| logs::shown(chunk, place)).collect(), skipped }
     }

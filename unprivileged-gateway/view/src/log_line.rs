@@ -5,7 +5,7 @@
 use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
 use model::ansi;
 use model::chunk::{FileLabels, join};
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::loki::{JOURNAL, is_on_lines};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
@@ -87,7 +87,12 @@ fn line_bytes(line: &Line) -> usize {
 }
 
 /// Decodes one request into chunks; `seen` is how many lines the view had before. Errors: bytes that are no such request.
-pub(super) fn decode(seq: u64, sidecar: &Sidecar, raw: &[u8], seen: u64) -> Result<Vec<Chunk>, prost::DecodeError> {
+pub(super) fn decode(
+    seq: u64,
+    intake_meta: &IntakeMetadata,
+    raw: &[u8],
+    seen: u64,
+) -> Result<Vec<Chunk>, prost::DecodeError> {
     let request = ExportLogsServiceRequest::decode(raw)?;
     let mut chunks = Vec::new();
     let mut index = 0_u32;
@@ -95,15 +100,16 @@ pub(super) fn decode(seq: u64, sidecar: &Sidecar, raw: &[u8], seen: u64) -> Resu
         let resource = resource_logs.resource.map(|resource| resource.attributes).unwrap_or_default();
         for scope_logs in resource_logs.scope_logs {
             let scope = scope_logs.scope.unwrap_or_default();
-            let group = Arc::new(group(&resource, &scope, sidecar.known_of(i).filter(|(name, _)| is_on_lines(name))));
+            let group =
+                Arc::new(group(&resource, &scope, intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name))));
             for records in scope_logs.log_records.chunks(CHUNK_LINES_MAX) {
-                let lines: Box<[Line]> = records.iter().map(|record| line(record, sidecar)).collect();
+                let lines: Box<[Line]> = records.iter().map(|record| line(record, intake_meta)).collect();
                 let bytes = size_of::<Chunk>()
                     + 3 * ALLOCATION_BYTES
                     + group_bytes(&group)
                     + lines.iter().map(line_bytes).sum::<usize>();
                 let first_number = seen + u64::from(index);
-                let (group, received_at) = (group.clone(), sidecar.received_at);
+                let (group, received_at) = (group.clone(), intake_meta.received_at);
                 chunks.push(Chunk { seq, first_index: index, first_number, received_at, group, lines, bytes });
                 index = index.saturating_add(u32::try_from(records.len()).unwrap_or(u32::MAX));
             }
@@ -263,7 +269,7 @@ fn severity(record: &LogRecord, level: &str) -> Pairs {
     pairs
 }
 
-fn line(record: &LogRecord, sidecar: &Sidecar) -> Line {
+fn line(record: &LogRecord, intake_meta: &IntakeMetadata) -> Line {
     let level = level(record);
     let mut metadata = Pairs::new();
     for attribute in &record.attributes {
@@ -275,7 +281,7 @@ fn line(record: &LogRecord, sidecar: &Sidecar) -> Line {
     metadata.extend(severity(record, level));
     let at = [record.time_unix_nano, record.observed_time_unix_nano].into_iter().find(|at| *at != 0);
     Line {
-        at: at.unwrap_or(sidecar.received_at),
+        at: at.unwrap_or(intake_meta.received_at),
         level,
         line: String::from_utf8_lossy(&ansi::strip(text(record.body.as_ref(), LINE_BYTES_MAX).as_bytes())).into(),
         metadata: metadata.into(),

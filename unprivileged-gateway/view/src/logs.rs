@@ -2,7 +2,7 @@
 //!
 //! A query scans a snapshot without an index: tens of milliseconds for 64 MiB.
 
-use crate::Covers;
+use crate::CoveredRange;
 use crate::log_line::{Chunk, Group, Line};
 use crate::text_search::Needle;
 use serde::Serialize;
@@ -82,7 +82,7 @@ pub struct ShownLine {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct LogsAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     /// Lines in the asked time.
     pub total: u64,
     /// Of these, lines that pass the whole filter.
@@ -108,7 +108,6 @@ pub struct Histogram {
     pub levels: BTreeMap<String, Vec<u64>>,
 }
 
-/// The belt.
 #[derive(Default)]
 pub(super) struct Logs {
     pub(super) chunks: VecDeque<Arc<Chunk>>,
@@ -139,14 +138,14 @@ impl Logs {
         self.chunks.front().map(|chunk| chunk.received_at)
     }
 
-    pub(super) fn covers(&self) -> Covers {
+    pub(super) fn covers(&self) -> CoveredRange {
         let ms = |chunk: Option<&Arc<Chunk>>| chunk.map_or(0, |chunk| chunk.received_at / 1_000_000);
-        Covers { from_ms: ms(self.chunks.front()), to_ms: ms(self.chunks.back()), evicted: self.evicted }
+        CoveredRange { from_ms: ms(self.chunks.front()), to_ms: ms(self.chunks.back()), evicted: self.evicted }
     }
 }
 
 /// A filter made ready for many lines.
-pub(super) struct Sieve<'a> {
+pub(super) struct CompiledFilter<'a> {
     filter: &'a LogFilter,
     needle: Needle,
     trace_id: Option<[u8; 16]>,
@@ -154,10 +153,10 @@ pub(super) struct Sieve<'a> {
     to: u64,
 }
 
-impl<'a> Sieve<'a> {
-    pub(super) fn new(filter: &'a LogFilter) -> Sieve<'a> {
+impl<'a> CompiledFilter<'a> {
+    pub(super) fn new(filter: &'a LogFilter) -> CompiledFilter<'a> {
         let ns = |ms: u64| ms.saturating_mul(1_000_000);
-        Sieve {
+        CompiledFilter {
             filter,
             needle: Needle::new(&filter.q),
             trace_id: crate::text_search::trace_id(&filter.trace_id),
@@ -228,9 +227,9 @@ fn id_of(chunk: &Chunk, place: usize) -> LineId {
     LineId { seq: chunk.seq, index: chunk.first_index.saturating_add(place) }
 }
 
-/// Answers from a photograph of the belt. Takes milliseconds per MiB: not for a task that must stay quick.
-pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: Covers, query: &LogQuery) -> LogsAnswer {
-    let sieve = Sieve::new(&query.filter);
+/// Answers from a snapshot of the buffer. Takes milliseconds per MiB: not for a task that must stay quick.
+pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query: &LogQuery) -> LogsAnswer {
+    let sieve = CompiledFilter::new(&query.filter);
     let mut answer = LogsAnswer {
         covers,
         total: 0,
@@ -281,7 +280,7 @@ fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
 }
 
 /// An empty histogram over the asked time, or over the time that is held where nothing was asked.
-fn frame(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: Covers) -> Histogram {
+fn frame(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> Histogram {
     if chunks.is_empty() {
         return Histogram { step_ms: 1000, ..Histogram::default() };
     }

@@ -9,7 +9,7 @@ mod select;
 pub use points::POINTS_MAX;
 pub use select::{BadSelector, Selector};
 
-use crate::Covers;
+use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::text_search::Needle;
 use model::series::{NAME, Part, Type, parts};
@@ -36,7 +36,7 @@ const GROWTH_MIN: usize = 8;
 /// Names of series that match a search.
 #[derive(Clone, Debug, Serialize)]
 pub struct NamesAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     /// Names that match, whatever the limit.
     pub total: u64,
     pub names: Vec<NameRow>,
@@ -71,7 +71,7 @@ pub struct RangeQuery {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct RangeAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     pub name: String,
     #[serde(rename = "type")]
     pub kind: &'static str,
@@ -95,13 +95,13 @@ type Labels = Box<[(Box<str>, Box<str>)]>;
 
 /// One strip: of each sample the scrape's number and the value.
 #[derive(Default)]
-struct Strip {
+struct SeriesSamples {
     moments: VecDeque<u32>,
     values: VecDeque<f64>,
 }
 
 /// One page of the clock.
-struct Moment {
+struct SampleTime {
     at_ms: i64,
     received_at: u64,
 }
@@ -114,9 +114,9 @@ struct Meaning {
 /// The wall.
 #[derive(Default)]
 pub(super) struct Metrics {
-    names: BTreeMap<Box<str>, BTreeMap<Labels, Strip>>,
+    names: BTreeMap<Box<str>, BTreeMap<Labels, SeriesSamples>>,
     meanings: HashMap<Box<str>, Meaning>,
-    moments: VecDeque<Moment>,
+    moments: VecDeque<SampleTime>,
     /// Number of the first moment held.
     first: u32,
     series: usize,
@@ -178,8 +178,8 @@ impl Metrics {
     }
 
     fn begin(&mut self, at_ms: i64, received_at: u64) -> u32 {
-        self.bytes += size_of::<Moment>();
-        self.moments.push_back(Moment { at_ms, received_at });
+        self.bytes += size_of::<SampleTime>();
+        self.moments.push_back(SampleTime { at_ms, received_at });
         self.first.wrapping_add(self.moments.len() as u32 - 1)
     }
 
@@ -202,7 +202,7 @@ impl Metrics {
             }
             self.series += 1;
             self.bytes += labels_bytes(&labels);
-            strips.insert(labels.clone(), Strip::default());
+            strips.insert(labels.clone(), SeriesSamples::default());
         }
         if let Some(strip) = strips.get_mut(&labels) {
             self.bytes -= strip.bytes();
@@ -219,7 +219,7 @@ impl Metrics {
         }
         let moment = self.first;
         self.first = self.first.wrapping_add(1);
-        let (mut samples, mut series, mut bytes) = (0, 0, size_of::<Moment>());
+        let (mut samples, mut series, mut bytes) = (0, 0, size_of::<SampleTime>());
         self.names.retain(|name, strips| {
             strips.retain(|labels, strip| {
                 bytes += strip.bytes();
@@ -253,9 +253,9 @@ impl Metrics {
         self.series
     }
 
-    pub(super) fn covers(&self) -> Covers {
-        let ms = |moment: Option<&Moment>| moment.map_or(0, |moment| moment.received_at / 1_000_000);
-        Covers { from_ms: ms(self.moments.front()), to_ms: ms(self.moments.back()), evicted: self.evicted }
+    pub(super) fn covers(&self) -> CoveredRange {
+        let ms = |moment: Option<&SampleTime>| moment.map_or(0, |moment| moment.received_at / 1_000_000);
+        CoveredRange { from_ms: ms(self.moments.front()), to_ms: ms(self.moments.back()), evicted: self.evicted }
     }
 
     /// Type and help of a name: its own, or those of the histogram or summary that it is a part of.
@@ -333,7 +333,7 @@ impl Metrics {
     }
 }
 
-impl Strip {
+impl SeriesSamples {
     fn push(&mut self, moment: u32, value: f64) {
         // Exact growth, so that what is counted is what is held.
         if self.moments.len() == self.moments.capacity() {
@@ -362,13 +362,13 @@ impl Strip {
 }
 
 fn name_bytes(name: &str) -> usize {
-    name.len() + size_of::<Box<str>>() + size_of::<BTreeMap<Labels, Strip>>() + 2 * ALLOCATION_BYTES
+    name.len() + size_of::<Box<str>>() + size_of::<BTreeMap<Labels, SeriesSamples>>() + 2 * ALLOCATION_BYTES
 }
 
 fn labels_bytes(labels: &Labels) -> usize {
     let texts: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 2 * ALLOCATION_BYTES).sum();
     let pairs = labels.len() * size_of::<(Box<str>, Box<str>)>();
-    texts + pairs + size_of::<Labels>() + size_of::<Strip>() + 3 * ALLOCATION_BYTES
+    texts + pairs + size_of::<Labels>() + size_of::<SeriesSamples>() + 3 * ALLOCATION_BYTES
 }
 
 fn meaning_bytes(name: &str, help: &str) -> usize {

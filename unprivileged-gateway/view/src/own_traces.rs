@@ -1,7 +1,7 @@
 //! Moves the gateway's own spans into the local view once a second, without passing the WAL.
 
 use crate::View;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use std::time::Duration;
 use telemetry::{Telemetry, now_ns};
 use tokio::sync::watch;
@@ -13,15 +13,15 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Samples spans and shows them, until `stop` says true.
 pub async fn run(telemetry: Telemetry, view: View, node: String, mut stop: watch::Receiver<bool>) {
     telemetry.trace();
-    let mut strokes = tokio::time::interval(EVERY);
-    strokes.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut ticks = tokio::time::interval(EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            _ = strokes.tick() => {}
+            _ = ticks.tick() => {}
         }
         let Some((raw, _)) = telemetry.own_spans(&node) else { continue };
-        if let Err(e) = view.own_traces(&Sidecar { received_at: now_ns(), ..Sidecar::default() }, &raw) {
+        if let Err(e) = view.own_traces(&IntakeMetadata { received_at: now_ns(), ..IntakeMetadata::default() }, &raw) {
             tracing::error!(error = %e, "own spans are left out of the local view");
         }
     }

@@ -5,11 +5,11 @@
 
 mod tree;
 
-use crate::Covers;
+use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
-use ipc::stacks::End;
+use ipc::stacks::UnwindEnd;
 use model::Malformed;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::pprof::{self, PROFILE_BYTES_MAX, Profile};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -41,7 +41,7 @@ pub struct ProfileQuery {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct ProcessesAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     pub total_samples: u64,
     /// Of the newest window.
     pub period_ns: u64,
@@ -86,7 +86,7 @@ pub struct Timeline {
 /// One flame graph.
 #[derive(Clone, Debug, Serialize)]
 pub struct ProfileAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     pub samples: u64,
     /// Of the newest window.
     pub period_ns: u64,
@@ -102,7 +102,7 @@ pub struct ProfileAnswer {
 
 /// Whose samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Who {
+struct ProfileLabels {
     service: Arc<str>,
     container: Arc<str>,
     namespace: Arc<str>,
@@ -115,7 +115,7 @@ pub(super) struct Window {
     from_ns: u64,
     to_ns: u64,
     period_ns: u64,
-    who: Who,
+    who: ProfileLabels,
     processes: Box<[ProcessRow]>,
     samples: u64,
     gzip: Box<[u8]>,
@@ -133,11 +133,11 @@ pub(super) struct Profiles {
 
 impl Window {
     /// Opens a record once, to write its summary. Errors: it is no profile.
-    pub(super) fn read(sidecar: &Sidecar, raw: &[u8]) -> Result<Window, Malformed> {
+    pub(super) fn read(intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<Window, Malformed> {
         let inflated = inflate(raw)?;
         let profile = pprof::read(&inflated)?;
         let label = |name: &str| -> Arc<str> {
-            let found = sidecar.enrichment.iter().find(|(n, _)| n == name);
+            let found = intake_meta.enrichment.iter().find(|(n, _)| n == name);
             found.map_or("", |(_, value)| value.as_str()).into()
         };
         let first_of = |names: [&str; 2]| names.into_iter().map(label).find(|v| !v.is_empty()).unwrap_or_default();
@@ -145,11 +145,11 @@ impl Window {
         let names: usize = processes.iter().map(|p| p.comm.len() + ALLOCATION_BYTES).sum();
         let duration = profile.duration_ns.min(WINDOW_NS_MAX);
         Ok(Window {
-            received_at: sidecar.received_at,
+            received_at: intake_meta.received_at,
             from_ns: profile.time_ns,
             to_ns: profile.time_ns.saturating_add(duration),
             period_ns: profile.period_ns,
-            who: Who {
+            who: ProfileLabels {
                 service: label("service_name"),
                 container: first_of(["container", "container_id"]),
                 namespace: label("namespace"),
@@ -229,13 +229,13 @@ impl Profiles {
     }
 
     /// By the windows' own time.
-    pub(super) fn covers(&self) -> Covers {
+    pub(super) fn covers(&self) -> CoveredRange {
         let (mut from_ns, mut to_ns) = (u64::MAX, 0);
         for window in &self.windows {
             (from_ns, to_ns) = (from_ns.min(window.from_ns), to_ns.max(window.to_ns));
         }
         let from_ms = if self.windows.is_empty() { 0 } else { from_ns / 1_000_000 };
-        Covers { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
+        CoveredRange { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
     }
 
     /// Windows that a question is about: cheap, to be looked into without the view's lock.
@@ -245,14 +245,14 @@ impl Profiles {
 }
 
 /// Who ran.
-pub(super) fn processes(windows: &[Arc<Window>], covers: Covers) -> ProcessesAnswer {
+pub(super) fn processes(windows: &[Arc<Window>], covers: CoveredRange) -> ProcessesAnswer {
     #[derive(Default)]
     struct Sum {
         samples: u64,
         ns: u64,
         processes: BTreeMap<(u32, Arc<str>), u64>,
     }
-    let mut sums: BTreeMap<&Who, Sum> = BTreeMap::new();
+    let mut sums: BTreeMap<&ProfileLabels, Sum> = BTreeMap::new();
     for window in windows {
         let sum = sums.entry(&window.who).or_default();
         sum.samples = sum.samples.saturating_add(window.samples);
@@ -262,7 +262,7 @@ pub(super) fn processes(windows: &[Arc<Window>], covers: Covers) -> ProcessesAns
             *count = count.saturating_add(process.samples);
         }
     }
-    let group = |(who, sum): (&Who, Sum)| {
+    let group = |(who, sum): (&ProfileLabels, Sum)| {
         let row = |((pid, comm), samples)| ProcessRow { pid, comm, samples };
         let mut processes: Vec<ProcessRow> = sum.processes.into_iter().map(row).collect();
         processes.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
@@ -321,7 +321,7 @@ fn timeline(windows: &[Arc<Window>]) -> Timeline {
 }
 
 /// Where they ran.
-pub(super) fn flame_graph(windows: &[Arc<Window>], covers: Covers, query: &ProfileQuery) -> ProfileAnswer {
+pub(super) fn flame_graph(windows: &[Arc<Window>], covers: CoveredRange, query: &ProfileQuery) -> ProfileAnswer {
     let mut tree = Tree::default();
     let mut ends: BTreeMap<&'static str, u64> = BTreeMap::new();
     for window in windows {
@@ -330,13 +330,13 @@ pub(super) fn flame_graph(windows: &[Arc<Window>], covers: Covers, query: &Profi
         let Ok(profile) = pprof::read(&inflated) else { continue };
         let steps = tree.steps(&profile);
         for sample in profile.samples.iter().filter(|s| query.pid.is_none_or(|pid| s.pid == pid)) {
-            let end = u8::try_from(sample.end).ok().and_then(End::from_number).map_or("unknown", End::name);
+            let end = u8::try_from(sample.end).ok().and_then(UnwindEnd::from_number).map_or("unknown", UnwindEnd::name);
             let sum = ends.entry(end).or_default();
             *sum = sum.saturating_add(sample.count);
             tree.add(&steps, sample);
         }
     }
-    let drawn = tree.draw(NODES_MAX);
+    let drawn = tree.prune(NODES_MAX);
     ProfileAnswer {
         covers,
         samples: drawn.samples,

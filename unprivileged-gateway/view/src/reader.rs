@@ -5,19 +5,19 @@
 use crate::View;
 use config::{Config, LocalView};
 use model::chunk::FileLabels;
-use model::chunk::join::{Joiner, Line};
-use model::envelope::{Kind, Sidecar};
+use model::chunk::join::{Line, LineAssembler};
+use model::envelope::{IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use store::frame_codec::{self, Letter};
-use store::reader::cursor_tracker::{BATCH_BYTES, Belt, Counts};
-use store::reader::file_lines::{self, Chunk, Closing};
+use store::frame_codec::{self, DecodedFrame};
+use store::reader::cursor_tracker::{BATCH_BYTES, Counts, CursorTracker};
+use store::reader::file_lines::{self, Chunk, IdleLineTimer};
 use store::{Ledger, Store, VIEW};
 use telemetry::now_ns;
 use tokio::sync::watch;
-use wal::{DestinationId, Frame, Log, Why};
+use wal::{DestinationId, Frame, Log, SkipReason};
 
 /// Silence clears the window too.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub fn start(
     for signal in Signal::ALL {
         let Some(served) = store.log(signal) else { continue };
         let Some(ledger) = served.ledger(&id) else { continue };
-        let feed = Feed {
+        let feed = ViewReader {
             log: served.log.clone(),
             rounds: served.committer.rounds(),
             ledger,
@@ -49,7 +49,7 @@ pub fn start(
             stop: stop.clone(),
             labels: file_lines::labels(config),
             joiner: file_lines::joiner(config, LINE_BYTES_MAX),
-            closing: Closing::default(),
+            closing: IdleLineTimer::default(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let settings = settings.clone();
@@ -59,33 +59,33 @@ pub fn start(
     Ok(threads)
 }
 
-struct Feed {
+struct ViewReader {
     log: Log,
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
     view: View,
     stop: watch::Receiver<bool>,
     labels: Arc<FileLabels>,
-    joiner: Joiner,
-    closing: Closing,
+    joiner: LineAssembler,
+    closing: IdleLineTimer,
 }
 
-impl Feed {
+impl ViewReader {
     async fn run(mut self, settings: LocalView) {
         let cursor = self.log.cursor(&self.ledger.id).map_or(0, |c| c.seq);
         let window = u64::try_from(settings.window.as_nanos()).unwrap_or(u64::MAX);
         let from = first_since(&self.log, now_ns().saturating_sub(window)).min(cursor);
         let mut reader = self.log.reader(from);
-        let mut belt = Belt::default();
+        let mut tracker = CursorTracker::default();
         while !*self.stop.borrow() {
             match reader.read(BATCH_BYTES) {
                 Ok(batch) if batch.frames.is_empty() && batch.skipped.is_empty() => self.wait().await,
                 Ok(batch) => {
                     for gap in batch.skipped.iter().filter(|gap| gap.from >= cursor) {
-                        let id = belt.place(gap.to, gap.items);
+                        let id = tracker.add_batch(gap.to, gap.items);
                         // Segments that went because room was needed are passed unseen: the view yields, nothing is damaged.
-                        let damaged = if gap.why == Why::Damaged { gap.items } else { 0 };
-                        belt.finish(id, Counts::damaged(damaged));
+                        let damaged = if gap.why == SkipReason::Damaged { gap.items } else { 0 };
+                        tracker.finish(id, Counts::damaged(damaged));
                     }
                     for frame in &batch.frames {
                         self.show(frame);
@@ -93,10 +93,10 @@ impl Feed {
                     // What lies below the cursor was counted before the restart.
                     let new = batch.frames.iter().filter(|f| f.seq >= cursor);
                     if let Some(last) = batch.frames.last().filter(|f| f.seq >= cursor) {
-                        let id = belt.place(last.seq + 1, new.map(|f| u64::from(f.items)).sum());
-                        belt.finish(id, Counts::default());
+                        let id = tracker.add_batch(last.seq + 1, new.map(|f| u64::from(f.items)).sum());
+                        tracker.finish(id, Counts::default());
                     }
-                    if let Some(step) = belt.step() {
+                    if let Some(step) = tracker.step() {
                         self.ledger.pass(&self.log, &step);
                     }
                     self.ledger.succeeded();
@@ -110,21 +110,21 @@ impl Feed {
     }
 
     fn show(&mut self, frame: &Frame) {
-        let Letter { kind, sidecar, raw } = match frame_codec::open(frame) {
-            Ok(letter) => letter,
+        let DecodedFrame { kind, intake_meta, raw } = match frame_codec::open(frame) {
+            Ok(decoded) => decoded,
             Err(e) => return tracing::warn!(seq = frame.seq, error = %e, "left out of the local view"),
         };
         let shown = match kind {
-            Kind::OtlpLogs => self.view.logs(frame.seq, &sidecar, &raw),
-            Kind::OtlpTraces => self.view.traces(frame.seq, &sidecar, &raw),
-            Kind::OtlpMetrics => self.view.otlp_metrics(frame.seq, &sidecar, &raw),
-            Kind::Series => self.view.series(frame.seq, &sidecar, &raw),
+            Kind::OtlpLogs => self.view.logs(frame.seq, &intake_meta, &raw),
+            Kind::OtlpTraces => self.view.traces(frame.seq, &intake_meta, &raw),
+            Kind::OtlpMetrics => self.view.otlp_metrics(frame.seq, &intake_meta, &raw),
+            Kind::Series => self.view.series(frame.seq, &intake_meta, &raw),
             // Flame graphs are of processor time.
-            Kind::Pprof if !is_cpu(&sidecar) => return,
-            Kind::Pprof => self.view.profiles(frame.seq, &sidecar, &raw),
+            Kind::Pprof if !is_cpu(&intake_meta) => return,
+            Kind::Pprof => self.view.profiles(frame.seq, &intake_meta, &raw),
             Kind::LogChunk => return self.show_lines(frame),
             // What SDKs push has many forms, and most of them say too little to be shown beside the rest.
-            Kind::Quarantined | Kind::Ingest => return,
+            Kind::Quarantined | Kind::PyroscopeIngest => return,
         };
         if let Err(e) = shown {
             tracing::warn!(error = %e, "left out of the local view");
@@ -134,7 +134,7 @@ impl Feed {
     /// Lines that a chunk completes, some at a time: a chunk of empty lines is a hundred times larger as lines.
     fn show_lines(&mut self, frame: &Frame) {
         let Some(chunk) = Chunk::open(frame) else { return };
-        let (received_at, mut place, mut first) = (chunk.sidecar.received_at, None, 0);
+        let (received_at, mut place, mut first) = (chunk.intake_meta.received_at, None, 0);
         loop {
             let mut shown = Vec::new();
             let more = chunk.walk(&mut self.joiner, &mut place, &mut |line| {
@@ -168,8 +168,8 @@ impl Feed {
     }
 }
 
-fn is_cpu(sidecar: &Sidecar) -> bool {
-    !sidecar.enrichment.iter().any(|(name, value)| name == "__name__" && value != "process_cpu")
+fn is_cpu(intake_meta: &IntakeMetadata) -> bool {
+    !intake_meta.enrichment.iter().any(|(name, value)| name == "__name__" && value != "process_cpu")
 }
 
 /// The first held frame that was appended at or after `since` (unix ns), found by halving: times grow with seqs, give or take a clock

@@ -5,7 +5,7 @@
 
 use crate::log_line::ALLOCATION_BYTES;
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
@@ -63,12 +63,12 @@ fn raw(value: Value) -> Box<RawValue> {
 }
 
 /// Decodes one request. Errors: bytes that are no such request. A span without a valid trace id is shown nowhere and left out.
-pub(super) fn decode(sidecar: &Sidecar, bytes: &[u8]) -> Result<Vec<HeldSpan>, prost::DecodeError> {
+pub(super) fn decode(intake_meta: &IntakeMetadata, bytes: &[u8]) -> Result<Vec<HeldSpan>, prost::DecodeError> {
     let request = ExportTraceServiceRequest::decode(bytes)?;
     let mut held = Vec::new();
     for (i, resource_spans) in request.resource_spans.into_iter().enumerate() {
         let attributes = resource_spans.resource.map(|resource| resource.attributes).unwrap_or_default();
-        let origin = Arc::new(origin(&attributes, sidecar.known_of(i)));
+        let origin = Arc::new(origin(&attributes, intake_meta.known_of(i)));
         for scope_spans in resource_spans.scope_spans {
             let name = scope_spans.scope.map(|scope| scope.name).unwrap_or_default();
             let scope: Arc<str> = cut(&name, VALUE_BYTES_MAX).into();

@@ -34,8 +34,8 @@ fn request(resource: &[(&str, &str)], records: Vec<LogRecord>) -> Vec<u8> {
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
-fn sidecar(at: u64) -> Sidecar {
-    Sidecar { received_at: at, ..Sidecar::default() }
+fn intake_meta(at: u64) -> IntakeMetadata {
+    IntakeMetadata { received_at: at, ..IntakeMetadata::default() }
 }
 
 fn view() -> View {
@@ -50,10 +50,10 @@ fn shop() -> View {
     failed.span_id = vec![0xcd; 8];
     failed.attributes = attributes(&[("http.route", "/pay"), ("k8s.pod.uid", "record")]);
     let payment = [("service.name", "payment"), ("k8s.namespace.name", "shop"), ("k8s.pod.uid", "resource")];
-    view.logs(1, &sidecar(T0), &request(&payment, vec![record(T0, 9, "started"), failed])).unwrap();
+    view.logs(1, &intake_meta(T0), &request(&payment, vec![record(T0, 9, "started"), failed])).unwrap();
     let front = [("service.name", "front"), ("service.namespace", "web")];
     let lines = (2..5).map(|i| record(T0 + i * SECOND, 13, &format!("slow query {i}"))).collect();
-    view.logs(2, &sidecar(T0 + SECOND), &request(&front, lines)).unwrap();
+    view.logs(2, &intake_meta(T0 + SECOND), &request(&front, lines)).unwrap();
     view
 }
 
@@ -86,7 +86,7 @@ fn severity_is_repeated_only_where_the_level_does_not_say_it() {
     let view = view();
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
-    view.logs(1, &sidecar(T0), &request(&[], records)).unwrap();
+    view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
     let answer = ask(&view, LogFilter::default());
     let said = |line: &ShownLine| {
         let get = |name: &str| line.metadata.get(name).cloned().unwrap_or_default();
@@ -103,8 +103,8 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
     let view = view();
     let enrichment = [("k8s.pod.name", "from-us"), ("k8s.namespace.name", "shop")];
     let enrichment = enrichment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let sidecar = Sidecar { received_at: T0, enrichment, ..Sidecar::default() };
-    view.logs(1, &sidecar, &request(&[("k8s.pod.name", "theirs")], vec![record(T0, 9, "x")])).unwrap();
+    let intake_meta = IntakeMetadata { received_at: T0, enrichment, ..IntakeMetadata::default() };
+    view.logs(1, &intake_meta, &request(&[("k8s.pod.name", "theirs")], vec![record(T0, 9, "x")])).unwrap();
     let line = ask(&view, LogFilter::default()).lines.remove(0);
     assert_eq!((line.labels["pod"].as_str(), line.labels["namespace"].as_str()), ("theirs", "shop"));
 }
@@ -112,7 +112,7 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
 #[test]
 fn colour_codes_are_left_out_of_the_text() {
     let view = view();
-    view.logs(1, &sidecar(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
+    view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
     assert_eq!(texts(&ask(&view, LogFilter::default())), ["payment failed"]);
 }
 
@@ -160,7 +160,7 @@ fn a_facet_counts_past_its_own_filter_and_the_histogram_counts_what_matched() {
 fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
     let view = view();
     let many = |from: u64, to: u64| (from..to).map(|i| record(T0, 9, &i.to_string())).collect::<Vec<_>>();
-    view.logs(7, &sidecar(T0), &request(&[], many(0, 700))).unwrap();
+    view.logs(7, &intake_meta(T0), &request(&[], many(0, 700))).unwrap();
     let mut seen = Vec::new();
     let mut before = None;
     loop {
@@ -169,7 +169,7 @@ fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
         before = LineId::parse(&last.id);
         assert!(before.is_some() && seen.len() < 700);
         seen.extend(answer.lines.iter().map(|line| line.line.parse::<u64>().unwrap()));
-        view.logs(8 + seen.len() as u64, &sidecar(T0), &request(&[], many(9000, 9010))).unwrap();
+        view.logs(8 + seen.len() as u64, &intake_meta(T0), &request(&[], many(9000, 9010))).unwrap();
     }
     seen.reverse();
     assert_eq!(seen, (0..700).collect::<Vec<_>>());
@@ -182,7 +182,7 @@ fn pages_by_id_give_every_line_once_even_while_lines_arrive() {
 fn a_frame_shown_twice_counts_once() {
     let view = shop();
     let bytes = view.stats().bytes;
-    assert_eq!(view.logs(2, &sidecar(T0), &request(&[], vec![record(T0, 9, "again")])).unwrap(), 0);
+    assert_eq!(view.logs(2, &intake_meta(T0), &request(&[], vec![record(T0, 9, "again")])).unwrap(), 0);
     assert_eq!(view.stats().bytes, bytes);
 }
 
@@ -191,7 +191,7 @@ fn the_oldest_go_first_and_every_byte_is_given_back() {
     let view = View::new(200_000, Duration::from_secs(900));
     for seq in 0..200 {
         let records = (0..10).map(|i| record(T0, 9, &format!("{seq} {i} {}", "x".repeat(100)))).collect();
-        view.logs(seq, &sidecar(T0 + seq), &request(&[("service.name", "s")], records)).unwrap();
+        view.logs(seq, &intake_meta(T0 + seq), &request(&[("service.name", "s")], records)).unwrap();
         assert!(view.stats().bytes <= 200_000);
     }
     let stats = view.stats();
@@ -211,12 +211,12 @@ fn the_oldest_go_first_and_every_byte_is_given_back() {
 fn one_signal_cannot_push_the_other_out() {
     let view = View::new(400_000, Duration::from_secs(900));
     for i in 0..200_u64 {
-        view.traces(i, &sidecar(T0 + i), &spans(vec![span(i as u8 + 1, 1, 0, 0, 10)])).unwrap();
+        view.traces(i, &intake_meta(T0 + i), &spans(vec![span(i as u8 + 1, 1, 0, 0, 10)])).unwrap();
     }
     let traces = view.stats().traces;
     for seq in 0..300 {
         let records = vec![record(T0, 9, &"x".repeat(10_000))];
-        view.logs(seq, &sidecar(T0 + 1000 + seq), &request(&[], records)).unwrap();
+        view.logs(seq, &intake_meta(T0 + 1000 + seq), &request(&[], records)).unwrap();
     }
     let stats = view.stats();
     assert!(stats.bytes <= 400_000 && stats.lines > 0);
@@ -226,7 +226,7 @@ fn one_signal_cannot_push_the_other_out() {
 #[test]
 fn a_line_longer_than_the_whole_view_is_let_go_and_counted() {
     let view = View::new(4096, Duration::from_secs(900));
-    view.logs(1, &sidecar(T0), &request(&[], vec![record(T0, 9, &"x".repeat(10_000))])).unwrap();
+    view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, &"x".repeat(10_000))])).unwrap();
     let stats = view.stats();
     assert_eq!((stats.bytes, stats.lines, stats.lines_evicted), (0, 0, 1));
 }
@@ -235,9 +235,9 @@ fn a_line_longer_than_the_whole_view_is_let_go_and_counted() {
 fn bytes_that_are_no_request_change_nothing() {
     let view = shop();
     let before = view.stats();
-    let error = view.logs(9, &sidecar(T0), &[0xff; 40]).unwrap_err();
+    let error = view.logs(9, &intake_meta(T0), &[0xff; 40]).unwrap_err();
     assert!(error.to_string().contains("frame 9 of logs"));
-    assert!(view.traces(9, &sidecar(T0), &[0x0a, 0x7f]).is_err());
+    assert!(view.traces(9, &intake_meta(T0), &[0x0a, 0x7f]).is_err());
     assert_eq!(view.stats(), before);
 }
 
@@ -247,11 +247,11 @@ async fn a_tail_gets_matching_lines_and_counts_what_it_missed() {
     let filter = LogFilter { levels: vec!["error".to_owned()], ..LogFilter::default() };
     let mut tail = view.tail(filter);
     let records = vec![record(T0, 9, "fine"), record(T0, 17, "bad")];
-    view.logs(0, &sidecar(T0), &request(&[], records)).unwrap();
+    view.logs(0, &intake_meta(T0), &request(&[], records)).unwrap();
     let got = tail.next().await.unwrap();
     assert_eq!((got.lines.len(), got.lines[0].line.as_str(), got.skipped), (1, "bad", 0));
     for seq in 1..=TAIL_CHUNKS as u64 + 5 {
-        view.logs(seq, &sidecar(T0), &request(&[], vec![record(T0, 17, "x"), record(T0, 9, "y")])).unwrap();
+        view.logs(seq, &intake_meta(T0), &request(&[], vec![record(T0, 17, "x"), record(T0, 9, "y")])).unwrap();
     }
     let got = tail.next().await.unwrap();
     assert_eq!((got.lines.len(), got.skipped), (1, 10));
@@ -284,11 +284,11 @@ fn spans(spans: Vec<Span>) -> Vec<u8> {
 /// Trace 1: 100 ms, its root last. Trace 2: 10 ms and failed. Trace 3: 500 ms.
 fn traced() -> View {
     let view = view();
-    view.traces(1, &sidecar(T0), &spans(vec![span(1, 3, 2, 20, 30), span(2, 1, 0, 200, 210)])).unwrap();
-    view.traces(2, &sidecar(T0), &spans(vec![span(1, 2, 1, 10, 90), span(3, 1, 0, 0, 500)])).unwrap();
+    view.traces(1, &intake_meta(T0), &spans(vec![span(1, 3, 2, 20, 30), span(2, 1, 0, 200, 210)])).unwrap();
+    view.traces(2, &intake_meta(T0), &spans(vec![span(1, 2, 1, 10, 90), span(3, 1, 0, 0, 500)])).unwrap();
     let mut failed = span(2, 2, 1, 202, 204);
     failed.status = Some(Status { code: 2, message: "refused".to_owned() });
-    view.traces(3, &sidecar(T0), &spans(vec![span(1, 1, 0, 0, 100), failed])).unwrap();
+    view.traces(3, &intake_meta(T0), &spans(vec![span(1, 1, 0, 0, 100), failed])).unwrap();
     view
 }
 
@@ -329,7 +329,7 @@ fn traces_are_listed_newest_slowest_failed_and_by_service() {
 fn a_trace_knows_how_many_held_lines_speak_of_it() {
     let view = traced();
     let line = LogRecord { trace_id: vec![1; 16], ..record(T0, 9, "in the trace") };
-    view.logs(1, &sidecar(T0), &request(&[], vec![line, record(T0, 9, "not")])).unwrap();
+    view.logs(1, &intake_meta(T0), &request(&[], vec![line, record(T0, 9, "not")])).unwrap();
     assert_eq!(view.trace(&"01".repeat(16)).unwrap().logs, 1);
 }
 
@@ -339,7 +339,7 @@ fn traces_give_every_byte_back_too() {
     for i in 0..2000_u64 {
         let mut one = span(0, 1, 0, 0, 10);
         one.trace_id = (u128::from(i) + 1).to_be_bytes().to_vec();
-        view.traces(i, &sidecar(T0 + i), &spans(vec![one])).unwrap();
+        view.traces(i, &intake_meta(T0 + i), &spans(vec![one])).unwrap();
         assert!(view.stats().bytes <= 100_000);
     }
     let stats = view.stats();
@@ -352,8 +352,8 @@ fn traces_give_every_byte_back_too() {
 fn an_endless_trace_is_cut_and_spans_without_an_id_are_left_out() {
     let view = view();
     let many = (0..SPANS_MAX + 7).map(|_| span(1, 1, 0, 0, 1)).collect();
-    view.traces(1, &sidecar(T0), &spans(many)).unwrap();
-    view.traces(2, &sidecar(T0), &spans(vec![Span { trace_id: vec![1, 2], ..span(1, 1, 0, 0, 1) }])).unwrap();
+    view.traces(1, &intake_meta(T0), &spans(many)).unwrap();
+    view.traces(2, &intake_meta(T0), &spans(vec![Span { trace_id: vec![1, 2], ..span(1, 1, 0, 0, 1) }])).unwrap();
     let stats = view.stats();
     assert_eq!((stats.traces, stats.spans_evicted), (1, 7));
 }
@@ -445,9 +445,9 @@ fn varied() -> Vec<u8> {
 
 #[test]
 fn the_page_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
-    let (raw, sidecar) = (varied(), sidecar(T0));
+    let (raw, intake_meta) = (varied(), intake_meta(T0));
     let mut encoder = model::loki::Encoder::new(model::loki::Options::default());
-    let added = encoder.add(1, &sidecar, &raw);
+    let added = encoder.add(1, &intake_meta, &raw);
     assert!(added.offenders.is_empty() && added.malformed.is_none());
     let mut sent = Vec::new();
     for push in encoder.finish(&model::loki::Packing::default()) {
@@ -461,7 +461,7 @@ fn the_page_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
         }
     }
     let view = view();
-    view.logs(1, &sidecar, &raw).unwrap();
+    view.logs(1, &intake_meta, &raw).unwrap();
     let answer = view.search(&LogQuery { limit: LINES_MAX, ..LogQuery::default() });
     assert_eq!((answer.lines.len(), answer.lines.is_empty()), (sent.len(), false));
     for (line, (labels, text, metadata)) in answer.lines.iter().rev().zip(sent) {

@@ -3,7 +3,7 @@
 //! Each trace's summary (root, duration, errors) is updated on arrival. The oldest trace is evicted first; its later spans begin a new
 //! one.
 
-use crate::Covers;
+use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
 use crate::span::{HeldSpan, Origin, origin_bytes};
 use crate::text_search::Needle;
@@ -45,7 +45,7 @@ pub struct TraceQuery {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct TracesAnswer {
-    pub covers: Covers,
+    pub covers: CoveredRange,
     /// Traces held, whatever was asked.
     pub total: u64,
     pub matched: u64,
@@ -172,9 +172,9 @@ impl Traces {
         self.next
     }
 
-    pub(super) fn covers(&self) -> Covers {
+    pub(super) fn covers(&self) -> CoveredRange {
         let to_ms = if self.held.is_empty() { 0 } else { self.newest_at / 1_000_000 };
-        Covers { from_ms: self.oldest().unwrap_or(0) / 1_000_000, to_ms, evicted: self.evicted }
+        CoveredRange { from_ms: self.oldest().unwrap_or(0) / 1_000_000, to_ms, evicted: self.evicted }
     }
 
     pub(super) fn list(&self, query: &TraceQuery) -> TracesAnswer {

@@ -8,8 +8,8 @@
 //! the disk.
 
 use crate::disk::DiskFile;
-use crate::group::{Group, Place, Totals};
-use crate::log::{Inner, Intake, Log, Registry, lock};
+use crate::group::{Group, RunningTotals, SegmentRef};
+use crate::log::{AppendState, Inner, Log, Registry, lock};
 use crate::record::kind;
 use crate::recover::Segment;
 use crate::segment::{self, SegmentHeader};
@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering::*;
 
 /// Rolling by age stops while this many segments are held, so that cover pages stay small in a year-long outage.
 pub(crate) const AGED_SEGMENTS_MAX: usize = 1_024;
-/// Written trays kept for the next groups.
+/// Written groups kept for the next groups.
 const SPARES_MAX: usize = 2;
 /// Ranges of refused numbers remembered; the oldest are forgotten first, when nobody can still be waiting for them.
 const REFUSED_MAX: usize = 4_096;
@@ -71,11 +71,11 @@ pub struct CommitFailed {
     pub why: String,
 }
 
-/// What only the carrier touches.
+/// What only the commit thread touches.
 pub(crate) struct Committer {
     pub(crate) nonce: Box<dyn FnMut() -> u64 + Send>,
     pub(crate) file: Option<Arc<dyn DiskFile>>,
-    pub(crate) place: Place,
+    pub(crate) place: SegmentRef,
     /// What is written and synced of the current segment.
     pub(crate) end: u64,
     pub(crate) opened_at: u64,
@@ -85,7 +85,7 @@ pub(crate) struct Committer {
     /// A segment's removal is not yet synced.
     pub(crate) removal_pending: bool,
     /// Segments whose snapshot is synced, ascending.
-    pub(crate) clean: Vec<u64>,
+    pub(crate) with_snapshot: Vec<u64>,
     /// This start's registrations are synced: deletion may begin.
     pub(crate) ready: bool,
     /// Unknown destinations start at the oldest frame.
@@ -95,19 +95,19 @@ pub(crate) struct Committer {
     /// A later version's segment: nothing is ever written or deleted.
     pub(crate) frozen: bool,
     /// A delivered segment could not be removed: rolling would free nothing.
-    pub(crate) stuck: bool,
+    pub(crate) delete_failed: bool,
     /// The disk is full: the reserve is in use.
     pub(crate) reserve_used: bool,
     pub(crate) reserve_bytes: u64,
     /// State records to be written with the next group: kind, payload.
-    pub(crate) notes: Vec<(u8, Vec<u8>)>,
-    pub(crate) ghosts: Vec<u64>,
+    pub(crate) state_records: Vec<(u8, Vec<u8>)>,
+    pub(crate) stale_segments: Vec<u64>,
 }
 
-/// A tray on its way.
-struct Load {
+/// A group on its way.
+struct PendingCommit {
     group: Group,
-    totals: Totals,
+    totals: RunningTotals,
     cursors: Vec<(u64, Cursor)>,
     /// A new segment begins with it.
     begun: Option<Segment>,
@@ -158,34 +158,40 @@ impl Inner {
             Ok(Some(load)) => load,
             Err(e) => return self.failed(c, None, e, now),
         };
-        match self.carry(c, &load) {
+        match self.write_and_sync(c, &load) {
             Ok(()) => Ok(self.publish(c, load, now)),
             Err(e) => self.failed(c, Some(load), e, now),
         }
     }
 
-    /// Takes the tray. `None`: nothing is due. `failed` is a tray whose segment failed; it goes first.
-    fn load(&self, c: &mut Committer, now: u64, roll: bool, failed: Option<&Group>) -> io::Result<Option<Load>> {
+    /// Takes the group. `None`: nothing is due. `failed` is a group whose segment failed; it goes first.
+    fn load(
+        &self,
+        c: &mut Committer,
+        now: u64,
+        roll: bool,
+        failed: Option<&Group>,
+    ) -> io::Result<Option<PendingCommit>> {
         let mut begun = None;
         let place = if roll { self.begin(c)? } else { c.place };
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
         let totals = intake.totals;
         if roll {
-            let mut group = self.cover(&mut intake, &mut registry, &place, now, &mut begun);
+            let mut group = self.add_segment_header(&mut intake, &mut registry, &place, now, &mut begun);
             if let Some(failed) = failed {
-                group.adopt(failed);
+                group.rewrite_from(failed);
             }
-            group.adopt(&intake.group);
+            group.rewrite_from(&intake.group);
             intake.group = group;
         }
         let cursors: Vec<(u64, Cursor)> =
-            registry.by_uid.values().filter(|d| d.is_dirty()).map(|d| (d.uid, d.cursor)).collect();
+            registry.by_uid.values().filter(|d| d.has_unsaved_cursor()).map(|d| (d.uid, d.cursor)).collect();
         let group = &mut intake.group;
-        if group.buf.is_empty() && c.notes.is_empty() && cursors.is_empty() {
+        if group.buf.is_empty() && c.state_records.is_empty() && cursors.is_empty() {
             return Ok(None);
         }
-        for (kind, payload) in &c.notes {
+        for (kind, payload) in &c.state_records {
             group.push_state(*kind, payload, self.epoch, &totals, now);
         }
         if !roll {
@@ -198,40 +204,40 @@ impl Inner {
         }
         group.state_synced(if roll { 0 } else { c.end });
         let spare = intake.spares.pop().unwrap_or_default();
-        let next = intake.group.follower(spare);
+        let next = intake.group.next_group(spare);
         let group = std::mem::replace(&mut intake.group, next);
-        Ok(Some(Load { group, totals, cursors, begun }))
+        Ok(Some(PendingCommit { group, totals, cursors, begun }))
     }
 
     /// A new segment's file and number. Its bytes come with the group.
-    fn begin(&self, c: &mut Committer) -> io::Result<Place> {
+    fn begin(&self, c: &mut Committer) -> io::Result<SegmentRef> {
         c.newest += 1;
         let file = self.disk.create(&segment::name(c.newest))?;
         let (previous, previous_end) = lock(&self.shown).segments.last().map_or((0, 0), |s| (s.n, s.end));
         c.file = Some(file);
         c.dir_dirty = true;
-        c.place = Place { segment: c.newest, nonce: (c.nonce)(), previous, previous_end };
+        c.place = SegmentRef { segment: c.newest, nonce: (c.nonce)(), previous, previous_end };
         c.end = 0;
         Ok(c.place)
     }
 
-    /// A tray that begins with cover page and snapshot. The snapshot holds only marks of synced frames.
-    fn cover(
+    /// A group that begins with cover page and snapshot. The snapshot holds only marks of synced frames.
+    fn add_segment_header(
         &self,
-        intake: &mut Intake,
+        intake: &mut AppendState,
         registry: &mut Registry,
-        place: &Place,
+        place: &SegmentRef,
         now: u64,
         begun: &mut Option<Segment>,
     ) -> Group {
         let mut shown = lock(&self.shown);
         state::prune(&mut shown.marks, now);
         state::prune(&mut intake.marks, now);
-        let (buf, segment) = cover_page(self, place, &shown.segments, intake.totals.next_seq, shown.totals, now);
+        let (buf, segment) = segment_header(self, place, &shown.segments, intake.totals.next_seq, shown.totals, now);
         *begun = Some(segment);
         let mut group = Group::new(*place, 0, 0, buf);
         // Numbers that were given are never given again, so the next one is the intake's; the counts are of what is synced.
-        let totals = Totals { next_seq: intake.totals.next_seq, ..shown.totals };
+        let totals = RunningTotals { next_seq: intake.totals.next_seq, ..shown.totals };
         let payload = state::snapshot(&totals, &registry.by_uid, &shown.marks);
         group.push_state(kind::SNAPSHOT, &payload, self.epoch, &shown.totals, now);
         group.records_at = group.buf.len();
@@ -239,7 +245,7 @@ impl Inner {
     }
 
     /// One write, one sync; the directory too, if a name is new.
-    fn carry(&self, c: &mut Committer, load: &Load) -> io::Result<()> {
+    fn write_and_sync(&self, c: &mut Committer, load: &PendingCommit) -> io::Result<()> {
         let file = c.file.as_ref().ok_or_else(|| io::Error::other("no segment is open"))?;
         file.write_all_at(&load.group.buf, load.group.base)?;
         file.sync_data()?;
@@ -251,23 +257,28 @@ impl Inner {
     }
 
     /// The one place that makes a proof of sync.
-    fn publish(&self, c: &mut Committer, load: Load, now: u64) -> Synced {
-        let Load { group, totals, cursors, begun } = load;
+    fn publish(&self, c: &mut Committer, load: PendingCommit, now: u64) -> Synced {
+        let PendingCommit { group, totals, cursors, begun } = load;
         c.end = group.end();
-        c.notes.clear();
+        c.state_records.clear();
         if begun.is_some() {
             c.opened_at = now;
             c.holds_frames = false;
-            c.clean.push(c.place.segment);
+            c.with_snapshot.push(c.place.segment);
         }
         if group.frames > 0 && !c.holds_frames {
             // Age counts from the first frame: a segment that waited empty is not old.
             (c.opened_at, c.holds_frames) = (now, true);
         }
+        let before = self.synced_seq.load(Acquire);
+        assert!(totals.next_seq >= before, "{}: the synced end would go back from {before}", self.name);
         let mut registry = lock(&self.registry);
         registry.leaving.clear();
         for (uid, cursor) in cursors {
             if let Some(d) = registry.by_uid.get_mut(&uid) {
+                // Deletion follows this cursor.
+                let has_moved = d.synced.is_some_and(|synced| cursor.seq > synced.seq);
+                assert!(!has_moved || cursor.seq <= totals.next_seq, "{}: a cursor passed the synced end", self.name);
                 d.synced = Some(cursor);
             }
         }
@@ -286,9 +297,9 @@ impl Inner {
             s.last_time = now;
         }
         let (frames, bytes) = (group.frames, group.buf.len() as u64);
-        let spares = shown.keep(group, totals.next_seq, self.tail_bytes);
+        let spares = shown.publish(group, totals.next_seq, self.tail_bytes);
         self.space.set_used(&self.name, shown.bytes());
-        // Before the window is let go: whoever reads a frame there may ask at once whether it is synced.
+        // Before the lock is released: a reader of a frame may ask immediately whether it is synced.
         self.synced_seq.store(totals.next_seq, Release);
         drop(shown);
         if !spares.is_empty() {
@@ -303,7 +314,7 @@ impl Inner {
     fn failed(
         &self,
         c: &mut Committer,
-        load: Option<Load>,
+        load: Option<PendingCommit>,
         error: io::Error,
         now: u64,
     ) -> Result<Synced, CommitFailed> {
@@ -315,7 +326,7 @@ impl Inner {
         }
         let again = self.load(c, now, true, load.as_ref().map(|l| &l.group));
         let second = match again {
-            Ok(Some(again)) => match self.carry(c, &again) {
+            Ok(Some(again)) => match self.write_and_sync(c, &again) {
                 Ok(()) => {
                     let synced = self.publish(c, again, now);
                     if full {
@@ -337,7 +348,7 @@ impl Inner {
     }
 
     /// Fixes the end of the current segment, and lists one that never got as far as being shown.
-    fn end_segment(&self, c: &mut Committer, load: Option<&Load>) {
+    fn end_segment(&self, c: &mut Committer, load: Option<&PendingCommit>) {
         let mut shown = lock(&self.shown);
         shown.failures += 1;
         let file_bytes = c.file.as_ref().and_then(|f| f.len().ok()).unwrap_or(c.end);
@@ -383,12 +394,12 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 /// The first bytes of a segment and its entry in the table.
-pub(crate) fn cover_page(
+pub(crate) fn segment_header(
     inner: &Inner,
-    place: &Place,
+    place: &SegmentRef,
     held: &[Segment],
     upper: u64,
-    totals: Totals,
+    totals: RunningTotals,
     now: u64,
 ) -> (BytesMut, Segment) {
     let page = SegmentHeader {
@@ -404,7 +415,7 @@ pub(crate) fn cover_page(
         bytes_before: totals.bytes,
         first_time: now,
         log: inner.name.clone(),
-        born: 0,
+        synced_before_rename: 0,
         ends: held.iter().map(|s| (s.n, s.end)).collect(),
     };
     let bytes = page.bytes();

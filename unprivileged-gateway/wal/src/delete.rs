@@ -2,14 +2,14 @@
 //!
 //! Invariant: a segment is deleted only when every destination's synced cursor or tombstone has passed it, and two later snapshots are
 //! on the disk. Under pressure an active segment that is delivered is rolled so that it can go, `retain` and yielding destinations are
-//! passed over, and a full disk's reserve is given up for cursors and deletions; intake opens again once it is allocated anew.
+//! passed over, and a full disk's reserve is given up for cursors and deletions; intake opens again once it is allocated again.
 //! Limitation: one destination that never moves holds everything from its cursor on; status names it.
 
 use crate::commit::{Committer, RESERVE};
 use crate::log::{Inner, lock};
 use crate::segment;
 use crate::space::Level;
-use crate::state::Registered;
+use crate::state::RegisteredDestination;
 use std::io;
 use std::sync::atomic::Ordering::*;
 
@@ -19,7 +19,7 @@ impl Inner {
         if !c.ready || c.frozen {
             return false;
         }
-        for ghost in std::mem::take(&mut c.ghosts) {
+        for ghost in std::mem::take(&mut c.stale_segments) {
             let _ = self.disk.remove(&segment::name(ghost));
         }
         let mut any = false;
@@ -35,7 +35,7 @@ impl Inner {
             {
                 tracing::warn!(log = self.name, segment = segment::name(n), %error, "a delivered segment cannot be deleted");
                 lock(&self.shown).count("undeletable");
-                c.stuck = true;
+                c.delete_failed = true;
                 break;
             }
             let mut shown = lock(&self.shown);
@@ -43,8 +43,8 @@ impl Inner {
             shown.deleted += 1;
             let bytes = shown.bytes();
             self.space.set_used(&self.name, bytes);
-            c.clean.retain(|k| *k != n);
-            (c.stuck, any) = (false, true);
+            c.with_snapshot.retain(|k| *k != n);
+            (c.delete_failed, any) = (false, true);
         }
         any
     }
@@ -55,9 +55,9 @@ impl Inner {
         let pressed = self.is_pressed();
         let registry = lock(&self.registry);
         let shown = lock(&self.shown);
-        let keep = *c.clean.get(c.clean.len().checked_sub(2)?)?;
+        let keep = *c.with_snapshot.get(c.with_snapshot.len().checked_sub(2)?)?;
         let oldest = shown.segments.first().filter(|s| s.n < keep)?;
-        let yields = |d: &Registered| pressed && self.yielding.contains(&d.kind);
+        let yields = |d: &RegisteredDestination| pressed && self.evictable.contains(&d.kind);
         let asked = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
         let passed = asked.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
         let retained = !pressed && self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
@@ -65,7 +65,7 @@ impl Inner {
     }
 
     fn is_pressed(&self) -> bool {
-        self.starved.load(Acquire) || self.space.pressure(&self.name).level >= Level::High85
+        self.out_of_space.load(Acquire) || self.space.pressure(&self.name).level >= Level::High85
     }
 
     /// Under pressure: rolls a delivered active segment (twice, because two snapshots must stand behind what is
@@ -74,7 +74,7 @@ impl Inner {
         if c.frozen {
             return;
         }
-        if c.dead.is_none() && c.ready && !c.stuck && self.is_pressed() {
+        if c.dead.is_none() && c.ready && !c.delete_failed && self.is_pressed() {
             for _ in 0..2 {
                 if !self.would_free(c) || self.write_group(c, now, true).is_err() {
                     break;
@@ -82,7 +82,7 @@ impl Inner {
                 self.delete(c, now);
             }
         }
-        self.starved.store(false, Release);
+        self.out_of_space.store(false, Release);
         if c.reserve_used && c.dead.is_none() && self.take_reserve(c) {
             lock(&self.intake).closed = None;
             lock(&self.shown).closed = None;
@@ -94,7 +94,7 @@ impl Inner {
     fn would_free(&self, c: &Committer) -> bool {
         let registry = lock(&self.registry);
         let shown = lock(&self.shown);
-        let yields = |d: &Registered| self.yielding.contains(&d.kind);
+        let yields = |d: &RegisteredDestination| self.evictable.contains(&d.kind);
         let asked = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
         let passed = asked.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
         let active = c.place.segment;

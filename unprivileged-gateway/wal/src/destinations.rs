@@ -7,11 +7,11 @@
 use crate::commit::{AbortOnPanic, CommitFailed, Committer};
 use crate::log::{Inner, Log, lock};
 use crate::record::kind;
-use crate::state::{self, Cursor, Destination, DestinationId, From, OnRemove, Op, Registered};
+use crate::state::{self, Cursor, Destination, DestinationId, DestinationOp, From, OnRemove, RegisteredDestination};
 
 /// What was given up with a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Forgotten {
+pub struct DroppedBacklog {
     /// Records that had waited for it: dropped, by an operator's word.
     pub items: u64,
     /// Their payload bytes.
@@ -26,7 +26,7 @@ impl Log {
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
         if c.dead.is_none() {
-            inner.enter(&mut c, wanted, now);
+            inner.register_destination(&mut c, wanted, now);
             // Appended frames must not be passed over by a registration at "now": both go out in one group.
         }
         let written = inner.commit_locked(&mut c, now);
@@ -60,7 +60,7 @@ impl Log {
     }
 
     /// Crosses a destination off by hand. Unknown: nothing is forgotten.
-    pub fn forget(&self, d: &DestinationId, now: u64) -> Result<Forgotten, CommitFailed> {
+    pub fn forget(&self, d: &DestinationId, now: u64) -> Result<DroppedBacklog, CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;
         let mut c = lock(&inner.committer);
@@ -68,14 +68,14 @@ impl Log {
             return Err(CommitFailed { log: inner.name.clone(), why: why.clone() });
         }
         let uid = lock(&inner.registry).find(d).map(|r| r.uid);
-        let Some(uid) = uid else { return Ok(Forgotten::default()) };
-        let forgotten = inner.cross_off(&mut c, uid);
+        let Some(uid) = uid else { return Ok(DroppedBacklog::default()) };
+        let forgotten = inner.delete_destination(&mut c, uid);
         inner.commit_locked(&mut c, now).map(|_| forgotten)
     }
 }
 
 impl Inner {
-    fn enter(&self, c: &mut Committer, wanted: &[Destination], now: u64) {
+    fn register_destination(&self, c: &mut Committer, wanted: &[Destination], now: u64) {
         let ids: Vec<DestinationId> = wanted.iter().map(Destination::id).collect();
         for d in wanted {
             let known = lock(&self.registry).find(&d.id()).map(|r| (r.uid, r.on_remove));
@@ -99,13 +99,13 @@ impl Inner {
             }
         }
         for uid in gone {
-            self.cross_off(c, uid);
+            self.delete_destination(c, uid);
         }
     }
 
     fn add(&self, c: &mut Committer, d: &Destination, now: u64, configured: bool) {
         let cursor = if d.from == From::Oldest || c.oldest_for_all { self.oldest() } else { self.newest() };
-        let new = Registered {
+        let new = RegisteredDestination {
             uid: (c.nonce)(),
             kind: d.kind.clone(),
             name: d.name.clone(),
@@ -115,7 +115,7 @@ impl Inner {
             synced: None,
             configured,
         };
-        note(c, Op::Add, &new, (0, 0));
+        note(c, DestinationOp::Add, &new, (0, 0));
         lock(&self.registry).by_uid.insert(new.uid, new);
     }
 
@@ -123,17 +123,17 @@ impl Inner {
     fn change(&self, c: &mut Committer, uid: u64, d: &Destination) {
         if let Some(r) = lock(&self.registry).by_uid.get_mut(&uid) {
             (r.kind, r.name, r.on_remove) = (d.kind.clone(), d.name.clone(), d.on_remove);
-            note(c, Op::Change, r, (0, 0));
+            note(c, DestinationOp::Change, r, (0, 0));
         }
     }
 
-    fn cross_off(&self, c: &mut Committer, uid: u64) -> Forgotten {
+    fn delete_destination(&self, c: &mut Committer, uid: u64) -> DroppedBacklog {
         let mut registry = lock(&self.registry);
-        let Some(r) = registry.by_uid.remove(&uid) else { return Forgotten::default() };
+        let Some(r) = registry.by_uid.remove(&uid) else { return DroppedBacklog::default() };
         let waiting = lock(&self.shown).waiting(&r.cursor);
-        note(c, Op::Delete, &r, (waiting.items, waiting.bytes));
+        note(c, DestinationOp::Delete, &r, (waiting.items, waiting.bytes));
         registry.leaving.push(r);
-        Forgotten { items: waiting.items, bytes: waiting.bytes }
+        DroppedBacklog { items: waiting.items, bytes: waiting.bytes }
     }
 
     fn oldest(&self) -> Cursor {
@@ -155,8 +155,8 @@ impl Inner {
 }
 
 /// Twice: one bad sector must not make the log forget whom it keeps data for.
-fn note(c: &mut Committer, op: Op, d: &Registered, dropped: (u64, u64)) {
+fn note(c: &mut Committer, op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) {
     let payload = state::destination_payload(op, d, dropped);
-    c.notes.push((kind::DESTINATION, payload.clone()));
-    c.notes.push((kind::DESTINATION, payload));
+    c.state_records.push((kind::DESTINATION, payload.clone()));
+    c.state_records.push((kind::DESTINATION, payload));
 }

@@ -3,7 +3,7 @@
 //! A payload is copied and checksummed once. The next group fills while this one is written. After a failed write its records are
 //! encoded again, since checksums depend on the position. After the sync it stays in memory for readers that keep up.
 
-use crate::origin::Seen;
+use crate::origin::ReceivedRange;
 use crate::record::{self, Header, MARKER_BYTES, MARKER_EVERY_BYTES, MARKER_MAGIC, Marker, kind};
 use bytes::BytesMut;
 
@@ -12,7 +12,7 @@ pub(crate) const POINT_EVERY_BYTES: u64 = 1 << 20;
 
 /// The segment that a group is meant for.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct SegmentRef {
     pub(crate) segment: u64,
     pub(crate) nonce: u64,
     pub(crate) previous: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Place {
 
 /// Where a frame stands, and how much came before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Point {
+pub(crate) struct FramePosition {
     pub(crate) seq: u64,
     pub(crate) offset: u64,
     pub(crate) items_before: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Point {
 
 /// Totals over all frames ever appended: what the next frame finds before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Totals {
+pub(crate) struct RunningTotals {
     pub(crate) next_seq: u64,
     pub(crate) items: u64,
     pub(crate) bytes: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Totals {
 
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    pub(crate) place: Place,
+    pub(crate) place: SegmentRef,
     /// Offset in the segment of the first byte.
     pub(crate) base: u64,
     pub(crate) buf: BytesMut,
@@ -51,8 +51,8 @@ pub(crate) struct Group {
     pub(crate) payload_bytes: u64,
     pub(crate) first_seq: u64,
     pub(crate) first_time: u64,
-    pub(crate) seen: Vec<Seen>,
-    pub(crate) points: Vec<Point>,
+    pub(crate) seen: Vec<ReceivedRange>,
+    pub(crate) points: Vec<FramePosition>,
     last_point: Option<u64>,
     last_marker: Option<u64>,
     first_marker: Option<usize>,
@@ -60,12 +60,12 @@ pub(crate) struct Group {
 
 impl Group {
     /// An empty group for `place`, whose first byte will lie at `base`.
-    pub(crate) fn new(place: Place, base: u64, synced: u64, buf: BytesMut) -> Group {
+    pub(crate) fn new(place: SegmentRef, base: u64, synced: u64, buf: BytesMut) -> Group {
         Group { place, base, synced, buf, ..Group::default() }
     }
 
     /// The group that follows this one in the same segment.
-    pub(crate) fn follower(&self, buf: BytesMut) -> Group {
+    pub(crate) fn next_group(&self, buf: BytesMut) -> Group {
         let last_point = self.points.last().map(|p| p.offset).or(self.last_point);
         Group { last_point, ..Group::new(self.place, self.end(), self.synced, buf) }
     }
@@ -81,7 +81,7 @@ impl Group {
     }
 
     /// A sync marker where one is due before a record of `coming` bytes: first of all, and every 64 KiB.
-    fn mark(&mut self, coming: usize, totals: &Totals) {
+    fn mark(&mut self, coming: usize, totals: &RunningTotals) {
         let at = self.end();
         let due = self.last_marker.is_none_or(|m| at + coming as u64 - m > MARKER_EVERY_BYTES);
         if !due {
@@ -103,7 +103,7 @@ impl Group {
     }
 
     /// Lays a record behind the others.
-    pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &Totals, rehash: bool) {
+    pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
         let at = self.end();
@@ -115,7 +115,7 @@ impl Group {
             self.payload_bytes += payload as u64;
             let last = self.points.last().map(|p| p.offset).or(self.last_point);
             if last.is_none_or(|p| at - p >= POINT_EVERY_BYTES) {
-                self.points.push(Point {
+                self.points.push(FramePosition {
                     seq: header.seq,
                     offset: at,
                     items_before: header.items_before,
@@ -129,7 +129,14 @@ impl Group {
     }
 
     /// A record of the log itself; it consumes no seq.
-    pub(crate) fn push_state(&mut self, kind: u8, payload: &[u8], epoch: record::Epoch, totals: &Totals, now: u64) {
+    pub(crate) fn push_state(
+        &mut self,
+        kind: u8,
+        payload: &[u8],
+        epoch: record::Epoch,
+        totals: &RunningTotals,
+        now: u64,
+    ) {
         let header = Header {
             kind,
             version: record::VERSION,
@@ -153,7 +160,7 @@ impl Group {
 
     /// Lays frames and gaps of another group here, with the same seq, epoch and hash. State is written from memory
     /// instead, because memory knows better.
-    pub(crate) fn adopt(&mut self, other: &Group) {
+    pub(crate) fn rewrite_from(&mut self, other: &Group) {
         let b = &other.buf;
         let mut at = other.records_at;
         while at < b.len() {
@@ -165,7 +172,8 @@ impl Group {
             let header = record::peek(&b[at..]).expect("a group holds whole records and markers only");
             let (body, next) = (at + header.payload_at(), at + header.record_bytes());
             if matches!(header.kind, kind::FRAME | kind::GAP) {
-                let totals = Totals { next_seq: header.seq, items: header.items_before, bytes: header.bytes_before };
+                let totals =
+                    RunningTotals { next_seq: header.seq, items: header.items_before, bytes: header.bytes_before };
                 self.push(&header, &b[at + record::HEADER_BYTES..body], &[&b[body..next]], &totals, false);
             }
             at = next;

@@ -1,6 +1,6 @@
-//! Reads undelivered frames for transfer to another node, in sequence order ([`Desk::load`]).
+//! Reads undelivered frames for transfer to another node, in sequence order ([`HandOverReader::next_item`]).
 //!
-//! Each carries the destinations that already have it. [`Desk::signed`] returns the cursor movement for each destination ([`Crossed`]);
+//! Each carries the destinations that already have it. [`HandOverReader::ack`] returns the cursor movement for each destination ([`CursorAdvance`]);
 //! the caller applies it. Intake and delivery must have stopped.
 
 use crate::log::Log;
@@ -9,16 +9,16 @@ use crate::record::Epoch;
 use crate::state::DestinationId;
 use std::collections::VecDeque;
 
-/// Destinations that a desk may have: one bit each in [`Load::done`].
-pub const OWED_MAX: usize = 64;
-/// Frames on the trolley that nobody has signed for; [`Desk::load`] gives no more until some are.
-pub const UNSIGNED_MAX: usize = 16 << 10;
+/// Destinations that a transfer may have: one bit each in `done`.
+pub const DESTINATIONS_MAX: usize = 64;
+/// Frames on the batch that nobody has signed for; [`HandOverReader::next_item`] gives no more until some are.
+pub const UNACKED_MAX: usize = 16 << 10;
 /// Read at once. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
 
 /// Numbers of one start of this node, about to be handed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Opening {
+pub struct EpochRange {
     /// Whose numbers follow.
     pub epoch: Epoch,
     /// The lowest cursor that is on the disk: nothing below it will ever come again.
@@ -31,7 +31,7 @@ pub struct Opening {
 
 /// What to say next.
 #[derive(Clone, Debug)]
-pub enum Load {
+pub enum HandOverItem {
     /// Nothing comes for the numbers `[from, to)`: everybody has them, or the disk has damaged them.
     Gap {
         /// First number.
@@ -45,7 +45,7 @@ pub enum Load {
     Frame {
         /// As it lies in the log.
         frame: Frame,
-        /// Of the desk's destinations, in their order, those that need it no more.
+        /// Of the transfer's destinations, in their order, those that need it no more.
         done: u64,
     },
     /// Too much is not signed for.
@@ -56,7 +56,7 @@ pub enum Load {
 
 /// A destination's cursor passes what another node has signed for. Unit: records, unless said otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Crossed {
+pub struct CursorAdvance {
     /// Whose.
     pub id: DestinationId,
     /// Everything below this number is done.
@@ -76,21 +76,21 @@ pub struct Crossed {
 /// The other node has signed for what it was not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it confirms number {upto}, and was sent up to {sent}")]
-pub struct Liar {
+pub struct InvalidAck {
     /// What it said.
     pub upto: u64,
     /// What is true.
     pub sent: u64,
 }
 
-struct Owed {
+struct PendingDestination {
     id: DestinationId,
     /// Lowest frame that it has not finished.
     from: u64,
 }
 
-/// On the trolley, or passed over, and not signed for.
-struct Sent {
+/// On the batch, or passed over, and not signed for.
+struct UnackedFrame {
     end: u64,
     items: u64,
     bytes: u64,
@@ -100,7 +100,7 @@ struct Sent {
 }
 
 /// Numbers of one start.
-struct Trolley {
+struct EpochReader {
     epoch: Epoch,
     /// Behind the last number that was said.
     next: u64,
@@ -114,28 +114,28 @@ struct Trolley {
 }
 
 /// See the module.
-pub struct Desk {
+pub struct HandOverReader {
     log: Log,
-    owed: Vec<Owed>,
-    trolley: Option<Trolley>,
-    unsigned: VecDeque<Sent>,
+    owed: Vec<PendingDestination>,
+    batch: Option<EpochReader>,
+    unsigned: VecDeque<UnackedFrame>,
 }
 
-impl Desk {
+impl HandOverReader {
     /// What waits in `log` for the destinations for which `counts` holds.
-    pub fn of(log: &Log, counts: impl Fn(&DestinationId) -> bool) -> Desk {
+    pub fn of(log: &Log, counts: impl Fn(&DestinationId) -> bool) -> HandOverReader {
         let registered = log.stats().destinations.into_iter().map(|d| d.id).filter(|id| counts(id));
-        let owed = registered.filter_map(|id| Some(Owed { from: log.cursor(&id)?.seq, id })).collect();
-        Desk { log: log.clone(), owed, trolley: None, unsigned: VecDeque::new() }
+        let owed = registered.filter_map(|id| Some(PendingDestination { from: log.cursor(&id)?.seq, id })).collect();
+        HandOverReader { log: log.clone(), owed, batch: None, unsigned: VecDeque::new() }
     }
 
-    /// For whom something may wait. More than [`OWED_MAX`] cannot be told apart on the way.
+    /// For whom something may wait. More than [`DESTINATIONS_MAX`] cannot be told apart on the way.
     pub fn destinations(&self) -> impl ExactSizeIterator<Item = &DestinationId> {
         self.owed.iter().map(|one| &one.id)
     }
 
     /// Frames that nobody has signed for.
-    pub fn unsigned(&self) -> usize {
+    pub fn unacked_count(&self) -> usize {
         self.unsigned.len()
     }
 
@@ -144,25 +144,25 @@ impl Desk {
     }
 
     /// Everything below `upto` is at the other node already: says what that changes. Call it before anything is sent anywhere.
-    pub fn skip(&mut self, upto: u64) -> Result<Vec<Crossed>, ReadError> {
+    pub fn skip_to(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, ReadError> {
         let mut crossed = Vec::new();
         let Some(first) = self.first().filter(|first| *first < upto) else { return Ok(crossed) };
         let mut reader = self.log.reader(first);
         loop {
             let batch = reader.read(READ_BYTES)?;
-            let mut signed: Vec<Sent> = batch.skipped.iter().map(hole).collect();
+            let mut signed: Vec<UnackedFrame> = batch.skipped.iter().map(hole).collect();
             signed.extend(batch.frames.iter().map(|frame| note(&self.owed, frame)));
             signed.retain(|sent| sent.end <= upto);
             if signed.is_empty() {
                 return Ok(crossed);
             }
-            crossed.extend(self.cross_off(&signed));
+            crossed.extend(self.cursor_advances(&signed));
         }
     }
 
     /// Begins with the oldest frame that somebody needs. None: nothing waits. All that was given before must be signed for, or is given again.
-    pub fn open(&mut self) -> Result<Option<Opening>, ReadError> {
-        (self.trolley, self.unsigned) = (None, VecDeque::new());
+    pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
+        (self.batch, self.unsigned) = (None, VecDeque::new());
         let Some(next) = self.first() else { return Ok(None) };
         let mut reader = self.log.reader(next);
         let batch = reader.read(READ_BYTES)?;
@@ -172,7 +172,7 @@ impl Desk {
         // A hole without a frame behind it is the newest thing there is.
         let epoch = batch.frames.first().map_or(self.log.0.epoch, |frame| frame.epoch);
         let synced = self.owed.iter().filter_map(|one| self.log.cursor_synced(&one.id)).map(|c| c.seq).min();
-        let opening = Opening {
+        let opening = EpochRange {
             epoch,
             first: synced.unwrap_or_default().min(next),
             next,
@@ -180,71 +180,72 @@ impl Desk {
         };
         let ReadBatch { frames, skipped } = batch;
         let (holes, frames) = (skipped.into(), frames.into());
-        self.trolley = Some(Trolley { epoch, next, passed: next, reader, holes, frames, ended: false });
+        self.batch = Some(EpochReader { epoch, next, passed: next, reader, holes, frames, ended: false });
         Ok(Some(opening))
     }
 
     /// The next thing to say, in the order of the numbers.
-    pub fn load(&mut self) -> Result<Load, ReadError> {
-        let Some(trolley) = &mut self.trolley else { return Ok(Load::End) };
+    pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
+        let Some(batch) = &mut self.batch else { return Ok(HandOverItem::End) };
         let everybody = bits(&self.owed, |_| true);
-        while !trolley.ended {
-            if self.unsigned.len() >= UNSIGNED_MAX {
+        while !batch.ended {
+            if self.unsigned.len() >= UNACKED_MAX {
                 // What nobody needs is signed for like the rest, but somebody must have mentioned it.
-                return Ok(trolley.gap(trolley.passed, 0).unwrap_or(Load::Wait));
+                return Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::Wait));
             }
-            if let Some(skipped) = trolley.holes.pop_front() {
-                trolley.passed = trolley.passed.max(skipped.to);
+            if let Some(skipped) = batch.holes.pop_front() {
+                batch.passed = batch.passed.max(skipped.to);
                 self.unsigned.push_back(hole(&skipped));
-                if let Some(gap) = trolley.gap(skipped.to, skipped.items) {
+                if let Some(gap) = batch.gap(skipped.to, skipped.items) {
                     return Ok(gap);
                 }
                 continue;
             }
-            let Some(frame) = trolley.frames.pop_front() else {
-                let ReadBatch { frames, skipped } = trolley.reader.read(READ_BYTES)?;
-                trolley.ended = frames.is_empty() && skipped.is_empty();
-                (trolley.holes, trolley.frames) = (skipped.into(), frames.into());
+            let Some(frame) = batch.frames.pop_front() else {
+                let ReadBatch { frames, skipped } = batch.reader.read(READ_BYTES)?;
+                batch.ended = frames.is_empty() && skipped.is_empty();
+                (batch.holes, batch.frames) = (skipped.into(), frames.into());
                 continue;
             };
-            if frame.epoch != trolley.epoch {
-                trolley.ended = true;
+            if frame.epoch != batch.epoch {
+                batch.ended = true;
                 continue;
             }
             let done = bits(&self.owed, |one| frame.seq < one.from || frame.is_done(&one.id));
             if done != everybody {
-                if let Some(gap) = trolley.gap(frame.seq, 0) {
-                    trolley.frames.push_front(frame);
+                if let Some(gap) = batch.gap(frame.seq, 0) {
+                    batch.frames.push_front(frame);
                     return Ok(gap);
                 }
-                trolley.next = frame.seq + 1;
+                batch.next = frame.seq + 1;
             }
-            trolley.passed = frame.seq + 1;
+            batch.passed = frame.seq + 1;
             self.unsigned.push_back(note(&self.owed, &frame));
             if done != everybody {
-                return Ok(Load::Frame { frame, done });
+                return Ok(HandOverItem::Frame { frame, done });
             }
         }
-        Ok(trolley.gap(trolley.passed, 0).unwrap_or(Load::End))
+        Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::End))
     }
 
     /// The other node has everything below `upto` on its disk: says what that changes.
-    pub fn signed(&mut self, upto: u64) -> Result<Vec<Crossed>, Liar> {
-        let sent = self.trolley.as_ref().map_or(0, |trolley| trolley.next);
+    pub fn ack(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, InvalidAck> {
+        let sent = self.batch.as_ref().map_or(0, |batch| batch.next);
         if upto > sent {
-            return Err(Liar { upto, sent });
+            return Err(InvalidAck { upto, sent });
         }
-        let signed: Vec<Sent> = std::iter::from_fn(|| self.unsigned.pop_front_if(|sent| sent.end <= upto)).collect();
-        Ok(self.cross_off(&signed))
+        let signed: Vec<UnackedFrame> =
+            std::iter::from_fn(|| self.unsigned.pop_front_if(|sent| sent.end <= upto)).collect();
+        Ok(self.cursor_advances(&signed))
     }
 
     /// For everybody who had not got it.
-    fn cross_off(&mut self, signed: &[Sent]) -> Vec<Crossed> {
+    fn cursor_advances(&mut self, signed: &[UnackedFrame]) -> Vec<CursorAdvance> {
         let Some(end) = signed.last().map(|last| last.end) else { return Vec::new() };
         let mut all = Vec::new();
         for (at, one) in self.owed.iter_mut().enumerate().filter(|(_, one)| one.from < end) {
             let mut crossed =
-                Crossed { id: one.id.clone(), upto: end, items: 0, sent: 0, bytes: 0, damaged: 0, excluded: 0 };
+                CursorAdvance { id: one.id.clone(), upto: end, items: 0, sent: 0, bytes: 0, damaged: 0, excluded: 0 };
             for sent in signed.iter().filter(|sent| sent.end > one.from) {
                 crossed.items += sent.items;
                 match (sent.damaged, sent.excluded.checked_shr(at as u32).is_some_and(|bits| bits & 1 == 1)) {
@@ -264,28 +265,28 @@ impl Desk {
 }
 
 /// Bits of those for whom `which` holds.
-fn bits(owed: &[Owed], which: impl Fn(&Owed) -> bool) -> u64 {
+fn bits(owed: &[PendingDestination], which: impl Fn(&PendingDestination) -> bool) -> u64 {
     let bit = |at: usize| 1_u64.checked_shl(at as u32).unwrap_or_default();
     owed.iter().enumerate().filter(|(_, one)| which(one)).fold(0, |all, (at, _)| all | bit(at))
 }
 
-fn note(owed: &[Owed], frame: &Frame) -> Sent {
+fn note(owed: &[PendingDestination], frame: &Frame) -> UnackedFrame {
     let excluded = bits(owed, |one| frame.is_done(&one.id) && !frame.was_delivered(&one.id));
     let (items, bytes) = (frame.items.into(), frame.payload.len() as u64);
-    Sent { end: frame.seq + 1, items, bytes, excluded, damaged: false }
+    UnackedFrame { end: frame.seq + 1, items, bytes, excluded, damaged: false }
 }
 
-fn hole(skipped: &Skipped) -> Sent {
-    Sent { end: skipped.to, items: skipped.items, bytes: 0, excluded: 0, damaged: true }
+fn hole(skipped: &Skipped) -> UnackedFrame {
+    UnackedFrame { end: skipped.to, items: skipped.items, bytes: 0, excluded: 0, damaged: true }
 }
 
-impl Trolley {
+impl EpochReader {
     /// None: there is no number to be missed.
-    fn gap(&mut self, to: u64, damaged: u64) -> Option<Load> {
+    fn gap(&mut self, to: u64, damaged: u64) -> Option<HandOverItem> {
         let from = self.next;
         (to > from).then(|| {
             self.next = to;
-            Load::Gap { from, to, damaged }
+            HandOverItem::Gap { from, to, damaged }
         })
     }
 }

@@ -3,11 +3,11 @@
 //! Invariant: an offset is used only if the record there has the expected sequence number. Any error, panic or mismatch discards the
 //! index, which is rebuilt from the segments. Without it a reader scans up to one segment.
 
-use crate::group::{POINT_EVERY_BYTES, Point};
+use crate::group::{FramePosition, POINT_EVERY_BYTES};
 use crate::log::{Log, lock};
 use crate::record::{Header, kind};
 use crate::recover::Segment;
-use crate::scan::{Found, Scanner};
+use crate::scan::{ScanStep, Scanner};
 use crate::segment;
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub struct Index {
     fresh: AtomicBool,
     rebuilds: AtomicU64,
     /// (log, segment) -> offset up to which places are written.
-    fed: Mutex<BTreeMap<(String, u64), u64>>,
+    indexed_up_to: Mutex<BTreeMap<(String, u64), u64>>,
 }
 
 impl Index {
@@ -62,11 +62,11 @@ impl Index {
             db: Mutex::new(None),
             fresh: AtomicBool::new(!path.exists()),
             rebuilds: AtomicU64::new(0),
-            fed: Mutex::default(),
+            indexed_up_to: Mutex::default(),
         };
         let opened = open_db(path).or_else(|| {
             index.fresh.store(true, Release);
-            burn(path);
+            remove_files(path);
             open_db(path)
         });
         *lock(&index.db) = opened;
@@ -89,27 +89,27 @@ impl Index {
     }
 
     /// Whether there is an index at all.
-    pub fn is_on(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         lock(&self.db).is_some()
     }
 
-    /// Throws everything away and begins anew.
-    pub fn doubt(&self, why: &str) {
+    /// Throws everything away and begins again.
+    pub fn discard(&self, why: &str) {
         let mut db = lock(&self.db);
         let n = self.rebuilds.fetch_add(1, AcqRel);
         tracing::warn!(path = %self.path.display(), why, "the index is thrown away and built again from the segments");
         // sled's own threads may still hold files of it; its destructor may panic as well as anything else in there.
         let old = db.take();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
-        burn(&self.path);
-        lock(&self.fed).clear();
+        remove_files(&self.path);
+        lock(&self.indexed_up_to).clear();
         self.fresh.store(true, Release);
         *db = if n < REBUILDS_MAX { open_db(&self.path) } else { None };
     }
 
     /// Brings the index up to date with what is synced, reading at most one older segment. Returns how many are left to
     /// read. To be called now and then, off the commit thread, after the log is ready.
-    pub fn feed(&self, log: &Log) -> usize {
+    pub fn update(&self, log: &Log) -> usize {
         let name = log.0.name.clone();
         let segments = lock(&log.0.shown).segments.clone();
         self.forget_deleted(&name, segments.first().map_or(0, |s| s.n));
@@ -140,7 +140,7 @@ impl Index {
     pub fn note(&self, log: &str, seq: u64, note: &[u8]) {
         if note.len() <= NOTE_BYTES_MAX {
             let key = key(b'n', log, &[seq]);
-            let value = sealed(&key, note);
+            let value = with_checksum(&key, note);
             self.with(|db| db.insert(&key, value));
         }
     }
@@ -154,11 +154,11 @@ impl Index {
     }
 
     /// A place at or before `seq` in a segment, unchecked.
-    pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<Point> {
+    pub(crate) fn place(&self, log: &str, segment: u64, nonce: u64, seq: u64) -> Option<FramePosition> {
         let (first, last) = (key(b'p', log, &[segment, nonce, 0]), key(b'p', log, &[segment, nonce, seq]));
         let (k, v) = self.with(|db| db.range(first..=last).next_back().transpose())??;
         let mut t = Take(unsealed(&k, &v)?);
-        Some(Point {
+        Some(FramePosition {
             seq: last_number(&k)?,
             offset: t.u64()?,
             items_before: t.u64()?,
@@ -174,8 +174,8 @@ impl Index {
         read_summary(&prefix, &k, &v)
     }
 
-    fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[Point]) {
-        let fed = lock(&self.fed).get(&(log.to_string(), s.n)).copied().unwrap_or(0);
+    fn write_points(&self, log: &str, s: &Segment, nonce: u64, points: &[FramePosition]) {
+        let fed = lock(&self.indexed_up_to).get(&(log.to_string(), s.n)).copied().unwrap_or(0);
         let mut batch = sled::Batch::default();
         let mut last = None;
         for p in points.iter().filter(|p| p.offset >= fed) {
@@ -184,13 +184,13 @@ impl Index {
             for n in [p.offset, p.items_before, p.bytes_before, p.appended_at] {
                 v.u64(n);
             }
-            batch.insert(k.clone(), sealed(&k, &v));
+            batch.insert(k.clone(), with_checksum(&k, &v));
             last = Some(p.offset + 1);
         }
         if let Some(upto) = last
             && self.with(|db| db.apply_batch(batch)).is_some()
         {
-            lock(&self.fed).insert((log.to_string(), s.n), upto);
+            lock(&self.indexed_up_to).insert((log.to_string(), s.n), upto);
         }
     }
 
@@ -198,7 +198,7 @@ impl Index {
     fn walk(&self, log: &Log, name: &str, s: &Segment, nonce: u64) {
         let Ok(file) = log.0.disk.open(&segment::name(s.n)) else { return };
         let mut scanner = Scanner::new(file, s.n, nonce, s.data_at, s.end);
-        let mut points: Vec<Point> = Vec::new();
+        let mut points: Vec<FramePosition> = Vec::new();
         let (first_seq, upper) = (s.first_seq, s.upper);
         let mut sum = SegmentSummary {
             segment: s.n,
@@ -212,9 +212,9 @@ impl Index {
         };
         loop {
             match scanner.next() {
-                Found::End => break,
-                Found::Record(r) if r.header.kind == kind::FRAME => count(&mut sum, &mut points, r.at, &r.header),
-                Found::Record(_) | Found::Marker(_) | Found::Bad { .. } => {}
+                ScanStep::End => break,
+                ScanStep::Record(r) if r.header.kind == kind::FRAME => count(&mut sum, &mut points, r.at, &r.header),
+                ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
             }
         }
         self.write_points(name, s, nonce, &points);
@@ -223,7 +223,7 @@ impl Index {
         for n in [sum.first_seq, sum.upper, sum.first_time, sum.last_time, sum.frames, sum.items, sum.bytes] {
             v.u64(n);
         }
-        let v = sealed(&k, &v);
+        let v = with_checksum(&k, &v);
         self.with(|db| db.insert(&k, v));
     }
 
@@ -239,18 +239,18 @@ impl Index {
         }
     }
 
-    /// The one door to sled. A panic or an error in there costs the index, never the caller.
+    /// The one listener to sled. A panic or an error in there costs the index, never the caller.
     fn with<T>(&self, f: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Option<T> {
         let db = lock(&self.db).clone()?;
         match catch_unwind(AssertUnwindSafe(|| f(&db))) {
             Ok(Ok(v)) => return Some(v),
             Ok(Err(e)) => {
                 drop(db);
-                self.doubt(&e.to_string());
+                self.discard(&e.to_string());
             }
             Err(_) => {
                 drop(db);
-                self.doubt("sled panicked");
+                self.discard("sled panicked");
             }
         }
         None
@@ -269,7 +269,7 @@ fn open_db(path: &Path) -> Option<sled::Db> {
     }
 }
 
-fn burn(path: &Path) {
+fn remove_files(path: &Path) {
     let gone = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
     if let Err(error) = gone
         && path.exists()
@@ -278,7 +278,7 @@ fn burn(path: &Path) {
     }
 }
 
-fn count(sum: &mut SegmentSummary, points: &mut Vec<Point>, at: u64, h: &Header) {
+fn count(sum: &mut SegmentSummary, points: &mut Vec<FramePosition>, at: u64, h: &Header) {
     if sum.frames == 0 {
         (sum.first_seq, sum.first_time) = (h.seq, h.appended_at);
     }
@@ -288,7 +288,7 @@ fn count(sum: &mut SegmentSummary, points: &mut Vec<Point>, at: u64, h: &Header)
     sum.last_time = h.appended_at;
     if points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
         let (items_before, bytes_before) = (h.items_before, h.bytes_before);
-        points.push(Point { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
+        points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
     }
 }
 
@@ -308,7 +308,7 @@ fn last_number(key: &[u8]) -> Option<u64> {
 }
 
 /// A value with a checksum over key and value: sled has none that survives its own recovery.
-fn sealed(key: &[u8], value: &[u8]) -> Vec<u8> {
+fn with_checksum(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut v = value.to_vec();
     v.u32(crc32c::crc32c_append(crc32c::crc32c(key), value));
     v

@@ -10,18 +10,18 @@ mod verify;
 mod walk;
 
 pub use verify::{STRETCHES_MAX, SegmentCheck, Verified};
-pub use walk::{Entry, Found, Placed, Unreadable, Walk};
+pub use walk::{Entry, Found, LocatedRecord, Unreadable, Walk};
 
 use crate::disk::{Disk, DiskFile, RealDisk, RealFile};
 use crate::folder::{self, Folder, FolderError};
-use crate::group::Point;
+use crate::group::FramePosition;
 use crate::index::Index;
 use crate::log::{Log, lock};
 use crate::origin::NodeId;
 use crate::record::Epoch;
-use crate::recover::{self, Image, Page, StateFound};
-use crate::segment::{self, Understood};
-use crate::state::{Cursor, DestinationId, OnRemove, Registered};
+use crate::recover::{self, RecoveredLog, SegmentFile, StateFound};
+use crate::segment::{self, Compatibility};
+use crate::state::{Cursor, DestinationId, OnRemove, RegisteredDestination};
 use crate::stats::Waiting;
 use crate::wire::Take;
 use nix::errno::Errno;
@@ -63,7 +63,7 @@ pub enum InspectError {
 
 /// Who has a storage folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum LockHolder {
     /// The lock is free.
     Nobody,
     /// The pid as written in the lock file.
@@ -71,20 +71,20 @@ pub enum Holder {
 }
 
 /// Asks the lock and lets it go at once. A process that starts in that instant may be told that the folder is in use.
-pub fn holder(path: &Path) -> Result<Holder, InspectError> {
+pub fn holder(path: &Path) -> Result<LockHolder, InspectError> {
     let name = path.join("lock");
     let file = match File::open(&name) {
         Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound && path.is_dir() => return Ok(Holder::Nobody),
+        Err(e) if e.kind() == io::ErrorKind::NotFound && path.is_dir() => return Ok(LockHolder::Nobody),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(InspectError::Missing { path: path.into() }),
         Err(source) => return Err(InspectError::Unreadable { path: name, source }),
     };
     match Flock::lock(file, FlockArg::LockSharedNonblock) {
-        Ok(_) => Ok(Holder::Nobody),
+        Ok(_) => Ok(LockHolder::Nobody),
         Err((file, Errno::EWOULDBLOCK)) => {
             let mut text = String::new();
             let _ = file.take(32).read_to_string(&mut text);
-            Ok(Holder::Process(text.trim().parse().ok()))
+            Ok(LockHolder::Process(text.trim().parse().ok()))
         }
         Err((_, e)) => Err(InspectError::Unreadable { path: name, source: e.into() }),
     }
@@ -109,13 +109,13 @@ impl Inspection {
     /// Looks around. Errors: somebody holds the folder; it is missing; it cannot be read.
     pub fn open(path: &Path) -> Result<Inspection, InspectError> {
         match holder(path)? {
-            Holder::Nobody => Inspection::look(path),
-            Holder::Process(holder_pid) => Err(InspectError::InUse { path: path.into(), holder_pid }),
+            LockHolder::Nobody => Inspection::look(path),
+            LockHolder::Process(holder_pid) => Err(InspectError::InUse { path: path.into(), holder_pid }),
         }
     }
 
     /// Looks around in a folder that this process holds, for logs that it has not opened. For open ones: [`LogView::live`].
-    pub fn held(folder: &Folder) -> Result<Inspection, InspectError> {
+    pub fn of_open_folder(folder: &Folder) -> Result<Inspection, InspectError> {
         Inspection::look(folder.path())
     }
 
@@ -142,8 +142,8 @@ impl Inspection {
     /// Whether still nobody holds the folder.
     pub fn still_free(&self) -> Result<(), InspectError> {
         match holder(&self.path)? {
-            Holder::Nobody => Ok(()),
-            Holder::Process(holder_pid) => Err(InspectError::InUse { path: self.path.clone(), holder_pid }),
+            LockHolder::Nobody => Ok(()),
+            LockHolder::Process(holder_pid) => Err(InspectError::InUse { path: self.path.clone(), holder_pid }),
         }
     }
 
@@ -210,7 +210,7 @@ impl Disk for ReadOnlyDisk {
 
 /// In what condition a cover page was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CoverPage {
+pub enum HeaderCondition {
     /// Every byte as written.
     Whole,
     /// Unreadable; a sync marker inside the file still told how to read the rest.
@@ -233,7 +233,7 @@ pub struct SegmentInfo {
     /// Below it everything was synced, as far as the file or its successors say.
     pub synced: u64,
     /// Its cover page.
-    pub cover: CoverPage,
+    pub cover: HeaderCondition,
     /// The start that began it.
     pub epoch: Option<Epoch>,
     /// Whose it is.
@@ -274,26 +274,26 @@ pub struct LogView {
     /// See `items`.
     pub payload_bytes: u64,
     /// Files that a power cut brought back after they were deleted; never read, removed by the next start.
-    pub ghosts: Vec<String>,
+    pub stale_segments: Vec<String>,
     /// Why nothing is accepted, now or at the next start.
     pub frozen: Option<String>,
     disk: Arc<dyn Disk>,
-    spans: Vec<Span>,
-    registered: Vec<Registered>,
+    spans: Vec<SegmentRange>,
+    registered: Vec<RegisteredDestination>,
     /// Shortens a walk that begins inside a segment; believed only where the record stands.
     index: Option<Arc<Index>>,
     read: AtomicU64,
 }
 
 /// What is to be read of a segment.
-struct Span {
+struct SegmentRange {
     n: u64,
     nonce: Option<u64>,
     data_at: u64,
     /// Behind the last seq it may hold.
     upper: u64,
     /// Known places in it.
-    points: Vec<Point>,
+    points: Vec<FramePosition>,
     info: SegmentInfo,
 }
 
@@ -311,16 +311,16 @@ impl LogView {
             let stated = ends.get(&page.n).copied();
             let end = stated.unwrap_or(page.bytes);
             let synced = if stated.is_some() { end } else { s.end.min(end) };
-            spans.push(Span::new(page, s, end, synced));
+            spans.push(SegmentRange::new(page, s, end, synced));
         }
-        let Image { state, report, ghosts, frozen, .. } = image;
+        let RecoveredLog { state, report, ghosts, frozen, .. } = image;
         Ok(LogView {
             name: name.into(),
             state: report.state,
             next_seq: state.next_seq,
             items: state.items,
             payload_bytes: state.bytes,
-            ghosts: ghosts.into_iter().map(segment::name).collect(),
+            stale_segments: ghosts.into_iter().map(segment::name).collect(),
             frozen,
             disk,
             spans,
@@ -341,7 +341,7 @@ impl LogView {
         let (mut spans, mut ends) = (Vec::new(), BTreeMap::new());
         for s in &segments {
             match recover::open_page(&*inner.disk, s.n, &mut ends) {
-                Ok(page) => spans.push(Span::new(&page, s, s.end, s.end)),
+                Ok(page) => spans.push(SegmentRange::new(&page, s, s.end, s.end)),
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => return Err(e),
             }
@@ -352,7 +352,7 @@ impl LogView {
             next_seq: totals.next_seq,
             items: totals.items,
             payload_bytes: totals.bytes,
-            ghosts: Vec::new(),
+            stale_segments: Vec::new(),
             frozen: closed,
             disk: inner.disk.clone(),
             spans,
@@ -369,7 +369,7 @@ impl LogView {
 
     /// Everybody who is registered. Reads one frame a destination, for the age of what waits.
     pub fn destinations(&self) -> Vec<DestinationView> {
-        let view = |r: &Registered| DestinationView {
+        let view = |r: &RegisteredDestination| DestinationView {
             id: r.id(),
             registered_at: r.registered_at,
             on_remove: r.on_remove,
@@ -385,7 +385,7 @@ impl LogView {
         }
         let (items, bytes) = (self.items.saturating_sub(cursor.items), self.payload_bytes.saturating_sub(cursor.bytes));
         let frame = |found| match found {
-            Found::Record(Placed { entry: Entry::Frame(frame), .. }) => Some(frame.appended_at),
+            Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => Some(frame.appended_at),
             _ => None,
         };
         let oldest_appended_at = (items > 0 || bytes > 0).then(|| self.walk(cursor.seq).find_map(frame)).flatten();
@@ -409,13 +409,13 @@ impl LogView {
     }
 }
 
-impl Span {
-    fn new(page: &Page, s: &recover::Segment, end: u64, synced: u64) -> Span {
+impl SegmentRange {
+    fn new(page: &SegmentFile, s: &recover::Segment, end: u64, synced: u64) -> SegmentRange {
         let cover = match (&page.header, page.nonce) {
-            (Some(h), _) if h.understood() == Understood::Not => CoverPage::Later,
-            (Some(_), _) => CoverPage::Whole,
-            (None, Some(_)) => CoverPage::Lost,
-            (None, None) => CoverPage::Unknown,
+            (Some(h), _) if h.understood() == Compatibility::Not => HeaderCondition::Later,
+            (Some(_), _) => HeaderCondition::Whole,
+            (None, Some(_)) => HeaderCondition::Lost,
+            (None, None) => HeaderCondition::Unknown,
         };
         let info = SegmentInfo {
             file: segment::name(page.n),
@@ -429,7 +429,14 @@ impl Span {
             first_time: s.first_time,
             items_before: s.items_before,
         };
-        Span { n: page.n, nonce: page.nonce, data_at: page.data_at, upper: s.upper, points: s.points.clone(), info }
+        SegmentRange {
+            n: page.n,
+            nonce: page.nonce,
+            data_at: page.data_at,
+            upper: s.upper,
+            points: s.points.clone(),
+            info,
+        }
     }
 }
 
@@ -440,7 +447,7 @@ impl Default for SegmentInfo {
             bytes: 0,
             end: 0,
             synced: 0,
-            cover: CoverPage::Unknown,
+            cover: HeaderCondition::Unknown,
             epoch: None,
             node: None,
             first_seq: 0,

@@ -13,7 +13,7 @@
 //! | where the room goes | `space`, `delete` |
 //! | what lies in a folder nobody holds | [`inspect`] |
 //! | how a reader finds its place sooner | [`Index`] |
-//! | how another node takes it over | [`Desk`], `relay` |
+//! | how another node takes it over | [`HandOverReader`], `relay` |
 #![forbid(unsafe_code)]
 
 mod commit;
@@ -44,20 +44,22 @@ mod visible;
 mod wire;
 
 pub use commit::{CommitFailed, Synced};
-pub use destinations::Forgotten;
+pub use destinations::DroppedBacklog;
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use folder::{Folder, FolderError, FolderOptions};
-pub use hand_over::{Crossed, Desk, Liar, Load, OWED_MAX, Opening, UNSIGNED_MAX};
+pub use hand_over::{
+    CursorAdvance, DESTINATIONS_MAX, EpochRange, HandOverItem, HandOverReader, InvalidAck, UNACKED_MAX,
+};
 pub use index::{Index, NOTE_BYTES_MAX, SegmentSummary};
 pub use log::{
-    Appended, Log, LogOptions, NewFrame, OpenError, Outcome, PENDING_BYTES_MAX, Pending, ROLL_AGE_NS, Refused,
+    Appended, Log, LogOptions, NewFrame, OpenError, Outcome, PENDING_BYTES_MAX, PendingBytes, ROLL_AGE_NS, Refused,
     TAIL_BYTES,
 };
-pub use origin::{FileKey, Mark, NodeId, Origin, Stream};
-pub use reader::{Frame, ReadBatch, ReadError, Reader, Skipped, Why};
+pub use origin::{FileKey, NodeId, Origin, Stream, Watermark};
+pub use reader::{Frame, ReadBatch, ReadError, Reader, SkipReason, Skipped};
 pub use record::{Codec, Epoch, PAYLOAD_BYTES_MAX};
 pub use recover::{Recovery, SeqRange, StateFound};
-pub use relay::Reach;
+pub use relay::StreamProgress;
 pub use space::{Level, Pressure, QUARANTINE, Space};
 pub use state::{Cursor, Destination, DestinationId, From, OnRemove};
 pub use stats::{DestinationStats, Stats, Waiting};

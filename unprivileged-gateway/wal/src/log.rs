@@ -5,14 +5,14 @@
 
 use crate::commit::{Committer, Synced};
 use crate::disk::Disk;
-use crate::group::{Group, Totals};
-use crate::origin::{Mark, Marks, NodeId, Origin, Seen, Stream};
+use crate::group::{Group, RunningTotals};
+use crate::origin::{NodeId, Origin, ReceivedRange, Stream, Watermark, Watermarks};
 use crate::record::{self, Codec, Epoch, Header, PAYLOAD_BYTES_MAX, kind};
 use crate::recover::Recovery;
 use crate::space::Space;
-use crate::state::{Cursor, DestinationId, Registered};
+use crate::state::{Cursor, DestinationId, RegisteredDestination};
 use crate::stats::{Stats, Waiting};
-use crate::visible::Shown;
+use crate::visible::VisibleState;
 use bytes::BytesMut;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::*;
@@ -45,7 +45,7 @@ pub struct LogOptions {
     /// Delivered segments are kept this long while there is room, nanoseconds.
     pub retain_ns: u64,
     /// Destination kinds whose segments are deleted under pressure although they have not read them.
-    pub yielding: Vec<String>,
+    pub evictable: Vec<String>,
 }
 
 impl LogOptions {
@@ -66,7 +66,7 @@ impl LogOptions {
             nonce,
             tail_bytes: TAIL_BYTES,
             retain_ns: 0,
-            yielding: vec!["view".into()],
+            evictable: vec!["view".into()],
         }
     }
 }
@@ -97,13 +97,13 @@ pub struct NewFrame<'a> {
 /// What became of a frame that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// On the tray under this number; acknowledge when it is synced.
+    /// On the group under this number; acknowledge when it is synced.
     New {
         /// Its number.
         seq: u64,
     },
     /// All of it is held already: discard it, and acknowledge when this seq is synced (0: already is).
-    Held {
+    Duplicate {
         /// See [`Log::outcome`].
         seq: u64,
     },
@@ -173,10 +173,10 @@ pub enum Outcome {
 
 /// What the next commit would write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Pending {
-    /// On the tray, headers included.
+pub struct PendingBytes {
+    /// On the group, headers included.
     pub bytes: usize,
-    /// On the tray.
+    /// On the group.
     pub frames: u64,
     /// Cursors have moved since they were written.
     pub cursors: bool,
@@ -208,43 +208,43 @@ pub(crate) struct Inner {
     pub(crate) segment_bytes: u64,
     pub(crate) tail_bytes: usize,
     pub(crate) retain_ns: u64,
-    pub(crate) yielding: Vec<String>,
+    pub(crate) evictable: Vec<String>,
     pub(crate) payload_max: usize,
     pub(crate) committer: Mutex<Committer>,
-    pub(crate) intake: Mutex<Intake>,
+    pub(crate) intake: Mutex<AppendState>,
     pub(crate) registry: Mutex<Registry>,
-    pub(crate) shown: Mutex<Shown>,
+    pub(crate) shown: Mutex<VisibleState>,
     /// All frames below it are synced or refused.
     pub(crate) synced_seq: AtomicU64,
     /// Shortens walks; may be missing, may lie.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
     /// A frame was refused for want of room: the next commit tries to make some.
-    pub(crate) starved: AtomicBool,
+    pub(crate) out_of_space: AtomicBool,
 }
 
-/// The head of the belt.
-pub(crate) struct Intake {
+/// The state of appending.
+pub(crate) struct AppendState {
     pub(crate) group: Group,
-    pub(crate) totals: Totals,
-    pub(crate) marks: Marks,
+    pub(crate) totals: RunningTotals,
+    pub(crate) marks: Watermarks,
     pub(crate) closed: Option<String>,
-    /// Written trays that nobody reads any more.
+    /// Written groups that nobody reads any more.
     pub(crate) spares: Vec<BytesMut>,
 }
 
 /// Who reads.
 #[derive(Default)]
 pub(crate) struct Registry {
-    pub(crate) by_uid: BTreeMap<u64, Registered>,
+    pub(crate) by_uid: BTreeMap<u64, RegisteredDestination>,
     /// Tombstones that are not yet synced: still asked before anything is deleted.
-    pub(crate) leaving: Vec<Registered>,
+    pub(crate) leaving: Vec<RegisteredDestination>,
 }
 
 impl Registry {
-    pub(crate) fn find(&self, id: &DestinationId) -> Option<&Registered> {
+    pub(crate) fn find(&self, id: &DestinationId) -> Option<&RegisteredDestination> {
         self.by_uid.values().find(|d| d.id() == *id)
     }
-    pub(crate) fn find_mut(&mut self, id: &DestinationId) -> Option<&mut Registered> {
+    pub(crate) fn find_mut(&mut self, id: &DestinationId) -> Option<&mut RegisteredDestination> {
         self.by_uid.values_mut().find(|d| d.id() == *id)
     }
 }
@@ -263,7 +263,7 @@ impl Log {
         crate::open::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
     }
 
-    /// Lays a frame on the tray. Copies once; never waits for the disk.
+    /// Lays a frame on the group. Copies once; never waits for the disk.
     pub fn append(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         let inner = &*self.0;
         let payload: usize = frame.parts.iter().map(|p| p.len()).sum();
@@ -309,7 +309,7 @@ impl Log {
         };
         intake.group.push(&header, &ext, frame.parts, &totals, true);
         if let Some(origin) = frame.origin {
-            let seen = Seen::of(origin, frame.appended_at);
+            let seen = ReceivedRange::of(origin, frame.appended_at);
             seen.apply(&mut intake.marks);
             intake.group.seen.push(seen);
         }
@@ -325,16 +325,16 @@ impl Log {
     }
 
     /// What the next commit would write.
-    pub fn pending(&self) -> Pending {
+    pub fn pending(&self) -> PendingBytes {
         let (bytes, frames) = {
             let intake = lock(&self.0.intake);
             (intake.group.buf.len(), intake.group.frames)
         };
-        let cursors = lock(&self.0.registry).by_uid.values().any(Registered::is_dirty);
-        Pending { bytes, frames, cursors }
+        let cursors = lock(&self.0.registry).by_uid.values().any(RegisteredDestination::has_unsaved_cursor);
+        PendingBytes { bytes, frames, cursors }
     }
 
-    /// What may be said about a number now. 0 is synced: see [`Appended::Held`].
+    /// What may be said about a number now. 0 is synced: see [`Appended::Duplicate`].
     pub fn outcome(&self, seq: u64) -> Outcome {
         // The end is read first: a number below it whose refusal is not yet listed cannot exist, because refusals are
         // listed before the end moves over them.
@@ -344,7 +344,7 @@ impl Log {
         if lock(&self.0.shown).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
     }
 
-    /// One write and one sync for everything on the tray, the moved cursors and whatever else is due; rolls and deletes
+    /// One write and one sync for everything on the group, the moved cursors and whatever else is due; rolls and deletes
     /// segments. Touches no disk when there is nothing to do. One caller at a time; appends go on meanwhile.
     pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
         self.0.commit(now)
@@ -397,36 +397,36 @@ impl Log {
     }
 
     /// What has been appended of a stream: intake trims against it.
-    pub fn mark(&self, stream: &Stream) -> Option<Mark> {
+    pub fn watermark(&self, stream: &Stream) -> Option<Watermark> {
         lock(&self.0.intake).marks.get(stream).cloned()
     }
 
     /// What has been appended of some streams.
-    pub fn marks(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Mark> {
+    pub fn marks(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
         lock(&self.0.intake).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
     /// What is synced of some streams.
-    pub fn marks_synced(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Mark> {
+    pub fn marks_synced(&self, of: &dyn Fn(&Stream) -> bool) -> Vec<Watermark> {
         lock(&self.0.shown).marks.iter().filter(|(stream, _)| of(stream)).map(|(_, mark)| mark.clone()).collect()
     }
 
     /// What is synced of a stream: all that may be acknowledged.
-    pub fn mark_synced(&self, stream: &Stream) -> Option<Mark> {
+    pub fn synced_watermark(&self, stream: &Stream) -> Option<Watermark> {
         lock(&self.0.shown).marks.get(stream).cloned()
     }
 
     /// The sender says where a stream begins: what lies before the first thing held is then missing, not unknown.
-    pub fn begin_stream(&self, stream: &Stream, first: u64) {
+    pub fn set_stream_start(&self, stream: &Stream, first: u64) {
         lock(&self.0.intake).marks.entry(stream.clone()).or_default().begin(first);
         lock(&self.0.shown).marks.entry(stream.clone()).or_default().begin(first);
     }
 
     /// Forgets streams that their senders no longer list. Takes effect with the next snapshot.
-    pub fn forget_streams(&self, keep: &dyn Fn(&Stream, &Mark) -> bool) {
+    pub fn forget_streams(&self, keep: &dyn Fn(&Stream, &Watermark) -> bool) {
         let mut intake = lock(&self.0.intake);
         let pending: Vec<Stream> = intake.group.seen.iter().map(|s| s.stream.clone()).collect();
-        let stays = |s: &Stream, m: &Mark| keep(s, m) || pending.contains(s);
+        let stays = |s: &Stream, m: &Watermark| keep(s, m) || pending.contains(s);
         intake.marks.retain(|s, m| stays(s, m));
         lock(&self.0.shown).marks.retain(|s, m| stays(s, m));
     }
@@ -439,11 +439,12 @@ impl Log {
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
         }
-        let seen = Seen { stream: stream.clone(), from, to, at: now, text: reason.chars().take(200).collect() };
+        let seen =
+            ReceivedRange { stream: stream.clone(), from, to, at: now, text: reason.chars().take(200).collect() };
         let payload = crate::state::gap_payload(&seen);
         let totals = intake.totals;
         intake.group.push_state(kind::GAP, &payload, inner.epoch, &totals, now);
-        let seen = Seen { text: String::new(), ..seen };
+        let seen = ReceivedRange { text: String::new(), ..seen };
         seen.apply(&mut intake.marks);
         intake.group.seen.push(seen);
         Ok(())
@@ -490,15 +491,15 @@ impl Log {
 }
 
 /// What intake answers to a stamped frame without storing it. `None`: it is new.
-fn known(marks: &Marks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
+fn known(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_seq: u64) -> Option<Appended> {
     let (stream, from, to) = origin.range();
     let mark = marks.get(&stream)?;
     if mark.covers(from, to) {
-        // Held as appended: it is acknowledged with whatever is on the tray now, or at once.
-        return Some(Appended::Held { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
+        // Held as appended: it is acknowledged with whatever is on the group now, or at once.
+        return Some(Appended::Duplicate { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
     }
     match origin {
-        Origin::Hop { .. } => mark.contiguous_end().filter(|end| from > *end).map(|to| Appended::Rewind { to }),
+        Origin::Gateway { .. } => mark.contiguous_end().filter(|end| from > *end).map(|to| Appended::Rewind { to }),
         Origin::LogBytes { .. } => {
             let (a, b) = mark.trim(from, to);
             ((a, b) != (from, to)).then_some(Appended::Trim { from: a, to: b })
@@ -513,7 +514,7 @@ impl Inner {
         lock(&self.shown).marks.get(&stream).is_some_and(|m| m.covers(from, to))
     }
 
-    fn has_room(&self, intake: &Intake, cost: u64) -> Result<(), Refused> {
+    fn has_room(&self, intake: &AppendState, cost: u64) -> Result<(), Refused> {
         let held = intake.group.buf.len();
         if held + cost as usize > PENDING_BYTES_MAX {
             let why = format!("{held} bytes wait for the disk, which is slower than the senders");
@@ -522,7 +523,7 @@ impl Inner {
         if self.space.fits(&self.name, held as u64 + cost) {
             return Ok(());
         }
-        self.starved.store(true, Release);
+        self.out_of_space.store(true, Release);
         let fraction = self.space.pressure_with(&self.name, held as u64).fraction;
         Err(Refused::Full { log: self.name.clone(), fraction })
     }

@@ -3,10 +3,10 @@
 //! Answered from places that are known (segments, a place at each MiB of what this process wrote, places that readers passed). Only where
 //! none is near, as in what an earlier process wrote, the log is read between the two that are nearest; that leaves new places behind.
 
-use crate::group::{POINT_EVERY_BYTES, Point};
+use crate::group::{FramePosition, POINT_EVERY_BYTES};
 use crate::log::{Log, lock};
 use crate::reader::ReadError;
-use crate::visible::Shown;
+use crate::visible::VisibleState;
 
 /// A place this much behind the exact one is near enough. Unit: payload bytes.
 const NEAR_BYTES: u64 = 2 * POINT_EVERY_BYTES;
@@ -38,17 +38,17 @@ impl Log {
     }
 }
 
-impl Shown {
+impl VisibleState {
     /// The known places next to the one with `border` payload bytes before it: the last below it, and the first at or behind it.
-    fn around(&self, border: u64) -> (Point, Point) {
-        let end = Point {
+    fn around(&self, border: u64) -> (FramePosition, FramePosition) {
+        let end = FramePosition {
             seq: self.totals.next_seq,
             offset: 0,
             items_before: self.totals.items,
             bytes_before: self.totals.bytes,
             appended_at: 0,
         };
-        let begin = self.segments.iter().map(|s| Point {
+        let begin = self.segments.iter().map(|s| FramePosition {
             seq: s.first_seq,
             offset: 0,
             items_before: s.items_before,
@@ -58,7 +58,7 @@ impl Shown {
         let places = begin.chain(self.segments.iter().flat_map(|s| &s.points).copied());
         let places = places.chain(self.notes.values().copied());
         let (mut below, mut above) =
-            (Point { seq: 0, offset: 0, items_before: 0, bytes_before: 0, appended_at: 0 }, end);
+            (FramePosition { seq: 0, offset: 0, items_before: 0, bytes_before: 0, appended_at: 0 }, end);
         for place in places {
             if place.bytes_before < border {
                 if place.seq > below.seq {

@@ -4,16 +4,16 @@
 //! before the directory is synced. Invariant: the tail is not visible before that. If the disk rejects writes, the WAL opens with its
 //! intake closed.
 
-use crate::commit::{AbortOnPanic, Committer, cover_page};
+use crate::commit::{AbortOnPanic, Committer, segment_header};
 use crate::disk::Disk;
-use crate::group::{Group, Place, Totals};
-use crate::log::{Inner, Intake, Log, LogOptions, Registry, lock};
+use crate::group::{Group, RunningTotals, SegmentRef};
+use crate::log::{AppendState, Inner, Log, LogOptions, Registry, lock};
 use crate::record::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, kind};
-use crate::recover::{self, Image, Recovery, Segment, StateFound, TEMPORARY};
+use crate::recover::{self, RecoveredLog, Recovery, Segment, StateFound, TEMPORARY};
 use crate::scan;
 use crate::segment::{self, SegmentHeader};
 use crate::state::State;
-use crate::visible::Shown;
+use crate::visible::VisibleState;
 use bytes::BytesMut;
 use std::io;
 use std::sync::atomic::Ordering::*;
@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 /// The tail is copied in pieces of about this size.
 const COPY_BYTES: usize = 4 << 20;
 
-/// Empty log around options; everything in it comes from [`restart`].
+/// Empty log around options; everything in it comes from recovery.
 pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Result<(Log, Recovery)> {
     let capacity = usize::try_from(options.space.capacity(&options.name)).unwrap_or(usize::MAX);
     let inner = Inner {
@@ -33,41 +33,41 @@ pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions, now: u64) -> io::Re
         segment_bytes: options.segment_bytes,
         tail_bytes: options.tail_bytes,
         retain_ns: options.retain_ns,
-        yielding: options.yielding,
+        evictable: options.evictable,
         payload_max: PAYLOAD_BYTES_MAX.min(capacity / 2),
         committer: Mutex::new(Committer {
             nonce: options.nonce,
             file: None,
-            place: Place::default(),
+            place: SegmentRef::default(),
             end: 0,
             opened_at: now,
             holds_frames: false,
             newest: 0,
             dir_dirty: true,
             removal_pending: false,
-            clean: Vec::new(),
+            with_snapshot: Vec::new(),
             ready: false,
             oldest_for_all: false,
             dead: None,
             frozen: false,
-            stuck: false,
+            delete_failed: false,
             reserve_used: false,
             reserve_bytes: options.space.reserve_bytes(),
-            notes: Vec::new(),
-            ghosts: Vec::new(),
+            state_records: Vec::new(),
+            stale_segments: Vec::new(),
         }),
-        intake: Mutex::new(Intake {
+        intake: Mutex::new(AppendState {
             group: Group::default(),
-            totals: Totals::default(),
+            totals: RunningTotals::default(),
             marks: Default::default(),
             closed: None,
             spares: Vec::new(),
         }),
         registry: Mutex::new(Registry::default()),
-        shown: Mutex::new(Shown::default()),
+        shown: Mutex::new(VisibleState::default()),
         synced_seq: AtomicU64::new(0),
         index: Mutex::new(None),
-        starved: AtomicBool::new(false),
+        out_of_space: AtomicBool::new(false),
         space: options.space,
         name: options.name,
     };
@@ -106,9 +106,9 @@ impl Inner {
         let mut image = recover::run(&*self.disk)?;
         let mut report = image.report.clone();
         c.frozen = image.frozen.is_some();
-        c.ghosts.clone_from(&image.ghosts);
-        c.oldest_for_all |= matches!(report.state, StateFound::Hurt | StateFound::Lost);
-        c.clean = image.clean.clone();
+        c.stale_segments.clone_from(&image.ghosts);
+        c.oldest_for_all |= matches!(report.state, StateFound::PartlyDamaged | StateFound::Lost);
+        c.with_snapshot = image.clean.clone();
         let first = c.newest == 0;
         c.newest = c.newest.max(image.newest);
         let began = match &image.frozen {
@@ -147,15 +147,16 @@ impl Inner {
     }
 
     /// Cover page, snapshot and tail, durable before anybody sees them.
-    fn begin_with_tail(&self, c: &mut Committer, image: &Image, state: &State, now: u64) -> io::Result<Segment> {
+    fn begin_with_tail(&self, c: &mut Committer, image: &RecoveredLog, state: &State, now: u64) -> io::Result<Segment> {
         let n = c.newest + 1;
         let last = image.segments.last();
         let (previous, previous_end) = last.map_or((0, 0), |s| (s.n, s.end));
-        let place = Place { segment: n, nonce: (c.nonce)(), previous, previous_end };
+        let place = SegmentRef { segment: n, nonce: (c.nonce)(), previous, previous_end };
         let first = image.tail.iter().find(|t| t.header.kind == kind::FRAME).map(|t| &t.header);
-        let after = Totals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
-        let before = first.map_or(after, |h| Totals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
-        let (buf, mut segment) = cover_page(self, &place, &image.segments, state.next_seq, before, now);
+        let after = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
+        let before =
+            first.map_or(after, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
+        let (buf, mut segment) = segment_header(self, &place, &image.segments, state.next_seq, before, now);
         let page = SegmentHeader::read(&buf).map(|(page, _)| page);
         let file = self.disk.create(TEMPORARY)?;
         let mut group = Group::new(place, 0, 0, buf);
@@ -170,18 +171,18 @@ impl Inner {
             }
             let h = &t.header;
             let (ext, payload) = (&b[HEADER_BYTES..h.payload_at()], &b[h.payload_at()..]);
-            let totals = Totals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before };
+            let totals = RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before };
             group.push(h, ext, &[payload], &totals, false);
             if group.buf.len() >= COPY_BYTES {
                 file.write_all_at(&group.buf, group.base)?;
                 segment.points.extend_from_slice(&group.points);
-                group = group.follower(BytesMut::new());
+                group = group.next_group(BytesMut::new());
             }
         }
         file.write_all_at(&group.buf, group.base)?;
         if let Some(page) = page {
             // Said last, because only now it is known; the name comes after the sync, so whoever reads it may rely on it.
-            file.write_all_at(&SegmentHeader { born: group.end(), ..page }.bytes(), 0)?;
+            file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..page }.bytes(), 0)?;
         }
         file.sync_data()?;
         self.disk.rename(TEMPORARY, &segment::name(n))?;
@@ -191,23 +192,23 @@ impl Inner {
         segment.file_bytes = segment.end;
         segment.upper = state.next_seq;
         (c.newest, c.place, c.end, c.file) = (n, place, segment.end, Some(file));
-        c.clean.push(n);
+        c.with_snapshot.push(n);
         (c.opened_at, c.dir_dirty, c.holds_frames) = (now, false, first.is_some());
         Ok(segment)
     }
 
     /// Memory becomes what the disk says; cursors that memory knows to be further stay there.
-    fn take_over(&self, c: &mut Committer, image: Image, begun: Option<Segment>) {
+    fn take_over(&self, c: &mut Committer, image: RecoveredLog, begun: Option<Segment>) {
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);
         let mut shown = lock(&self.shown);
-        let Image { mut state, segments, tail, .. } = image;
+        let RecoveredLog { mut state, segments, tail, .. } = image;
         state.next_seq = state.next_seq.max(intake.totals.next_seq);
-        let totals = Totals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
+        let totals = RunningTotals { next_seq: state.next_seq, items: state.items, bytes: state.bytes };
         // A tail that could not be copied is not shown.
         let hidden = tail.iter().map(|t| &t.header).find(|h| h.kind == kind::FRAME && begun.is_none());
         let visible =
-            hidden.map_or(totals, |h| Totals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
+            hidden.map_or(totals, |h| RunningTotals { next_seq: h.seq, items: h.items_before, bytes: h.bytes_before });
         let old = std::mem::take(&mut registry.by_uid);
         for (uid, mut d) in state.destinations {
             d.synced = Some(d.cursor);

@@ -1,9 +1,9 @@
 //! Where a frame came from, and what has been seen of that source: a stamp in the same checksummed record as the frame.
 //!
-//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Mark`] is what is
+//! A [`Stream`] is a numbered source (an epoch of another node, a file, a probe start, a journal). A [`Watermark`] is what is
 //! held of it: the contiguous end plus the islands beyond it, normally none. Intake trims against marks; nothing can be
 //! stored twice because the stamp and the frame live or die together. Limitation: a stream forgotten (a file not seen
-//! for 7 days, more than 65,536 of them) is read anew.
+//! for 7 days, more than 65,536 of them) is read again.
 
 use crate::record::Epoch;
 use crate::wire::{Put, Take};
@@ -32,7 +32,7 @@ pub struct FileKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A frame of another node, by hop or by hand-over.
-    Hop {
+    Gateway {
         /// Whose log.
         node: NodeId,
         /// Which of its starts.
@@ -71,7 +71,7 @@ pub enum Origin {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stream {
     /// One start of another node.
-    Hop(NodeId, Epoch),
+    Gateway(NodeId, Epoch),
     /// One generation of a file.
     File(FileKey),
     /// One start of the probe.
@@ -86,7 +86,7 @@ impl Origin {
     /// Its stream and the half-open range it covers there.
     pub fn range(&self) -> (Stream, u64, u64) {
         match self {
-            Origin::Hop { node, epoch, seq } => (Stream::Hop(*node, *epoch), *seq, seq.saturating_add(1)),
+            Origin::Gateway { node, epoch, seq } => (Stream::Gateway(*node, *epoch), *seq, seq.saturating_add(1)),
             Origin::LogBytes { file, offset, len } => (Stream::File(*file), *offset, offset.saturating_add(*len)),
             Origin::Stack { start, seq } => (Stream::Stack(*start), *seq, seq.saturating_add(1)),
             Origin::Journal { journal, seq, .. } => (Stream::Journal(*journal), *seq, seq.saturating_add(1)),
@@ -104,7 +104,7 @@ impl Origin {
     pub(crate) fn write(origin: Option<&Origin>, to: &mut Vec<u8>) {
         match origin {
             None => to.u8(0),
-            Some(Origin::Hop { node, epoch, seq }) => {
+            Some(Origin::Gateway { node, epoch, seq }) => {
                 to.u8(1);
                 to.put(&node.0);
                 to.u64(epoch.counter);
@@ -135,7 +135,7 @@ impl Origin {
     pub(crate) fn read(t: &mut Take<'_>) -> Option<Option<Origin>> {
         Some(match t.u8()? {
             0 => None,
-            1 => Some(Origin::Hop { node: NodeId(t.array()?), epoch: read_epoch(t)?, seq: t.u64()? }),
+            1 => Some(Origin::Gateway { node: NodeId(t.array()?), epoch: read_epoch(t)?, seq: t.u64()? }),
             2 => Some(Origin::LogBytes { file: read_file(t)?, offset: t.u64()?, len: t.u64()? }),
             3 => Some(Origin::Stack { start: t.array()?, seq: t.u64()? }),
             4 => Some(Origin::Journal { journal: t.array()?, seq: t.u64()?, cursor: t.string()? }),
@@ -155,7 +155,7 @@ fn read_file(t: &mut Take<'_>) -> Option<FileKey> {
 impl Stream {
     pub(crate) fn write(&self, to: &mut Vec<u8>) {
         match self {
-            Stream::Hop(node, epoch) => {
+            Stream::Gateway(node, epoch) => {
                 to.u8(1);
                 to.put(&node.0);
                 to.u64(epoch.counter);
@@ -179,7 +179,7 @@ impl Stream {
 
     pub(crate) fn read(t: &mut Take<'_>) -> Option<Stream> {
         Some(match t.u8()? {
-            1 => Stream::Hop(NodeId(t.array()?), read_epoch(t)?),
+            1 => Stream::Gateway(NodeId(t.array()?), read_epoch(t)?),
             2 => Stream::File(read_file(t)?),
             3 => Stream::Stack(t.array()?),
             4 => Stream::Journal(t.array()?),
@@ -190,7 +190,7 @@ impl Stream {
 
 /// What is held of a stream: disjoint half-open ranges, ascending.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Mark {
+pub struct Watermark {
     /// The first is the contiguous part, the others are islands.
     pub ranges: Vec<(u64, u64)>,
     /// When the stream was last appended to, unix nanoseconds.
@@ -199,7 +199,7 @@ pub struct Mark {
     pub text: String,
 }
 
-impl Mark {
+impl Watermark {
     /// End of the contiguous part: where a sender goes on.
     pub fn contiguous_end(&self) -> Option<u64> {
         self.ranges.first().map(|r| r.1)
@@ -250,11 +250,11 @@ impl Mark {
 }
 
 /// Marks of all streams.
-pub(crate) type Marks = BTreeMap<Stream, Mark>;
+pub(crate) type Watermarks = BTreeMap<Stream, Watermark>;
 
 /// One thing seen, to be applied to marks.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ReceivedRange {
     pub(crate) stream: Stream,
     pub(crate) from: u64,
     pub(crate) to: u64,
@@ -262,12 +262,12 @@ pub(crate) struct Seen {
     pub(crate) text: String,
 }
 
-impl Seen {
-    pub(crate) fn of(origin: &Origin, at: u64) -> Seen {
+impl ReceivedRange {
+    pub(crate) fn of(origin: &Origin, at: u64) -> ReceivedRange {
         let (stream, from, to) = origin.range();
-        Seen { stream, from, to, at, text: origin.text().to_string() }
+        ReceivedRange { stream, from, to, at, text: origin.text().to_string() }
     }
-    pub(crate) fn apply(&self, marks: &mut Marks) {
+    pub(crate) fn apply(&self, marks: &mut Watermarks) {
         let mark = marks.entry(self.stream.clone()).or_default();
         let highest = mark.ranges.last().is_none_or(|r| r.1 <= self.to);
         mark.add(self.from, self.to);
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_mark_keeps_islands_apart_until_they_touch() {
-        let mut m = Mark::default();
+        let mut m = Watermark::default();
         m.add(0, 10);
         m.add(20, 30);
         assert_eq!(m.contiguous_end(), Some(10));
@@ -305,7 +305,7 @@ mod tests {
     fn every_origin_reads_back() {
         let epoch = Epoch { counter: 1, random: 2 };
         for o in [
-            Origin::Hop { node: NodeId([1; 16]), epoch, seq: 9 },
+            Origin::Gateway { node: NodeId([1; 16]), epoch, seq: 9 },
             Origin::LogBytes { file: FileKey { id: [2; 16], generation: 3 }, offset: 4, len: 5 },
             Origin::Stack { start: [6; 16], seq: 7 },
             Origin::Journal { journal: [8; 16], seq: 9, cursor: "s=1;i=2".into() },

@@ -5,15 +5,15 @@
 //! it lies in alive.
 
 use crate::disk::DiskFile;
-use crate::group::Point;
+use crate::group::FramePosition;
 use crate::log::{Inner, Log, lock};
 use crate::origin::Origin;
 use crate::record::{self, Codec, Epoch, HEADER_BYTES, Header, MARKER_BYTES, MARKER_MAGIC, kind};
 use crate::recover::Segment;
-use crate::scan::{Found, Scanner, Whole};
+use crate::scan::{ScanStep, ScannedRecord, Scanner};
 use crate::segment;
-use crate::state::{DELIVERED, DestinationId};
-use crate::visible::{Chunk, Shown};
+use crate::state::{DELIVERED_PREFIX, DestinationId};
+use crate::visible::{SyncedGroup, VisibleState};
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -68,18 +68,18 @@ impl Frame {
 
     /// Whether a destination is in the done set.
     pub fn is_done(&self, d: &DestinationId) -> bool {
-        self.done.iter().any(|id| id.strip_prefix(DELIVERED).unwrap_or(id) == d.as_str())
+        self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX).unwrap_or(id) == d.as_str())
     }
 
     /// Whether that is because another node has delivered it there.
     pub fn was_delivered(&self, d: &DestinationId) -> bool {
-        self.done.iter().any(|id| id.strip_prefix(DELIVERED) == Some(d.as_str()))
+        self.done.iter().any(|id| id.strip_prefix(DELIVERED_PREFIX) == Some(d.as_str()))
     }
 }
 
 /// Why frames are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum SkipReason {
     /// A checksum was wrong or bytes were gone.
     Damaged,
     /// The segment was deleted before this reader came to it.
@@ -96,7 +96,7 @@ pub struct Skipped {
     /// Records in them, where that is known.
     pub items: u64,
     /// Why.
-    pub why: Why,
+    pub why: SkipReason,
 }
 
 /// What one read gave. `skipped` lies before `frames`. Both empty: caught up with the synced end.
@@ -126,17 +126,17 @@ pub struct Reader {
     next: u64,
     /// Items before `next`, once known.
     items: Option<u64>,
-    disk: Option<OnDisk>,
+    disk: Option<SegmentCursor>,
     /// Unreadable bytes were passed since the last whole frame.
-    hole: bool,
-    kept: Option<Box<Whole>>,
+    gap_ahead: bool,
+    kept: Option<Box<ScannedRecord>>,
     /// Segments opened since the last frame: none is opened twice for the same seq.
     tried: Vec<u64>,
     /// Where the last read of a group in memory stopped: the group's first seq, the next record in it.
     resume: (u64, usize),
 }
 
-struct OnDisk {
+struct SegmentCursor {
     segment: u64,
     scanner: Scanner,
     file: Arc<dyn DiskFile>,
@@ -144,19 +144,19 @@ struct OnDisk {
 }
 
 /// What to do at a reader's position.
-enum Here {
+enum ReadSource {
     CaughtUp { next: u64, items: u64 },
-    Memory(Arc<Chunk>),
-    Disk(Shelf),
+    Memory(Arc<SyncedGroup>),
+    Disk(DiskPosition),
 }
 
 /// A place in a segment file.
-struct Shelf {
+struct DiskPosition {
     segment: u64,
     nonce: Option<u64>,
     at: u64,
     end: u64,
-    known: Option<Point>,
+    known: Option<FramePosition>,
 }
 
 impl Log {
@@ -167,7 +167,7 @@ impl Log {
             next: from,
             items: None,
             disk: None,
-            hole: false,
+            gap_ahead: false,
             kept: None,
             tried: Vec::new(),
             resume: (0, 0),
@@ -187,12 +187,12 @@ impl Reader {
         let mut room = max_bytes;
         loop {
             let more = match self.here() {
-                Here::CaughtUp { next, items } => {
+                ReadSource::CaughtUp { next, items } => {
                     self.caught_up(next, items, &mut batch);
                     false
                 }
-                Here::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut room),
-                Here::Disk(shelf) => self.walk_disk(&shelf, &mut batch, &mut room)?,
+                ReadSource::Memory(chunk) => self.walk_memory(&chunk, &mut batch, &mut room),
+                ReadSource::Disk(on_disk) => self.walk_disk(&on_disk, &mut batch, &mut room)?,
             };
             if !more || room == 0 {
                 break;
@@ -201,7 +201,7 @@ impl Reader {
         Ok(batch)
     }
 
-    fn here(&mut self) -> Here {
+    fn here(&mut self) -> ReadSource {
         let shown = lock(&self.inner.shown);
         if self.next == 0
             && let Some(oldest) = shown.segments.first()
@@ -209,7 +209,7 @@ impl Reader {
             (self.next, self.items) = (oldest.first_seq, Some(oldest.items_before));
         }
         if self.next >= shown.totals.next_seq {
-            return Here::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
+            return ReadSource::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
         }
         // A chunk serves what it begins with or holds. The first one does not, when something older is on disk only.
         let i = shown.chunks.partition_point(|c| c.next_seq <= self.next);
@@ -218,18 +218,18 @@ impl Reader {
             && (i > 0 || chunk.first_seq <= self.next)
         {
             self.disk = None;
-            return Here::Memory(chunk.clone());
+            return ReadSource::Memory(chunk.clone());
         }
         self.disk_place(&shown)
     }
 
-    fn disk_place(&self, shown: &Shown) -> Here {
+    fn disk_place(&self, shown: &VisibleState) -> ReadSource {
         let s = &shown.segments;
         let current = self.disk.as_ref().and_then(|d| s.iter().find(|x| x.n == d.segment));
         if let (Some(disk), Some(x)) = (&self.disk, current)
             && (disk.scanner.at < x.end || self.kept.is_some())
         {
-            return Here::Disk(Shelf {
+            return ReadSource::Disk(DiskPosition {
                 segment: x.n,
                 nonce: Some(disk.nonce),
                 at: disk.scanner.at,
@@ -242,21 +242,21 @@ impl Reader {
         let holds = s.iter().rev().filter(fresh).find(|x| x.first_seq <= self.next && self.next < x.upper);
         let next = || s.iter().filter(fresh).find(|x| x.n > behind && x.upper > self.next);
         let Some(x) = holds.or_else(next) else {
-            return Here::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
+            return ReadSource::CaughtUp { next: shown.totals.next_seq, items: shown.totals.items };
         };
         let point = x.points.iter().rev().find(|p| p.seq <= self.next);
         let at = point.map_or(x.data_at, |p| p.offset);
-        Here::Disk(Shelf { segment: x.n, nonce: x.nonce, at, end: x.end, known: point.copied() })
+        ReadSource::Disk(DiskPosition { segment: x.n, nonce: x.nonce, at, end: x.end, known: point.copied() })
     }
 
     /// Everything synced has been passed; if the end of it was unreadable, say so.
     fn caught_up(&mut self, next: u64, items: u64, batch: &mut ReadBatch) {
         if self.next < next && batch.frames.is_empty() {
             let lost = items.saturating_sub(self.items.unwrap_or(items));
-            if self.hole || lost > 0 {
+            if self.gap_ahead || lost > 0 {
                 self.skip(next, lost, batch);
             }
-            (self.next, self.items, self.hole, self.disk) = (next, Some(items), false, None);
+            (self.next, self.items, self.gap_ahead, self.disk) = (next, Some(items), false, None);
             self.tried.clear();
         }
     }
@@ -264,18 +264,18 @@ impl Reader {
     fn skip(&self, to: u64, items: u64, batch: &mut ReadBatch) {
         let mut shown = lock(&self.inner.shown);
         let deleted = shown.segments.first().is_some_and(|s| to <= s.first_seq);
-        let why = if deleted { Why::Deleted } else { Why::Damaged };
+        let why = if deleted { SkipReason::Deleted } else { SkipReason::Damaged };
         shown.count(if deleted { "deleted" } else { "frames" });
         batch.skipped.push(Skipped { from: self.next, to, items, why });
     }
 
-    fn walk_memory(&mut self, chunk: &Chunk, batch: &mut ReadBatch, room: &mut usize) -> bool {
+    fn walk_memory(&mut self, chunk: &SyncedGroup, batch: &mut ReadBatch, room: &mut usize) -> bool {
         let from = if self.resume.0 == chunk.first_seq { self.resume.1 } else { chunk.records_at };
         for (at, h) in frames_from(chunk, from) {
             if h.seq < self.next {
                 continue;
             }
-            if !self.arrive(&h, batch) {
+            if !self.check_gap(&h, batch) {
                 return false;
             }
             self.resume = (chunk.first_seq, at + h.record_bytes());
@@ -292,11 +292,16 @@ impl Reader {
         true
     }
 
-    fn walk_disk(&mut self, shelf: &Shelf, batch: &mut ReadBatch, room: &mut usize) -> Result<bool, ReadError> {
-        let &Shelf { segment, nonce, at, end, known } = shelf;
+    fn walk_disk(
+        &mut self,
+        on_disk: &DiskPosition,
+        batch: &mut ReadBatch,
+        room: &mut usize,
+    ) -> Result<bool, ReadError> {
+        let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
             // Neither page nor marker is readable: all of it is a hole; go on behind it.
-            self.hole = true;
+            self.gap_ahead = true;
             lock(&self.inner.shown).count("segments");
             self.tried.push(segment);
             self.disk = Some(self.open(segment, 0, end, end)?);
@@ -327,15 +332,15 @@ impl Reader {
                 self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
                 continue;
             }
-            if !self.arrive(&r.header, batch) {
+            if !self.check_gap(&r.header, batch) {
                 self.kept = Some(r);
                 return Ok(false);
             }
             first.get_or_insert_with(|| point(r.at, &r.header));
-            let Whole { header, ext, payload, .. } = *r;
+            let ScannedRecord { header, ext, payload, .. } = *r;
             let bytes_before = header.bytes_before + payload.len() as u64;
             let (seq, items_before) = (header.seq + 1, header.items_before + u64::from(header.items));
-            last = Some(Point { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
+            last = Some(FramePosition { seq, offset: 0, items_before, bytes_before, appended_at: header.appended_at });
             self.take(header, &ext, payload, batch, room);
         }
         let mut shown = lock(&self.inner.shown);
@@ -344,21 +349,21 @@ impl Reader {
     }
 
     /// Asks the index for a nearer place, and believes it only when the frame stands there.
-    fn look_up(&self, disk: &mut OnDisk) -> Option<Point> {
+    fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
         let index = lock(&self.inner.index).clone()?;
         let p = index.place(&self.inner.name, disk.segment, disk.nonce, self.next)?;
         if p.offset >= disk.scanner.end {
             return None;
         }
-        if !disk.scanner.stands(p.offset, p.seq) {
-            index.doubt("a place does not hold the frame it names");
+        if !disk.scanner.is_frame_at(p.offset, p.seq) {
+            index.discard("a place does not hold the frame it names");
             return None;
         }
         disk.scanner.at = disk.scanner.at.max(p.offset);
         Some(p)
     }
 
-    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<OnDisk, ReadError> {
+    fn open(&self, segment: u64, nonce: u64, at: u64, end: u64) -> Result<SegmentCursor, ReadError> {
         let name = segment::name(segment);
         let file = self.inner.disk.open(&name).map_err(|source| ReadError {
             log: self.inner.name.clone(),
@@ -366,11 +371,11 @@ impl Reader {
             source,
         })?;
         let scanner = Scanner::new(file.clone(), segment, nonce, at, end);
-        Ok(OnDisk { segment, scanner, file, nonce })
+        Ok(SegmentCursor { segment, scanner, file, nonce })
     }
 
     /// The next whole frame of the open segment; `None` at its end.
-    fn step(&mut self, end: u64) -> Option<Box<Whole>> {
+    fn step(&mut self, end: u64) -> Option<Box<ScannedRecord>> {
         if let Some(kept) = self.kept.take() {
             return Some(kept);
         }
@@ -380,11 +385,11 @@ impl Reader {
         }
         loop {
             match disk.scanner.next() {
-                Found::End => return None,
-                Found::Record(r) if r.header.kind == kind::FRAME => return Some(r),
-                Found::Record(_) | Found::Marker(_) => {}
-                Found::Bad { .. } => {
-                    self.hole = true;
+                ScanStep::End => return None,
+                ScanStep::Record(r) if r.header.kind == kind::FRAME => return Some(r),
+                ScanStep::Record(_) | ScanStep::Marker(_) => {}
+                ScanStep::Bad { .. } => {
+                    self.gap_ahead = true;
                     lock(&self.inner.shown).count("stretches");
                 }
             }
@@ -392,15 +397,15 @@ impl Reader {
     }
 
     /// Looks at what lies between the last frame and this one. False: frames already in the batch go out first.
-    fn arrive(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
+    fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
         let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
-        if h.seq > self.next && (self.hole || lost > 0) {
+        if h.seq > self.next && (self.gap_ahead || lost > 0) {
             if !batch.frames.is_empty() {
                 return false;
             }
             self.skip(h.seq, lost, batch);
         }
-        (self.hole, self.next, self.items) = (false, h.seq, Some(h.items_before));
+        (self.gap_ahead, self.next, self.items) = (false, h.seq, Some(h.items_before));
         true
     }
 
@@ -413,17 +418,17 @@ impl Reader {
     }
 }
 
-fn point(offset: u64, h: &Header) -> Point {
+fn point(offset: u64, h: &Header) -> FramePosition {
     let (seq, items_before, bytes_before) = (h.seq, h.items_before, h.bytes_before);
-    Point { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
+    FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }
 
 /// Frames of a written group, as our own hands laid them: not checked again. Index in the chunk, header.
-pub(crate) fn frames_of(chunk: &Chunk) -> impl Iterator<Item = (usize, Header)> + '_ {
+pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
     frames_from(chunk, chunk.records_at)
 }
 
-fn frames_from(chunk: &Chunk, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
+fn frames_from(chunk: &SyncedGroup, from: usize) -> impl Iterator<Item = (usize, Header)> + '_ {
     let (b, mut at) = (&chunk.bytes, from);
     std::iter::from_fn(move || {
         while at < b.len() {

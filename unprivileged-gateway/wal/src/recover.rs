@@ -6,11 +6,11 @@
 //! older segments is found by whoever reads them, not here.
 
 use crate::disk::{Disk, DiskFile};
-use crate::group::{POINT_EVERY_BYTES, Point};
-use crate::origin::Seen;
+use crate::group::{FramePosition, POINT_EVERY_BYTES};
+use crate::origin::ReceivedRange;
 use crate::record::{self, HEADER_BYTES, Header, kind};
-use crate::scan::{self, Found, Scanner};
-use crate::segment::{self, SegmentHeader, Understood};
+use crate::scan::{self, ScanStep, Scanner};
+use crate::segment::{self, Compatibility, SegmentHeader};
 use crate::state::{self, DestinationId, State};
 use crate::stats::Waiting;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub enum StateFound {
     /// The newest snapshot, and everything behind it.
     Whole,
     /// An older snapshot, or something behind it was unreadable: unknown destinations start at the oldest frame.
-    Hurt,
+    PartlyDamaged,
     /// None: every destination starts at the oldest frame.
     Lost,
 }
@@ -85,21 +85,21 @@ pub(crate) struct Segment {
     pub(crate) bytes_before: u64,
     pub(crate) first_time: u64,
     pub(crate) last_time: u64,
-    pub(crate) points: Vec<Point>,
+    pub(crate) points: Vec<FramePosition>,
 }
 
 /// A record of the tail, to be copied.
-pub(crate) struct TailRecord {
+pub(crate) struct UnsyncedRecord {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
     /// What it says has been seen of a source. It counts once the record is known to be synced, or has been copied.
-    pub(crate) seen: Option<Seen>,
+    pub(crate) seen: Option<ReceivedRange>,
 }
 
 /// Everything a start knows before it writes.
 #[derive(Default)]
-pub(crate) struct Image {
+pub(crate) struct RecoveredLog {
     pub(crate) state: State,
     pub(crate) segments: Vec<Segment>,
     /// Numbers of files that a power cut brought back after they were deleted.
@@ -108,12 +108,12 @@ pub(crate) struct Image {
     pub(crate) clean: Vec<u64>,
     /// Highest segment number ever seen.
     pub(crate) newest: u64,
-    pub(crate) tail: Vec<TailRecord>,
+    pub(crate) tail: Vec<UnsyncedRecord>,
     pub(crate) frozen: Option<String>,
     pub(crate) report: Recovery,
 }
 
-pub(crate) struct Page {
+pub(crate) struct SegmentFile {
     pub(crate) n: u64,
     file: Arc<dyn DiskFile>,
     pub(crate) bytes: u64,
@@ -123,7 +123,7 @@ pub(crate) struct Page {
 }
 
 /// Reads the folder; writes nothing except the removal of a leftover temporary file.
-pub(crate) fn run(disk: &dyn Disk) -> io::Result<Image> {
+pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     let names = disk.list()?;
     if names.iter().any(|n| n == TEMPORARY) {
         // A leftover of a recovery that never came to its end: nothing in it was ever shown to anybody.
@@ -131,18 +131,18 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<Image> {
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|n| segment::number(n)).collect();
     numbers.sort_unstable();
-    let mut image = Image { newest: numbers.last().copied().unwrap_or(0), ..Image::default() };
+    let mut image = RecoveredLog { newest: numbers.last().copied().unwrap_or(0), ..RecoveredLog::default() };
     let mut pages = Vec::new();
     let mut ends = BTreeMap::new();
     for n in &numbers {
         pages.push(open_page(disk, *n, &mut ends)?);
     }
-    drop_ghosts(&mut pages, &mut image);
+    drop_stale_segments(&mut pages, &mut image);
     image.report.segments = pages.len();
     let base = find_base(&pages, &ends);
     let mut walk = Walk { state: State { next_seq: 1, ..State::default() }, ..Walk::default() };
     for (i, page) in pages.iter().enumerate() {
-        if let Some(h) = page.header.as_ref().filter(|h| h.understood() != Understood::Fully) {
+        if let Some(h) = page.header.as_ref().filter(|h| h.understood() != Compatibility::Fully) {
             image.frozen.get_or_insert(format!(
                 "segment {} was written by a later version (masks {:#x}, {:#x}): run that version",
                 segment::name(page.n),
@@ -159,18 +159,18 @@ pub(crate) fn run(disk: &dyn Disk) -> io::Result<Image> {
     Ok(image)
 }
 
-pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<Page> {
+pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) -> io::Result<SegmentFile> {
     let file = disk.open(&segment::name(n))?;
     let bytes = file.len()?;
     let mut head = scan::read(&*file, 0, PAGE_READ_BYTES);
     if let Some(len) = SegmentHeader::whole_len(&head).filter(|len| *len > head.len()) {
         head = scan::read(&*file, 0, len);
     }
-    let mut page = Page { n, file, bytes, header: None, nonce: None, data_at: 0 };
+    let mut page = SegmentFile { n, file, bytes, header: None, nonce: None, data_at: 0 };
     match SegmentHeader::read(&head).filter(|(h, _)| h.segment == n) {
         Some((header, len)) => {
             ends.extend(header.ends.iter().map(|(k, v)| (*k, *v)));
-            page.nonce = (header.understood() != Understood::Not).then_some(header.nonce);
+            page.nonce = (header.understood() != Compatibility::Not).then_some(header.nonce);
             page.data_at = len;
             page.header = Some(header);
         }
@@ -196,7 +196,7 @@ pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) 
 }
 
 /// A cover page names every earlier segment that was held; one it does not name had been deleted.
-fn drop_ghosts(pages: &mut Vec<Page>, image: &mut Image) {
+fn drop_stale_segments(pages: &mut Vec<SegmentFile>, image: &mut RecoveredLog) {
     let Some((newest, held)) = pages.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone()))) else {
         return;
     };
@@ -210,26 +210,26 @@ fn drop_ghosts(pages: &mut Vec<Page>, image: &mut Image) {
 }
 
 /// The newest segment with a whole snapshot below its own stated end.
-fn find_base(pages: &[Page], ends: &BTreeMap<u64, u64>) -> Option<u64> {
+fn find_base(pages: &[SegmentFile], ends: &BTreeMap<u64, u64>) -> Option<u64> {
     pages.iter().rev().find(|p| snapshot(p, ends.get(&p.n).copied()).is_some()).map(|p| p.n)
 }
 
-fn snapshot(page: &Page, stated: Option<u64>) -> Option<State> {
+fn snapshot(page: &SegmentFile, stated: Option<u64>) -> Option<State> {
     let end = stated.unwrap_or(page.bytes);
     let mut scanner = Scanner::new(page.file.clone(), page.n, page.nonce?, page.data_at, end);
     // At most: what is left of the page, a marker, a torn marker, the snapshot.
     for _ in 0..4 {
         match scanner.next() {
-            Found::Record(r) if r.header.kind == kind::SNAPSHOT => return State::read(&r.payload),
-            Found::Record(_) | Found::End => return None,
-            Found::Marker(_) | Found::Bad { .. } => {}
+            ScanStep::Record(r) if r.header.kind == kind::SNAPSHOT => return State::read(&r.payload),
+            ScanStep::Record(_) | ScanStep::End => return None,
+            ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
         }
     }
     None
 }
 
 /// A segment that recovery has no reason to read.
-fn untouched(page: &Page, end: u64) -> Segment {
+fn untouched(page: &SegmentFile, end: u64) -> Segment {
     let h = page.header.as_ref();
     Segment {
         n: page.n,
@@ -248,7 +248,7 @@ fn untouched(page: &Page, end: u64) -> Segment {
 }
 
 /// A stretch that could not be read, and the seqs that are missing around it.
-struct Hole {
+struct UnreadableRange {
     at: u64,
     bytes: u64,
     from: u64,
@@ -259,7 +259,7 @@ struct Hole {
 #[derive(Default)]
 struct Walk {
     state: State,
-    tail: Vec<TailRecord>,
+    tail: Vec<UnsyncedRecord>,
     torn: Vec<SeqRange>,
     damaged: Vec<SeqRange>,
     unreadable: u64,
@@ -274,9 +274,9 @@ struct Walk {
 }
 
 impl Walk {
-    fn segment(&mut self, page: &Page, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
+    fn segment(&mut self, page: &SegmentFile, stated: Option<u64>, base: Option<u64>, index: usize) -> Segment {
         self.first_walked.get_or_insert(index);
-        let born = page.header.as_ref().map_or(0, |h| h.born);
+        let born = page.header.as_ref().map_or(0, |h| h.synced_before_rename);
         let end = stated.unwrap_or(page.bytes.max(born));
         let mut s = untouched(page, end);
         let Some(nonce) = page.nonce else {
@@ -290,12 +290,12 @@ impl Walk {
         let replay = base.is_none_or(|b| page.n >= b);
         let mut scanner = Scanner::new(page.file.clone(), page.n, nonce, page.data_at, end);
         let mut expect = if page.header.is_some() { s.first_seq } else { 0 };
-        let (mut holes, mut synced): (Vec<Hole>, u64) = (Vec::new(), born);
+        let (mut holes, mut synced): (Vec<UnreadableRange>, u64) = (Vec::new(), born);
         let first_tail = self.tail.len();
         loop {
             match scanner.next() {
-                Found::End => break,
-                Found::Marker(m) => {
+                ScanStep::End => break,
+                ScanStep::Marker(m) => {
                     synced = synced.max(m.synced);
                     close_hole(&mut holes, m.next_seq);
                     expect = expect.max(m.next_seq);
@@ -303,10 +303,10 @@ impl Walk {
                         (s.first_seq, s.items_before) = (m.next_seq, m.items_before);
                     }
                 }
-                Found::Bad { from, to } => {
-                    holes.push(Hole { at: from, bytes: to - from, from: expect, to: None });
+                ScanStep::Bad { from, to } => {
+                    holes.push(UnreadableRange { at: from, bytes: to - from, from: expect, to: None });
                 }
-                Found::Record(r) => {
+                ScanStep::Record(r) => {
                     self.whole_ends.insert(page.n, scanner.at);
                     synced = synced.max(r.header.synced);
                     close_hole(&mut holes, r.header.seq);
@@ -322,7 +322,7 @@ impl Walk {
                     if r.header.kind != kind::SNAPSHOT {
                         let seen = seen_in(&r).filter(|_| replay);
                         let (file, header) = (page.file.clone(), r.header.clone());
-                        self.tail.push(TailRecord { file, at: r.at, header, seen });
+                        self.tail.push(UnsyncedRecord { file, at: r.at, header, seen });
                     }
                 }
             }
@@ -346,7 +346,7 @@ impl Walk {
         }
     }
 
-    fn replay(&mut self, page: &Page, r: &scan::Whole, base: Option<u64>) {
+    fn replay(&mut self, page: &SegmentFile, r: &scan::ScannedRecord, base: Option<u64>) {
         let h = &r.header;
         match h.kind {
             kind::SNAPSHOT if Some(page.n) == base => {
@@ -378,20 +378,20 @@ impl Walk {
     }
 
     /// What a failed sync left behind a segment's end is not read, but its numbers are not given again.
-    fn look_beyond(&mut self, page: &Page, nonce: u64, end: u64) {
+    fn look_beyond(&mut self, page: &SegmentFile, nonce: u64, end: u64) {
         let mut scanner = Scanner::new(page.file.clone(), page.n, nonce, end, page.bytes);
         loop {
             match scanner.next() {
-                Found::End => return,
-                Found::Record(r) if r.header.kind == kind::FRAME => {
+                ScanStep::End => return,
+                ScanStep::Record(r) if r.header.kind == kind::FRAME => {
                     self.state.next_seq = self.state.next_seq.max(r.header.seq + 1);
                 }
-                Found::Record(_) | Found::Marker(_) | Found::Bad { .. } => {}
+                ScanStep::Record(_) | ScanStep::Marker(_) | ScanStep::Bad { .. } => {}
             }
         }
     }
 
-    fn sort_holes(&mut self, holes: Vec<Hole>, synced: u64) {
+    fn sort_holes(&mut self, holes: Vec<UnreadableRange>, synced: u64) {
         for hole in holes {
             let in_tail = hole.at >= synced;
             self.unreadable += hole.bytes;
@@ -408,18 +408,18 @@ impl Walk {
 }
 
 /// What a frame's origin or a gap says has been seen.
-fn seen_in(r: &scan::Whole) -> Option<Seen> {
+fn seen_in(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
     match r.header.kind {
         kind::FRAME => {
             let (origin, _) = record::read_ext(&r.ext)?;
-            origin.map(|origin| Seen::of(&origin, r.header.appended_at))
+            origin.map(|origin| ReceivedRange::of(&origin, r.header.appended_at))
         }
         kind::GAP => state::read_gap(&r.payload, r.header.appended_at),
         _ => None,
     }
 }
 
-fn close_hole(holes: &mut [Hole], seq: u64) {
+fn close_hole(holes: &mut [UnreadableRange], seq: u64) {
     for hole in holes.iter_mut().rev() {
         if hole.to.is_some() {
             break;
@@ -432,11 +432,11 @@ fn note_point(s: &mut Segment, at: u64, h: &Header) {
     s.last_time = s.last_time.max(h.appended_at);
     if s.points.last().is_none_or(|p| at - p.offset >= POINT_EVERY_BYTES) {
         let (items_before, bytes_before) = (h.items_before, h.bytes_before);
-        s.points.push(Point { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
+        s.points.push(FramePosition { seq: h.seq, offset: at, items_before, bytes_before, appended_at: h.appended_at });
     }
 }
 
-fn finish(image: &mut Image, mut walk: Walk, base: Option<u64>, pages: &[Page]) {
+fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, pages: &[SegmentFile]) {
     let cursors: Vec<_> = walk.state.destinations.values().map(|d| d.cursor).collect();
     for c in cursors {
         walk.count(c.seq, c.items, c.bytes);
@@ -470,7 +470,7 @@ fn finish(image: &mut Image, mut walk: Walk, base: Option<u64>, pages: &[Page]) 
         _ if pages.is_empty() => StateFound::Empty,
         None if walk.frames_seen || walk.unreadable > 0 => StateFound::Lost,
         None => StateFound::Empty,
-        Some(_) if walk.unreadable > 0 || base != newest => StateFound::Hurt,
+        Some(_) if walk.unreadable > 0 || base != newest => StateFound::PartlyDamaged,
         Some(_) => StateFound::Whole,
     };
     torn.truncate(RANGES_MAX);

@@ -4,33 +4,33 @@
 //! numbers, and its new frames pass for duplicates.
 
 use crate::log::{Log, Refused};
-use crate::origin::{Mark, NodeId, Stream};
+use crate::origin::{NodeId, Stream, Watermark};
 use crate::record::Epoch;
 
 /// How far a stream is held without a hole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Reach {
+pub struct StreamProgress {
     /// Everything below it is on the disk, or declared missing there.
     pub synced: u64,
     /// Everything below it will be with the next commit, unless that fails.
-    pub laid: u64,
+    pub appended: u64,
 }
 
-fn end(mark: Option<Mark>) -> u64 {
+fn end(mark: Option<Watermark>) -> u64 {
     mark.and_then(|mark| mark.contiguous_end()).unwrap_or_default()
 }
 
 impl Log {
     /// Another node begins to send the frames of one of its starts. `first`: nothing below it will ever come again, so earlier starts that end
     /// below it are forgotten. `next`: what lies between was acknowledged to it, by this node or by another.
-    pub fn begin_hop(&self, node: NodeId, epoch: Epoch, (first, next): (u64, u64), now: u64) -> Result<(), Refused> {
-        let stream = Stream::Hop(node, epoch);
+    pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, (first, next): (u64, u64), now: u64) -> Result<(), Refused> {
+        let stream = Stream::Gateway(node, epoch);
         self.forget_streams(&|s, mark| match s {
-            Stream::Hop(of, other) if *of == node && *other != epoch => mark.end().is_some_and(|end| end > first),
+            Stream::Gateway(of, other) if *of == node && *other != epoch => mark.end().is_some_and(|end| end > first),
             _ => true,
         });
-        self.begin_stream(&stream, first);
-        let held = self.reach(&stream).laid;
+        self.set_stream_start(&stream, first);
+        let held = self.stream_progress(&stream).appended;
         if held < next {
             self.gap(&stream, held, next, "acknowledged elsewhere", now)?;
         }
@@ -38,14 +38,15 @@ impl Log {
     }
 
     /// How far a stream is held.
-    pub fn reach(&self, stream: &Stream) -> Reach {
-        Reach { synced: end(self.mark_synced(stream)), laid: end(self.mark(stream)) }
+    pub fn stream_progress(&self, stream: &Stream) -> StreamProgress {
+        StreamProgress { synced: end(self.synced_watermark(stream)), appended: end(self.watermark(stream)) }
     }
 
     /// How far another node's log is held, whichever of its starts gave the numbers: everything below is here, or needed by nobody.
-    pub fn reach_of(&self, node: NodeId) -> Reach {
-        let is_its = |stream: &Stream| matches!(stream, Stream::Hop(of, _) if *of == node);
-        let furthest = |marks: Vec<Mark>| marks.iter().filter_map(Mark::contiguous_end).max().unwrap_or_default();
-        Reach { synced: furthest(self.marks_synced(&is_its)), laid: furthest(self.marks(&is_its)) }
+    pub fn node_progress(&self, node: NodeId) -> StreamProgress {
+        let is_its = |stream: &Stream| matches!(stream, Stream::Gateway(of, _) if *of == node);
+        let furthest =
+            |marks: Vec<Watermark>| marks.iter().filter_map(Watermark::contiguous_end).max().unwrap_or_default();
+        StreamProgress { synced: furthest(self.marks_synced(&is_its)), appended: furthest(self.marks(&is_its)) }
     }
 }

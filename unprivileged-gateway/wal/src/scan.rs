@@ -16,8 +16,8 @@ const SECTOR_BYTES: usize = 4096;
 
 /// One step.
 #[derive(Debug)]
-pub(crate) enum Found {
-    Record(Box<Whole>),
+pub(crate) enum ScanStep {
+    Record(Box<ScannedRecord>),
     Marker(Marker),
     /// Unreadable from..to.
     Bad {
@@ -29,7 +29,7 @@ pub(crate) enum Found {
 
 /// A whole record at `at`.
 #[derive(Debug)]
-pub(crate) struct Whole {
+pub(crate) struct ScannedRecord {
     pub(crate) at: u64,
     pub(crate) header: Header,
     pub(crate) ext: Bytes,
@@ -51,14 +51,14 @@ impl Scanner {
         Scanner { file, segment, nonce, at, end, window: Bytes::new(), window_at: 0 }
     }
 
-    pub(crate) fn next(&mut self) -> Found {
+    pub(crate) fn next(&mut self) -> ScanStep {
         if self.at >= self.end {
-            return Found::End;
+            return ScanStep::End;
         }
         let at = self.at;
         if let Some(marker) = self.marker_at(at) {
             self.at += MARKER_BYTES as u64;
-            return Found::Marker(marker);
+            return ScanStep::Marker(marker);
         }
         let Some(header) = self.header_at(at) else { return self.resync(at) };
         let next = at + header.record_bytes() as u64;
@@ -69,15 +69,15 @@ impl Scanner {
         let payload = self.get(at + header.payload_at() as u64, header.payload_len as usize).unwrap_or_default();
         let whole = payload.len() == header.payload_len as usize;
         if !whole || !record::check_payload(&header, &payload, self.nonce, at) {
-            self.at = if self.lines_up(next) { next } else { self.next_marker(at + 1) };
-            return Found::Bad { from: at, to: self.at };
+            self.at = if self.record_follows(next) { next } else { self.next_marker(at + 1) };
+            return ScanStep::Bad { from: at, to: self.at };
         }
         self.at = next;
-        Found::Record(Box::new(Whole { at, header, ext, payload }))
+        ScanStep::Record(Box::new(ScannedRecord { at, header, ext, payload }))
     }
 
     /// Whether the frame `seq` stands at `at`.
-    pub(crate) fn stands(&mut self, at: u64, seq: u64) -> bool {
+    pub(crate) fn is_frame_at(&mut self, at: u64, seq: u64) -> bool {
         self.header_at(at).is_some_and(|h| h.kind == record::kind::FRAME && h.seq == seq)
     }
 
@@ -96,19 +96,19 @@ impl Scanner {
     }
 
     /// Whether something whole starts at `at`, or the readable part ends there.
-    fn lines_up(&mut self, at: u64) -> bool {
+    fn record_follows(&mut self, at: u64) -> bool {
         at == self.end || (at < self.end && (self.marker_at(at).is_some() || self.header_at(at).is_some()))
     }
 
     /// The header at `at` is unreadable: over it, by its length if that can be trusted, else to the next marker.
-    fn resync(&mut self, at: u64) -> Found {
+    fn resync(&mut self, at: u64) -> ScanStep {
         let stated = self.get(at, HEADER_BYTES).and_then(|b| record::peek(&b)).map(|h| at + h.record_bytes() as u64);
         let to = match stated {
-            Some(next) if next < self.end && self.lines_up(next) => next,
+            Some(next) if next < self.end && self.record_follows(next) => next,
             _ => self.next_marker(at + 1),
         };
         self.at = to;
-        Found::Bad { from: at, to }
+        ScanStep::Bad { from: at, to }
     }
 
     /// Offset of the next sync marker at or behind `from`, or the end.

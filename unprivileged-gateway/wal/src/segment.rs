@@ -35,14 +35,14 @@ pub(crate) struct SegmentHeader {
     /// Name of the log, cut at 16 bytes.
     pub(crate) log: String,
     /// Bytes that were synced before the file got its name: all that a recovery wrote, 0 for a rolled segment.
-    pub(crate) born: u64,
+    pub(crate) synced_before_rename: u64,
     /// Segment number -> where it ends, for all earlier segments that are held.
     pub(crate) ends: BTreeMap<u64, u64>,
 }
 
 /// What a segment written by a later version allows us to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Understood {
+pub(crate) enum Compatibility {
     Fully,
     /// May be read, but nothing may be written or deleted.
     ReadOnly,
@@ -73,7 +73,7 @@ impl SegmentHeader {
         let n = self.log.len().min(16);
         name[..n].copy_from_slice(&self.log.as_bytes()[..n]);
         b.put(&name);
-        b.u64(self.born);
+        b.u64(self.synced_before_rename);
         for (segment, end) in &self.ends {
             b.u64(*segment);
             b.u64(*end);
@@ -126,19 +126,19 @@ impl SegmentHeader {
             bytes_before,
             first_time,
             log,
-            born,
+            synced_before_rename: born,
             ends,
         };
         Some((header, len as u64))
     }
 
-    pub(crate) fn understood(&self) -> Understood {
+    pub(crate) fn understood(&self) -> Compatibility {
         if self.must_understand & !MUST_UNDERSTAND_KNOWN != 0 {
-            Understood::Not
+            Compatibility::Not
         } else if self.read_safe & !READ_SAFE_KNOWN != 0 {
-            Understood::ReadOnly
+            Compatibility::ReadOnly
         } else {
-            Understood::Fully
+            Compatibility::Fully
         }
     }
 }
@@ -194,12 +194,12 @@ mod tests {
             bytes_before: 7,
             first_time: 8,
             log: "quarantine".into(),
-            born: 9,
+            synced_before_rename: 9,
             ends: [(1, 100), (3, 300)].into(),
         };
         let b = h.bytes();
         assert_eq!(SegmentHeader::read(&b), Some((h.clone(), b.len() as u64)));
-        assert_eq!(h.understood(), Understood::Fully);
+        assert_eq!(h.understood(), Compatibility::Fully);
         for bit in 0..b.len() * 8 {
             let mut bad = b.clone();
             bad[bit / 8] ^= 1 << (bit % 8);

@@ -19,7 +19,7 @@ pub const SECTOR_BYTES: usize = 512;
 /// What goes wrong at an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The process dies: this operation and all later ones fail, until [`ForgetfulDisk::revive`] or a power cut. A write
+    /// The process dies: this operation and all later ones fail, until [`SimulatedDisk::restart_process`] or a power cut. A write
     /// may have got partly through.
     Crash,
     /// The operation fails. A write gets partly through; a sync makes some of the bytes durable and ghosts of the rest.
@@ -27,7 +27,7 @@ pub enum Fault {
 }
 
 #[derive(Clone, Default)]
-struct Node {
+struct Inode {
     /// What reads back.
     now: Vec<u8>,
     /// What is on the platter.
@@ -35,7 +35,7 @@ struct Node {
     /// Sectors written since the last sync, with every version they have had.
     dirty: BTreeMap<usize, Vec<Vec<u8>>>,
     lengths: BTreeSet<usize>,
-    ghost: bool,
+    lost_by_failed_sync: bool,
     /// Allocated bytes; they count against the capacity and need no memory here.
     reserved: u64,
 }
@@ -48,8 +48,8 @@ enum NameOp {
 }
 
 #[derive(Clone, Default)]
-struct Platter {
-    nodes: BTreeMap<u64, Node>,
+struct DiskState {
+    nodes: BTreeMap<u64, Inode>,
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     pending: Vec<NameOp>,
@@ -65,23 +65,23 @@ struct Platter {
 
 /// See the module.
 #[derive(Clone, Default)]
-pub struct ForgetfulDisk(Arc<Mutex<Platter>>);
+pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
-impl ForgetfulDisk {
+impl SimulatedDisk {
     /// An empty disk whose choices follow from `seed`.
-    pub fn new(seed: u64) -> ForgetfulDisk {
-        let disk = ForgetfulDisk::default();
+    pub fn new(seed: u64) -> SimulatedDisk {
+        let disk = SimulatedDisk::default();
         disk.lock().random = seed | 1;
         disk
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// An independent copy of everything, caches included.
-    pub fn fork(&self) -> ForgetfulDisk {
-        ForgetfulDisk(Arc::new(Mutex::new(self.lock().clone())))
+    pub fn fork(&self) -> SimulatedDisk {
+        SimulatedDisk(Arc::new(Mutex::new(self.lock().clone())))
     }
 
     /// Writing operations so far.
@@ -107,7 +107,7 @@ impl ForgetfulDisk {
     }
 
     /// A new process on the same machine: the page cache is still there.
-    pub fn revive(&self) {
+    pub fn restart_process(&self) {
         let mut p = self.lock();
         p.dead = false;
         p.faults.clear();
@@ -163,7 +163,7 @@ impl ForgetfulDisk {
     }
 
     /// Reads of this 4 KiB block fail from now on.
-    pub fn spoil(&self, name: &str, block: usize) {
+    pub fn fail_reads(&self, name: &str, block: usize) {
         let mut p = self.lock();
         if let Some(n) = p.names.get(name).copied() {
             p.bad_reads.insert((n, block));
@@ -177,10 +177,10 @@ impl ForgetfulDisk {
     }
 
     /// Puts a file there, durable at once.
-    pub fn put(&self, name: &str, bytes: &[u8]) {
+    pub fn write_durable(&self, name: &str, bytes: &[u8]) {
         let mut p = self.lock();
         let n = p.new_node();
-        p.nodes.insert(n, Node { now: bytes.into(), durable: bytes.into(), ..Node::default() });
+        p.nodes.insert(n, Inode { now: bytes.into(), durable: bytes.into(), ..Inode::default() });
         p.names.insert(name.into(), n);
         p.durable_names.insert(name.into(), n);
     }
@@ -207,12 +207,12 @@ impl NameOp {
     }
 }
 
-impl Node {
+impl Inode {
     fn size(&self) -> u64 {
         (self.now.len() as u64).max(self.reserved)
     }
 
-    fn cut(&mut self, p: &mut Platter) {
+    fn cut(&mut self, p: &mut DiskState) {
         let mut lengths: Vec<usize> = self.lengths.iter().copied().collect();
         lengths.push(self.durable.len());
         let length = lengths[p.below(lengths.len())];
@@ -230,7 +230,7 @@ impl Node {
             }
         }
         bytes.truncate(length);
-        *self = Node { now: bytes.clone(), durable: bytes, reserved: self.reserved, ..Node::default() };
+        *self = Inode { now: bytes.clone(), durable: bytes, reserved: self.reserved, ..Inode::default() };
     }
 
     fn write(&mut self, bytes: &[u8], at: usize) {
@@ -247,9 +247,9 @@ impl Node {
         }
     }
 
-    fn sync(&mut self, p: &mut Platter, whole: bool) {
+    fn sync(&mut self, p: &mut DiskState, whole: bool) {
         if whole {
-            if self.ghost {
+            if self.lost_by_failed_sync {
                 // Clean in the cache, never written: a later sync has nothing to say about them.
                 let dirty = std::mem::take(&mut self.dirty);
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
@@ -260,7 +260,7 @@ impl Node {
                 self.durable.clone_from(&self.now);
             }
         } else {
-            self.ghost = true;
+            self.lost_by_failed_sync = true;
             let sectors: Vec<usize> = self.dirty.keys().copied().collect();
             if p.coin() {
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
@@ -282,7 +282,7 @@ impl Node {
     }
 }
 
-impl Platter {
+impl DiskState {
     fn new_node(&mut self) -> u64 {
         self.next_node += 1;
         self.next_node
@@ -318,7 +318,7 @@ impl Platter {
     }
 
     fn used(&self) -> u64 {
-        self.names.values().filter_map(|n| self.nodes.get(n)).map(Node::size).sum()
+        self.names.values().filter_map(|n| self.nodes.get(n)).map(Inode::size).sum()
     }
 }
 
@@ -329,12 +329,12 @@ fn broken(fault: Fault) -> io::Error {
     })
 }
 
-struct ForgetfulFile {
-    disk: ForgetfulDisk,
+struct SimulatedFile {
+    disk: SimulatedDisk,
     node: u64,
 }
 
-impl Disk for ForgetfulDisk {
+impl Disk for SimulatedDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         Ok(self.lock().names.keys().cloned().collect())
     }
@@ -343,14 +343,14 @@ impl Disk for ForgetfulDisk {
         let mut p = self.lock();
         p.step()?;
         let node = p.new_node();
-        p.nodes.insert(node, Node::default());
+        p.nodes.insert(node, Inode::default());
         p.names.insert(name.into(), node);
         p.pending.push(NameOp::Link(name.into(), node));
-        Ok(Arc::new(ForgetfulFile { disk: self.clone(), node }))
+        Ok(Arc::new(SimulatedFile { disk: self.clone(), node }))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(ForgetfulFile { disk: self.clone(), node: self.node_of(name)? }))
+        Ok(Arc::new(SimulatedFile { disk: self.clone(), node: self.node_of(name)? }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -380,8 +380,8 @@ impl Disk for ForgetfulDisk {
     }
 }
 
-impl ForgetfulFile {
-    fn with<T>(&self, f: impl FnOnce(&mut Node, &mut Platter) -> io::Result<T>) -> io::Result<T> {
+impl SimulatedFile {
+    fn with<T>(&self, f: impl FnOnce(&mut Inode, &mut DiskState) -> io::Result<T>) -> io::Result<T> {
         let mut p = self.disk.lock();
         // An unlinked file stays readable through its handle, as on any Unix; after a power cut it is gone.
         let mut node = p.nodes.remove(&self.node).ok_or(io::ErrorKind::NotFound)?;
@@ -391,7 +391,7 @@ impl ForgetfulFile {
     }
 }
 
-impl DiskFile for ForgetfulFile {
+impl DiskFile for SimulatedFile {
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(|node, p| {
             let from = (offset as usize).min(node.now.len());
@@ -465,7 +465,7 @@ mod tests {
     fn what_was_synced_survives_and_what_was_not_may_not() {
         let (mut kept, mut lost) = (0, 0);
         for seed in 1..200 {
-            let disk = ForgetfulDisk::new(seed);
+            let disk = SimulatedDisk::new(seed);
             let file = disk.create("a").unwrap();
             file.write_all_at(&[1; 1000], 0).unwrap();
             file.sync_data().unwrap();
@@ -486,7 +486,7 @@ mod tests {
     #[test]
     fn a_name_without_a_directory_sync_may_vanish() {
         let gone = (1..100).filter(|seed| {
-            let disk = ForgetfulDisk::new(*seed);
+            let disk = SimulatedDisk::new(*seed);
             let file = disk.create("a").unwrap();
             file.write_all_at(b"x", 0).unwrap();
             file.sync_data().unwrap();
@@ -499,7 +499,7 @@ mod tests {
     #[test]
     fn a_failed_sync_leaves_ghosts_that_a_second_sync_does_not_save() {
         let lost = (1..100).filter(|seed| {
-            let disk = ForgetfulDisk::new(*seed);
+            let disk = SimulatedDisk::new(*seed);
             let file = disk.create("a").unwrap();
             disk.sync_dir().unwrap();
             file.write_all_at(b"hello", 0).unwrap();

@@ -44,7 +44,7 @@ pub struct Pressure {
 }
 
 #[derive(Debug)]
-struct Part {
+struct LogShare {
     name: String,
     guarantee: u64,
     used: AtomicU64,
@@ -56,7 +56,7 @@ struct Part {
 #[derive(Debug)]
 pub struct Space {
     max: u64,
-    parts: Vec<Part>,
+    parts: Vec<LogShare>,
 }
 
 impl Space {
@@ -65,9 +65,9 @@ impl Space {
         Space::with_later(max, logs, &[])
     }
 
-    /// The same, where `later` may be served one day: see [`Space::admit`].
+    /// The same, where `later` may be served one day: see [`Space::activate`].
     pub fn with_later(max: u64, logs: &[&str], later: &[&str]) -> Arc<Space> {
-        let part = |name: &&str, here| Part {
+        let part = |name: &&str, here| LogShare {
             name: name.to_string(),
             guarantee: max / if *name == QUARANTINE { QUARANTINE_OF } else { GUARANTEE_OF },
             used: AtomicU64::new(0),
@@ -79,7 +79,7 @@ impl Space {
     }
 
     /// Gives a log that was named as a later one its share. Call before it is opened.
-    pub fn admit(&self, log: &str) {
+    pub fn activate(&self, log: &str) {
         if let Some(part) = self.parts.iter().find(|part| part.name == log) {
             part.here.store(true, Relaxed);
         }
@@ -131,7 +131,7 @@ impl Space {
 
     /// Bytes this log may use now: its guarantee, what it has of the shared part, and what is free of it.
     pub fn capacity(&self, log: &str) -> u64 {
-        let over = |p: &Part| p.used.load(Relaxed).saturating_sub(p.guarantee);
+        let over = |p: &LogShare| p.used.load(Relaxed).saturating_sub(p.guarantee);
         let (promised, taken) = self.here().fold((0, 0), |(all, taken), p| (all + p.guarantee, taken + over(p)));
         let shared = self.max.saturating_sub(promised + reserve_of(self.max));
         self.part(log).map_or(0, |p| p.guarantee + over(p) + shared.saturating_sub(taken))
@@ -148,11 +148,11 @@ impl Space {
         }
     }
 
-    fn here(&self) -> impl Iterator<Item = &Part> {
+    fn here(&self) -> impl Iterator<Item = &LogShare> {
         self.parts.iter().filter(|part| part.here.load(Relaxed))
     }
 
-    fn part(&self, log: &str) -> Option<&Part> {
+    fn part(&self, log: &str) -> Option<&LogShare> {
         self.here().find(|part| part.name == log)
     }
 }
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!((s.capacity("logs"), s.capacity("traces")), (alone.capacity("logs"), 0));
         assert_eq!(s.pressure("traces").level, Level::Full);
         s.set_used("logs", s.capacity("logs"));
-        s.admit("traces");
+        s.activate("traces");
         assert_eq!(s.capacity("traces"), 200, "what the other holds of the shared part is not free");
         assert_eq!(s.reserve_bytes(), alone.reserve_bytes() / 2);
     }

@@ -3,13 +3,13 @@
 //! Invariants: a destination exists once its record is synced; its name is written twice, so one bad sector does not lose it; deletion
 //! follows the cursors on disk, which may lag those in memory.
 
-use crate::group::Totals;
-use crate::origin::{Mark, Marks, Seen, Stream};
+use crate::group::RunningTotals;
+use crate::origin::{ReceivedRange, Stream, Watermark, Watermarks};
 use crate::wire::{Put, Take};
 use std::collections::BTreeMap;
 
 /// In front of an id in a done set: not left out, but delivered by another node.
-pub(crate) const DELIVERED: char = '+';
+pub(crate) const DELIVERED_PREFIX: char = '+';
 
 /// "kind/name", the name by which a destination is known outside.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -26,7 +26,7 @@ impl DestinationId {
     }
     /// How it stands in a done set once another node has delivered the frame to it.
     pub fn delivered(&self) -> DestinationId {
-        DestinationId(format!("{DELIVERED}{}", self.0))
+        DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
     /// What stands before the slash.
     pub fn kind(&self) -> &str {
@@ -115,7 +115,7 @@ impl Cursor {
 
 /// A registered destination.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Registered {
+pub(crate) struct RegisteredDestination {
     /// Random and constant over renames; cursor records name it.
     pub(crate) uid: u64,
     pub(crate) kind: String,
@@ -128,11 +128,11 @@ pub(crate) struct Registered {
     pub(crate) configured: bool,
 }
 
-impl Registered {
+impl RegisteredDestination {
     pub(crate) fn id(&self) -> DestinationId {
         DestinationId::new(&self.kind, &self.name)
     }
-    pub(crate) fn is_dirty(&self) -> bool {
+    pub(crate) fn has_unsaved_cursor(&self) -> bool {
         self.synced != Some(self.cursor)
     }
     fn write(&self, b: &mut Vec<u8>) {
@@ -145,17 +145,26 @@ impl Registered {
         b.u64(self.registered_at);
         self.cursor.write(b);
     }
-    pub(crate) fn read(t: &mut Take<'_>) -> Option<Registered> {
+    pub(crate) fn read(t: &mut Take<'_>) -> Option<RegisteredDestination> {
         let (uid, kind, name, _signals) = (t.u64()?, t.string()?, t.string()?, t.u8()?);
         let on_remove = if t.u8()? == 1 { OnRemove::Discard } else { OnRemove::Keep };
         let (registered_at, cursor) = (t.u64()?, Cursor::read(t)?);
-        Some(Registered { uid, kind, name, on_remove, registered_at, cursor, synced: None, configured: false })
+        Some(RegisteredDestination {
+            uid,
+            kind,
+            name,
+            on_remove,
+            registered_at,
+            cursor,
+            synced: None,
+            configured: false,
+        })
     }
 }
 
 /// Why a destination record was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Op {
+pub(crate) enum DestinationOp {
     Add,
     /// A new name or another `on_remove`.
     Change,
@@ -163,12 +172,12 @@ pub(crate) enum Op {
 }
 
 /// Payload of a destination record; `dropped` counts items and bytes of a tombstone.
-pub(crate) fn destination_payload(op: Op, d: &Registered, dropped: (u64, u64)) -> Vec<u8> {
+pub(crate) fn destination_payload(op: DestinationOp, d: &RegisteredDestination, dropped: (u64, u64)) -> Vec<u8> {
     let mut b = Vec::new();
     b.u8(match op {
-        Op::Add => 1,
-        Op::Change => 2,
-        Op::Delete => 3,
+        DestinationOp::Add => 1,
+        DestinationOp::Change => 2,
+        DestinationOp::Delete => 3,
     });
     d.write(&mut b);
     b.u64(dropped.0);
@@ -185,7 +194,7 @@ pub(crate) fn cursor_payload(uid: u64, cursor: &Cursor) -> Vec<u8> {
 }
 
 /// Payload of a gap record.
-pub(crate) fn gap_payload(seen: &Seen) -> Vec<u8> {
+pub(crate) fn gap_payload(seen: &ReceivedRange) -> Vec<u8> {
     let mut b = Vec::new();
     seen.stream.write(&mut b);
     b.u64(seen.from);
@@ -195,7 +204,11 @@ pub(crate) fn gap_payload(seen: &Seen) -> Vec<u8> {
 }
 
 /// Payload of a snapshot record.
-pub(crate) fn snapshot(totals: &Totals, destinations: &BTreeMap<u64, Registered>, marks: &Marks) -> Vec<u8> {
+pub(crate) fn snapshot(
+    totals: &RunningTotals,
+    destinations: &BTreeMap<u64, RegisteredDestination>,
+    marks: &Watermarks,
+) -> Vec<u8> {
     let mut b = Vec::with_capacity(256 + destinations.len() * 128 + marks.len() * 80);
     b.u8(1);
     for v in [totals.next_seq, totals.items, totals.bytes] {
@@ -220,9 +233,9 @@ pub(crate) fn snapshot(totals: &Totals, destinations: &BTreeMap<u64, Registered>
 }
 
 /// What a gap record says is not to be waited for.
-pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<Seen> {
+pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
     let mut t = Take(payload);
-    Some(Seen { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
+    Some(ReceivedRange { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
 }
 
 /// The live state of a log: what a snapshot holds.
@@ -233,13 +246,13 @@ pub(crate) struct State {
     pub(crate) items: u64,
     pub(crate) bytes: u64,
     /// By uid.
-    pub(crate) destinations: BTreeMap<u64, Registered>,
-    pub(crate) marks: Marks,
+    pub(crate) destinations: BTreeMap<u64, RegisteredDestination>,
+    pub(crate) marks: Watermarks,
 }
 
 impl State {
     pub(crate) fn snapshot(&self) -> Vec<u8> {
-        let totals = Totals { next_seq: self.next_seq, items: self.items, bytes: self.bytes };
+        let totals = RunningTotals { next_seq: self.next_seq, items: self.items, bytes: self.bytes };
         snapshot(&totals, &self.destinations, &self.marks)
     }
 
@@ -250,12 +263,12 @@ impl State {
         }
         let mut s = State { next_seq: t.u64()?, items: t.u64()?, bytes: t.u64()?, ..State::default() };
         for _ in 0..t.u32()? {
-            let d = Registered::read(&mut t)?;
+            let d = RegisteredDestination::read(&mut t)?;
             s.destinations.insert(d.uid, d);
         }
         for _ in 0..t.u32()? {
             let stream = Stream::read(&mut t)?;
-            let mut mark = Mark { touched_at: t.u64()?, text: t.string()?, ranges: Vec::new() };
+            let mut mark = Watermark { touched_at: t.u64()?, text: t.string()?, ranges: Vec::new() };
             for _ in 0..t.u32()? {
                 mark.ranges.push((t.u64()?, t.u64()?));
             }
@@ -267,7 +280,7 @@ impl State {
     /// Replays a destination record. False: not readable.
     pub(crate) fn replay_destination(&mut self, payload: &[u8]) -> bool {
         let mut t = Take(payload);
-        let (Some(op), Some(new)) = (t.u8(), Registered::read(&mut t)) else { return false };
+        let (Some(op), Some(new)) = (t.u8(), RegisteredDestination::read(&mut t)) else { return false };
         match op {
             1 | 2 => match self.destinations.get_mut(&new.uid) {
                 Some(d) => (d.kind, d.name, d.on_remove) = (new.kind, new.name, new.on_remove),
@@ -307,15 +320,15 @@ pub(crate) const OTHER_STREAMS_MAX: usize = 1_024;
 pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 
 /// Forgets what a snapshot need not carry.
-pub(crate) fn prune(marks: &mut Marks, now: u64) {
+pub(crate) fn prune(marks: &mut Watermarks, now: u64) {
     marks.retain(|s, m| !matches!(s, Stream::File(_)) || m.touched_at.saturating_add(FILE_MEMORY_NS) > now);
     prune_oldest(marks, FILES_MAX, |s| matches!(s, Stream::File(_)));
     prune_oldest(marks, OTHER_STREAMS_MAX, |s| matches!(s, Stream::Stack(_)));
     prune_oldest(marks, OTHER_STREAMS_MAX, |s| matches!(s, Stream::Journal(_)));
-    prune_oldest(marks, HOP_STREAMS_MAX, |s| matches!(s, Stream::Hop(..)));
+    prune_oldest(marks, HOP_STREAMS_MAX, |s| matches!(s, Stream::Gateway(..)));
 }
 
-fn prune_oldest(marks: &mut Marks, max: usize, of: impl Fn(&Stream) -> bool) {
+fn prune_oldest(marks: &mut Watermarks, max: usize, of: impl Fn(&Stream) -> bool) {
     let mut times: Vec<u64> = marks.iter().filter(|(s, _)| of(s)).map(|(_, m)| m.touched_at).collect();
     if times.len() <= max {
         return;
@@ -335,8 +348,8 @@ mod tests {
     use super::*;
     use crate::origin::FileKey;
 
-    fn registered() -> Registered {
-        Registered {
+    fn registered() -> RegisteredDestination {
+        RegisteredDestination {
             uid: 4,
             kind: "loki".into(),
             name: "a".into(),
@@ -352,7 +365,7 @@ mod tests {
     fn a_snapshot_reads_back_or_not_at_all() {
         let mut s = State { next_seq: 1, items: 2, bytes: 3, ..State::default() };
         s.destinations.insert(4, registered());
-        let mark = Mark { ranges: vec![(0, 4), (9, 12)], touched_at: 8, text: "c".into() };
+        let mark = Watermark { ranges: vec![(0, 4), (9, 12)], touched_at: 8, text: "c".into() };
         s.marks.insert(Stream::Journal([3; 16]), mark);
         let b = s.snapshot();
         assert_eq!(State::read(&b), Some(s));
@@ -365,29 +378,29 @@ mod tests {
     fn a_cursor_never_goes_back_and_a_tombstone_ends_it() {
         let mut s = State::default();
         let d = registered();
-        assert!(s.replay_destination(&destination_payload(Op::Add, &d, (0, 0))));
+        assert!(s.replay_destination(&destination_payload(DestinationOp::Add, &d, (0, 0))));
         assert!(s.replay_cursor(&cursor_payload(4, &Cursor { seq: 10, ..Cursor::default() })));
         assert!(s.replay_cursor(&cursor_payload(4, &Cursor { seq: 8, ..Cursor::default() })));
         assert!(s.replay_destination(&destination_payload(
-            Op::Change,
-            &Registered { name: "b".into(), ..d.clone() },
+            DestinationOp::Change,
+            &RegisteredDestination { name: "b".into(), ..d.clone() },
             (0, 0)
         )));
         assert_eq!((s.destinations[&4].cursor.seq, s.destinations[&4].name.as_str()), (10, "b"));
         assert_eq!(s.destinations[&4].cursor.sent_upto, 9);
-        assert!(s.replay_destination(&destination_payload(Op::Delete, &d, (1, 2))));
+        assert!(s.replay_destination(&destination_payload(DestinationOp::Delete, &d, (1, 2))));
         assert!(s.destinations.is_empty());
     }
 
     #[test]
     fn files_long_unseen_are_forgotten_and_others_are_not() {
-        let mut marks = Marks::new();
+        let mut marks = Watermarks::new();
         for i in 0..FILES_MAX as u32 + 10 {
             let file = FileKey { id: [0; 16], generation: i };
-            Seen { stream: Stream::File(file), from: 0, to: 1, at: 1000 + u64::from(i), text: String::new() }
+            ReceivedRange { stream: Stream::File(file), from: 0, to: 1, at: 1000 + u64::from(i), text: String::new() }
                 .apply(&mut marks);
         }
-        Seen { stream: Stream::Stack([1; 16]), from: 0, to: 1, at: 0, text: String::new() }.apply(&mut marks);
+        ReceivedRange { stream: Stream::Stack([1; 16]), from: 0, to: 1, at: 0, text: String::new() }.apply(&mut marks);
         prune(&mut marks, 2000);
         assert_eq!(marks.len(), FILES_MAX + 1);
         assert!(!marks.contains_key(&Stream::File(FileKey { id: [0; 16], generation: 9 })));

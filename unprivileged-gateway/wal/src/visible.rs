@@ -4,10 +4,10 @@
 //! that a reader that keeps up never touches the disk. Places that readers have passed are noted, so that a cursor's
 //! bytes and age are exact where somebody looked and estimated elsewhere.
 
-use crate::group::{Group, Point, Totals};
-use crate::origin::Marks;
+use crate::group::{FramePosition, Group, RunningTotals};
+use crate::origin::Watermarks;
 use crate::recover::Segment;
-use crate::state::{Cursor, Registered};
+use crate::state::{Cursor, RegisteredDestination};
 use crate::stats::{DestinationStats, Waiting};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, VecDeque};
@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 /// Places remembered for readers that are behind.
 const NOTES_MAX: usize = 4_096;
-/// A tray larger than this is not used again.
+/// A group larger than this is not used again.
 const SPARE_BYTES_MAX: usize = 8 << 20;
-/// A group that fills less than one part in this many of its tray is copied out of it.
+/// A group that fills less than one part in this many of its group is copied out of it.
 const COPY_OUT: usize = 4;
 
 /// A written group, kept for readers.
-pub(crate) struct Chunk {
+pub(crate) struct SyncedGroup {
     pub(crate) base: u64,
     pub(crate) records_at: usize,
     pub(crate) first_seq: u64,
@@ -33,17 +33,17 @@ pub(crate) struct Chunk {
 
 /// What readers may see.
 #[derive(Default)]
-pub(crate) struct Shown {
+pub(crate) struct VisibleState {
     pub(crate) segments: Vec<Segment>,
-    pub(crate) chunks: VecDeque<Arc<Chunk>>,
+    pub(crate) chunks: VecDeque<Arc<SyncedGroup>>,
     pub(crate) chunk_bytes: usize,
     /// Totals over what is synced.
-    pub(crate) totals: Totals,
-    pub(crate) marks: Marks,
+    pub(crate) totals: RunningTotals,
+    pub(crate) marks: Watermarks,
     pub(crate) refused: Vec<(u64, u64)>,
     pub(crate) damage: BTreeMap<&'static str, u64>,
     /// Exact places that readers have passed: seq -> place.
-    pub(crate) notes: BTreeMap<u64, Point>,
+    pub(crate) notes: BTreeMap<u64, FramePosition>,
     pub(crate) closed: Option<String>,
     pub(crate) commits: u64,
     pub(crate) rolls: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Shown {
     pub(crate) failures: u64,
 }
 
-impl Shown {
+impl VisibleState {
     /// Whether a number was given and then refused.
     pub(crate) fn has_refused(&self, seq: u64) -> bool {
         self.refused.iter().any(|&(a, b)| a <= seq && seq < b)
@@ -66,7 +66,7 @@ impl Shown {
         *self.damage.entry(kind).or_default() += 1;
     }
 
-    pub(crate) fn note(&mut self, p: Point) {
+    pub(crate) fn note(&mut self, p: FramePosition) {
         self.notes.insert(p.seq, p);
         if self.notes.len() > NOTES_MAX {
             self.notes.pop_first();
@@ -74,16 +74,22 @@ impl Shown {
     }
 
     /// The exact place of a frame, if it is known without reading the disk.
-    pub(crate) fn place(&self, seq: u64) -> Option<Point> {
+    pub(crate) fn place(&self, seq: u64) -> Option<FramePosition> {
         if seq >= self.totals.next_seq {
-            let Totals { next_seq, items, bytes } = self.totals;
-            return Some(Point { seq: next_seq, offset: 0, items_before: items, bytes_before: bytes, appended_at: 0 });
+            let RunningTotals { next_seq, items, bytes } = self.totals;
+            return Some(FramePosition {
+                seq: next_seq,
+                offset: 0,
+                items_before: items,
+                bytes_before: bytes,
+                appended_at: 0,
+            });
         }
         if let Some(p) = self.notes.get(&seq) {
             return Some(*p);
         }
         let chunk = self.chunks.iter().find(|c| c.first_seq <= seq && seq < c.next_seq)?;
-        crate::reader::frames_of(chunk).find(|(_, h)| h.seq >= seq).map(|(at, h)| Point {
+        crate::reader::frames_of(chunk).find(|(_, h)| h.seq >= seq).map(|(at, h)| FramePosition {
             seq,
             offset: chunk.base + at as u64,
             items_before: h.items_before,
@@ -122,7 +128,7 @@ impl Shown {
         times.into_iter().flatten().max()
     }
 
-    pub(crate) fn destination(&self, r: &Registered) -> DestinationStats {
+    pub(crate) fn destination(&self, r: &RegisteredDestination) -> DestinationStats {
         let synced = r.synced.map_or(0, |c| c.seq);
         let older = self.segments.len().saturating_sub(1);
         let holds_segments =
@@ -137,38 +143,38 @@ impl Shown {
         }
     }
 
-    /// Keeps a written group for readers, within the limit. Returns trays that nobody reads any more.
-    pub(crate) fn keep(&mut self, group: Group, next_seq: u64, limit: usize) -> Vec<BytesMut> {
+    /// Keeps a written group for readers, within the limit. Returns groups that nobody reads any more.
+    pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize) -> Vec<BytesMut> {
         let mut spares = Vec::new();
         if group.frames == 0 {
             return spares;
         }
         let (first_seq, base, records_at) = (group.first_seq, group.base, group.records_at);
         let bytes = if group.buf.len() * COPY_OUT < group.buf.capacity() {
-            // A small group in a large tray would hold the tray's memory.
+            // A small group in a large group would hold the group's memory.
             let copy = Bytes::copy_from_slice(&group.buf);
-            spares.extend(emptied(group.buf));
+            spares.extend(reusable_buffer(group.buf));
             copy
         } else {
             group.buf.freeze()
         };
-        // The tray may be up to this much larger than what lies on it.
+        // The group may be up to this much larger than what lies on it.
         let capacity = bytes.len();
         self.chunk_bytes += capacity;
-        self.chunks.push_back(Arc::new(Chunk { base, records_at, first_seq, next_seq, capacity, bytes }));
+        self.chunks.push_back(Arc::new(SyncedGroup { base, records_at, first_seq, next_seq, capacity, bytes }));
         while self.chunk_bytes > limit {
             let Some(old) = self.chunks.pop_front() else { break };
             self.chunk_bytes -= old.capacity;
             if let Some(Ok(buf)) = Arc::into_inner(old).map(|c| c.bytes.try_into_mut()) {
-                spares.extend(emptied(buf));
+                spares.extend(reusable_buffer(buf));
             }
         }
         spares
     }
 }
 
-/// A tray to be used again, unless it is a very large one.
-fn emptied(mut buf: BytesMut) -> Option<BytesMut> {
+/// A group to be used again, unless it is a very large one.
+fn reusable_buffer(mut buf: BytesMut) -> Option<BytesMut> {
     buf.clear();
     (buf.capacity() <= SPARE_BYTES_MAX).then_some(buf)
 }

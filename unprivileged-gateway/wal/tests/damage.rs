@@ -2,16 +2,16 @@
 
 mod sim;
 
-use sim::{Dice, fid_of, payload};
+use sim::{Prng, fid_of, payload};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use wal::simulated_disk::ForgetfulDisk;
+use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 const FRAMES: u64 = 120;
 
-fn try_open(disk: &ForgetfulDisk, start: u64) -> (Log, Recovery) {
-    let mut dice = Dice(start);
+fn try_open(disk: &SimulatedDisk, start: u64) -> (Log, Recovery) {
+    let mut dice = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 40_000,
@@ -26,8 +26,8 @@ fn a() -> Destination {
 }
 
 /// A few segments, and a closed log; the destination has taken the first ten frames.
-fn written() -> ForgetfulDisk {
-    let disk = ForgetfulDisk::new(1);
+fn written() -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
     let (log, _) = try_open(&disk, 1);
     log.register(&[a()], 1).unwrap();
     for fid in 1..=FRAMES {
@@ -49,7 +49,7 @@ struct Seen {
     items_skipped: u64,
 }
 
-fn look(disk: &ForgetfulDisk) -> Seen {
+fn look(disk: &SimulatedDisk) -> Seen {
     let (log, recovery) = try_open(disk, 2);
     log.register(&[a()], 4).unwrap();
     let mut named: Vec<_> = recovery.torn.iter().chain(&recovery.damaged).map(|r| (r.from, r.to)).collect();
@@ -84,7 +84,7 @@ fn judge(seen: &Seen, lost_max: u64, what: &str) {
     assert!(lost.len() as u64 <= lost_max, "{what}: {} frames lost", lost.len());
 }
 
-fn segments(disk: &ForgetfulDisk) -> Vec<(String, usize)> {
+fn segments(disk: &SimulatedDisk) -> Vec<(String, usize)> {
     let mut names: Vec<_> = disk.list().unwrap().into_iter().filter(|n| n.ends_with(".seg")).collect();
     names.sort();
     names.into_iter().map(|n| (n.clone(), disk.content(&n).unwrap().len())).collect()
@@ -95,7 +95,7 @@ fn one_flipped_bit_costs_at_most_its_neighbourhood() {
     let disk = written();
     let files = segments(&disk);
     assert!(files.len() >= 4, "{files:?}");
-    let mut dice = Dice(9);
+    let mut dice = Prng(9);
     for round in 0..500 {
         let (name, len) = &files[dice.below(files.len() as u64) as usize];
         let (at, bit) = (dice.below(*len as u64) as usize, dice.below(8) as u8);
@@ -142,7 +142,7 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
     for (name, len) in &files {
         for block in 0..len.div_ceil(4096) {
             let rotten = disk.fork();
-            rotten.spoil(name, block);
+            rotten.fail_reads(name, block);
             judge(&look(&rotten), 40, &format!("{name} block {block}"));
         }
         // Nothing states where the newest segment ends but what is in it: of a missing end only the rest of a record shows.
@@ -151,7 +151,7 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
             let rotten = disk.fork();
             let mut bytes = disk.content(name).unwrap();
             bytes.truncate(len - cut);
-            rotten.put(name, &bytes);
+            rotten.write_durable(name, &bytes);
             judge(&look(&rotten), 40, &format!("{name} without its last {cut} bytes"));
         }
     }
@@ -164,7 +164,7 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
 fn many_flips_never_panic_and_rubbish_is_no_segment() {
     let disk = written();
     let files = segments(&disk);
-    let mut dice = Dice(17);
+    let mut dice = Prng(17);
     for _ in 0..60 {
         let rotten = disk.fork();
         for _ in 0..dice.below(40) {
@@ -172,8 +172,8 @@ fn many_flips_never_panic_and_rubbish_is_no_segment() {
             rotten.flip(name, dice.below(*len as u64) as usize, dice.below(8) as u8);
         }
         let rubbish: Vec<u8> = (0..dice.below(5000)).map(|_| dice.next() as u8).collect();
-        rotten.put("00000000000000ff.seg", &rubbish);
-        rotten.put("new.tmp", &rubbish);
+        rotten.write_durable("00000000000000ff.seg", &rubbish);
+        rotten.write_durable("new.tmp", &rubbish);
         judge(&look(&rotten), FRAMES, "many flips");
     }
 }
@@ -197,7 +197,7 @@ fn with_every_snapshot_gone_an_unknown_destination_starts_at_the_oldest_frame() 
 /// Deletion waits for two snapshots, so that one of them may rot.
 #[test]
 fn one_rotten_snapshot_forgets_nobody() {
-    let disk = ForgetfulDisk::new(4);
+    let disk = SimulatedDisk::new(4);
     let (log, _) = try_open(&disk, 1);
     let b = Destination { name: "b".into(), ..a() };
     log.register(&[a(), b.clone()], 1).unwrap();

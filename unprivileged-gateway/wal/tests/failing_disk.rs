@@ -3,13 +3,13 @@
 
 mod sim;
 
-use sim::{Dice, fid_of, payload};
+use sim::{Prng, fid_of, payload};
 use std::sync::Arc;
-use wal::simulated_disk::{Fault, ForgetfulDisk};
+use wal::simulated_disk::{Fault, SimulatedDisk};
 use wal::*;
 
-fn open(disk: &ForgetfulDisk, space: &Arc<Space>, start: u64) -> (Log, Recovery) {
-    let mut dice = Dice(start);
+fn open(disk: &SimulatedDisk, space: &Arc<Space>, start: u64) -> (Log, Recovery) {
+    let mut dice = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 8192,
@@ -45,7 +45,7 @@ fn read_fids(log: &Log, from: u64) -> Vec<u64> {
 
 #[test]
 fn one_failed_sync_ends_the_segment_and_nobody_notices() {
-    let disk = ForgetfulDisk::new(5);
+    let disk = SimulatedDisk::new(5);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
     let first = append(&log, 1, 100).unwrap();
@@ -65,7 +65,7 @@ fn one_failed_sync_ends_the_segment_and_nobody_notices() {
 
 #[test]
 fn two_failures_in_a_row_close_the_intake_and_reads_go_on_until_it_reopens() {
-    let disk = ForgetfulDisk::new(6);
+    let disk = SimulatedDisk::new(6);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
     append(&log, 1, 100).unwrap();
@@ -94,7 +94,7 @@ fn two_failures_in_a_row_close_the_intake_and_reads_go_on_until_it_reopens() {
 
 #[test]
 fn a_frame_does_not_overtake_the_refused_one_it_follows() {
-    let disk = ForgetfulDisk::new(8);
+    let disk = SimulatedDisk::new(8);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
     let file = FileKey { id: [1; 16], generation: 0 };
@@ -130,7 +130,7 @@ fn a_frame_does_not_overtake_the_refused_one_it_follows() {
 
 #[test]
 fn a_full_disk_takes_cursors_and_gives_segments_back_and_opens_again_by_itself() {
-    let disk = ForgetfulDisk::new(7);
+    let disk = SimulatedDisk::new(7);
     let space = Space::new(1 << 20, &["logs"]);
     let (log, _) = open(&disk, &space, 1);
     log.register(&[a()], 1).unwrap();
@@ -165,7 +165,7 @@ fn a_full_disk_takes_cursors_and_gives_segments_back_and_opens_again_by_itself()
 
 #[test]
 fn the_cap_refuses_and_delivered_segments_make_room() {
-    let disk = ForgetfulDisk::new(8);
+    let disk = SimulatedDisk::new(8);
     let space = Space::new(1 << 20, &["logs"]);
     let (log, _) = open(&disk, &space, 1);
     log.register(&[a()], 1).unwrap();
@@ -191,7 +191,7 @@ fn the_cap_refuses_and_delivered_segments_make_room() {
 
 #[test]
 fn a_frame_that_can_never_fit_is_named_too_large() {
-    let disk = ForgetfulDisk::new(9);
+    let disk = SimulatedDisk::new(9);
     let (log, _) = open(&disk, &Space::new(1 << 20, &["logs"]), 1);
     let e = append(&log, 1, 700_000).unwrap_err();
     assert!(matches!(e, Refused::TooLarge { .. }), "{e}");
@@ -199,7 +199,7 @@ fn a_frame_that_can_never_fit_is_named_too_large() {
 
 #[test]
 fn nothing_is_deleted_for_a_destination_that_left_the_configuration_until_it_is_forgotten() {
-    let disk = ForgetfulDisk::new(10);
+    let disk = SimulatedDisk::new(10);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     let b = Destination { name: "b".into(), ..a() };
     log.register(&[a(), b.clone()], 1).unwrap();
@@ -214,14 +214,14 @@ fn nothing_is_deleted_for_a_destination_that_left_the_configuration_until_it_is_
     let orphan = stats.destinations.iter().find(|d| d.id == b.id()).unwrap();
     assert!(!orphan.configured && orphan.holds_segments > 1 && orphan.waiting.items == 30, "{orphan:?}");
     assert_eq!(stats.deleted, 0);
-    assert_eq!(log.forget(&b.id(), 5).unwrap(), Forgotten { items: 30, bytes: 30 * 1016 });
+    assert_eq!(log.forget(&b.id(), 5).unwrap(), DroppedBacklog { items: 30, bytes: 30 * 1016 });
     let _ = log.commit(6).unwrap();
     assert!(log.stats().deleted > 1);
 }
 
 #[test]
 fn a_log_of_a_later_version_is_read_and_left_alone() {
-    let disk = ForgetfulDisk::new(11);
+    let disk = SimulatedDisk::new(11);
     let space = Space::new(1 << 30, &["logs"]);
     let (log, _) = open(&disk, &space, 1);
     log.register(&[a()], 1).unwrap();
@@ -236,7 +236,7 @@ fn a_log_of_a_later_version_is_read_and_left_alone() {
     let len = u32::from_le_bytes(bytes[12..16].try_into().unwrap()) as usize;
     let crc = crc32c::crc32c(&bytes[..len - 4]);
     bytes[len - 4..len].copy_from_slice(&crc.to_le_bytes());
-    disk.put(name, &bytes);
+    disk.write_durable(name, &bytes);
     let before = disk.list().unwrap();
     let (log, recovery) = open(&disk, &space, 3);
     assert!(recovery.closed.unwrap().contains("later version"));

@@ -6,22 +6,22 @@
 
 mod sim;
 
-use sim::Dice;
+use sim::Prng;
 use std::path::PathBuf;
 use std::sync::Arc;
-use wal::simulated_disk::ForgetfulDisk;
+use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 const T0: u64 = 1_760_000_000_000_000_000;
 const EPOCH: Epoch = Epoch { counter: 3, random: 0x1122_3344_5566_7788 };
-const PEER: Stream = Stream::Hop(NodeId([0xbb; 16]), Epoch { counter: 7, random: 9 });
+const PEER: Stream = Stream::Gateway(NodeId([0xbb; 16]), Epoch { counter: 7, random: 9 });
 
 fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1")
 }
 
-fn open(disk: &ForgetfulDisk, epoch: Epoch) -> (Log, Recovery) {
-    let mut dice = Dice(epoch.random);
+fn open(disk: &SimulatedDisk, epoch: Epoch) -> (Log, Recovery) {
+    let mut dice = Prng(epoch.random);
     let space = Space::new(1 << 30, &["logs"]);
     let nonce = Box::new(move || dice.next());
     let options =
@@ -36,7 +36,7 @@ fn sink(name: &str, was: Option<&str>, on_remove: OnRemove) -> Destination {
 fn origins() -> Vec<Option<Origin>> {
     vec![
         None,
-        Some(Origin::Hop { node: NodeId([0xbb; 16]), epoch: Epoch { counter: 7, random: 9 }, seq: 40 }),
+        Some(Origin::Gateway { node: NodeId([0xbb; 16]), epoch: Epoch { counter: 7, random: 9 }, seq: 40 }),
         Some(Origin::LogBytes { file: FileKey { id: [0xcc; 16], generation: 2 }, offset: 4096, len: 100 }),
         Some(Origin::Stack { start: [0xdd; 16], seq: 5 }),
         Some(Origin::Journal { journal: [0xee; 16], seq: 77, cursor: "s=ee;i=4d".into() }),
@@ -68,8 +68,8 @@ fn append(log: &Log, i: u64, origin: Option<&Origin>) -> u64 {
 }
 
 /// The tool: writes the log, then tears the last group.
-fn write() -> ForgetfulDisk {
-    let disk = ForgetfulDisk::new(1);
+fn write() -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
     let (log, _) = open(&disk, EPOCH);
     log.register(&[sink("a", None, OnRemove::Keep), sink("gone", None, OnRemove::Discard)], T0).unwrap();
     for (i, origin) in origins().iter().enumerate() {
@@ -93,21 +93,21 @@ fn write() -> ForgetfulDisk {
     let mut bytes = disk.content(&name).unwrap();
     let at = bytes.windows(20).rposition(|w| w == &body(7)[..20]).unwrap();
     bytes[at + 30..].fill(0);
-    disk.put(&name, &bytes);
+    disk.write_durable(&name, &bytes);
     disk
 }
 
-fn names(disk: &ForgetfulDisk) -> Vec<String> {
+fn names(disk: &SimulatedDisk) -> Vec<String> {
     let mut names: Vec<String> = disk.list().unwrap().into_iter().filter(|n| n.ends_with(".seg")).collect();
     names.sort();
     names
 }
 
-fn golden() -> ForgetfulDisk {
-    let disk = ForgetfulDisk::new(1);
+fn golden() -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
     for entry in std::fs::read_dir(folder()).unwrap() {
         let entry = entry.unwrap();
-        disk.put(entry.file_name().to_str().unwrap(), &std::fs::read(entry.path()).unwrap());
+        disk.write_durable(entry.file_name().to_str().unwrap(), &std::fs::read(entry.path()).unwrap());
     }
     disk
 }
@@ -116,7 +116,7 @@ fn golden() -> ForgetfulDisk {
 fn the_golden_log_reads_back_value_by_value() {
     let disk = golden();
     let (log, recovery) = open(&disk, Epoch { counter: 4, random: 4 });
-    assert_eq!(recovery.state, StateFound::Hurt, "a torn tail is not forgotten");
+    assert_eq!(recovery.state, StateFound::PartlyDamaged, "a torn tail is not forgotten");
     assert_eq!(recovery.tail_frames, 1, "of the torn group the whole frame is copied");
     assert!(recovery.torn.iter().any(|r| r.from == 8 && r.to > 8), "{recovery:?}");
     let mut reader = log.reader(1);
@@ -137,7 +137,7 @@ fn the_golden_log_reads_back_value_by_value() {
     let b = DestinationId::new("loki", "b");
     assert_eq!(log.cursor(&b).map(|c| (c.seq, c.items, c.sent_upto)), Some((4, 6, 6)), "the cursor of the last group");
     assert_eq!(log.stats().destinations.len(), 1, "the renamed one; the tombstone took the other");
-    let held = |s: &Stream| log.mark_synced(s).unwrap();
+    let held = |s: &Stream| log.synced_watermark(s).unwrap();
     assert_eq!(held(&PEER).ranges, [(40, 50)], "a frame and a gap");
     assert_eq!(held(&Stream::File(FileKey { id: [0xcc; 16], generation: 2 })).ranges, [(4096, 4196)]);
     assert_eq!(held(&Stream::Stack([0xdd; 16])).ranges, [(5, 6)]);

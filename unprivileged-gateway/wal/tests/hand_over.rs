@@ -1,7 +1,7 @@
-//! What a log owes, handed over: in order, with a note of who needs it, and with a trolley that is never too full.
+//! What a log owes, handed over: in order, with a note of who needs it, and with a batch that is never too full.
 
 use std::sync::Arc;
-use wal::simulated_disk::ForgetfulDisk;
+use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 fn sink(name: &str) -> DestinationId {
@@ -20,7 +20,7 @@ fn lay(log: &Log, frames: usize, done: &[DestinationId]) {
 }
 
 #[test]
-fn a_desk_waits_for_signatures_and_not_for_what_nobody_needs() {
+fn a_transfer_waits_for_signatures_and_not_for_what_nobody_needs() {
     let epoch = Epoch { counter: 1, random: 1 };
     let mut nonce = 0;
     let nonce = Box::new(move || {
@@ -28,37 +28,38 @@ fn a_desk_waits_for_signatures_and_not_for_what_nobody_needs() {
         nonce
     });
     let options = LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(256 << 20, &["logs"]), nonce);
-    let (log, _) = Log::open(Arc::new(ForgetfulDisk::new(1)), options, 1).unwrap();
+    let (log, _) = Log::open(Arc::new(SimulatedDisk::new(1)), options, 1).unwrap();
     let named = |name: &str| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() };
     log.register(&[named("a"), named("b")], 1).unwrap();
-    let many = UNSIGNED_MAX + 10;
+    let many = UNACKED_MAX + 10;
     lay(&log, many, &[sink("a"), sink("b").delivered()]);
     lay(&log, many, &[sink("b").delivered()]);
 
-    let mut desk = Desk::of(&log, |_| true);
-    let Some(Opening { mut next, .. }) = desk.open().unwrap() else { panic!("something waits") };
+    let mut transfer = HandOverReader::of(&log, |_| true);
+    let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("something waits") };
     let (mut frames, mut waits, mut crossed) = (0, 0, Vec::new());
     loop {
-        match desk.load().unwrap() {
-            Load::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
+        match transfer.next_item().unwrap() {
+            HandOverItem::Gap { from, to, damaged: 0 } if from == next && to > from => next = to,
             // Bit 1: `b` has had it.
-            Load::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
-            Load::Wait => {
-                assert_eq!(desk.unsigned(), UNSIGNED_MAX);
-                crossed.extend(desk.signed(next).unwrap());
+            HandOverItem::Frame { frame, done: 2 } if frame.seq == next => (next, frames) = (next + 1, frames + 1),
+            HandOverItem::Wait => {
+                assert_eq!(transfer.unacked_count(), UNACKED_MAX);
+                crossed.extend(transfer.ack(next).unwrap());
                 waits += 1;
             }
-            Load::End => break,
+            HandOverItem::End => break,
             other => panic!("{other:?} where {next} was due"),
         }
     }
-    assert_eq!(desk.signed(next + 1), Err(Liar { upto: next + 1, sent: next }));
-    crossed.extend(desk.signed(next).unwrap());
-    assert!(frames == many && waits > 1 && desk.unsigned() == 0, "{frames} frames, {waits} waits");
-    let sum =
-        |name: &str, what: fn(&Crossed) -> u64| crossed.iter().filter(|c| c.id == sink(name)).map(what).sum::<u64>();
+    assert_eq!(transfer.ack(next + 1), Err(InvalidAck { upto: next + 1, sent: next }));
+    crossed.extend(transfer.ack(next).unwrap());
+    assert!(frames == many && waits > 1 && transfer.unacked_count() == 0, "{frames} frames, {waits} waits");
+    let sum = |name: &str, what: fn(&CursorAdvance) -> u64| {
+        crossed.iter().filter(|c| c.id == sink(name)).map(what).sum::<u64>()
+    };
     let both = 2 * many as u64;
     assert_eq!((sum("a", |c| c.items), sum("a", |c| c.excluded), sum("a", |c| c.sent)), (both, both / 2, both / 2));
     assert_eq!((sum("b", |c| c.items), sum("b", |c| c.excluded)), (both, 0));
-    assert!(desk.open().unwrap().is_none(), "nothing waits any more");
+    assert!(transfer.open().unwrap().is_none(), "nothing waits any more");
 }

@@ -2,12 +2,12 @@
 
 mod sim;
 
-use sim::{Dice, fid_of, payload};
+use sim::{Prng, fid_of, payload};
 use std::sync::Arc;
 use wal::*;
 
 fn log(dir: &std::path::Path, start: u64) -> Log {
-    let mut dice = Dice(start);
+    let mut dice = Prng(start);
     let space = Space::new(1 << 30, &["logs"]);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
@@ -46,8 +46,8 @@ fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
     let log = log(dir.path(), 2);
     let path = dir.path().join("index");
     let index = Index::open(&path);
-    assert!(index.is_fresh() && index.is_on());
-    while index.feed(&log) > 0 {}
+    assert!(index.is_fresh() && index.is_available());
+    while index.update(&log) > 0 {}
     index.attach(&log);
     for seq in [1, 2, 150, 151, 333, 600] {
         assert_eq!(one(&log, seq), seq);
@@ -58,7 +58,7 @@ fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
     assert!(known.iter().all(|s| s.items == s.frames && s.bytes == s.frames * 20_016), "{known:?}");
     index.note("quarantine", 7, b"loki/a: too old");
     assert_eq!(index.notes("quarantine", 0, 10), [(7, b"loki/a: too old".to_vec())]);
-    index.doubt("a test says so");
+    index.discard("a test says so");
     assert!(index.notes("quarantine", 0, 10).is_empty() && index.segments("logs").is_empty());
     assert_eq!(one(&log, 333), 333);
 }
@@ -78,8 +78,8 @@ fn an_index_full_of_rubbish_is_thrown_away() {
     }
     let index = Index::open(&path);
     index.attach(&log);
-    while index.feed(&log) > 0 {}
-    assert!(index.is_on());
+    while index.update(&log) > 0 {}
+    assert!(index.is_available());
     assert_eq!(one(&log, 77), 77);
 }
 
@@ -90,7 +90,7 @@ fn an_index_of_another_log_is_not_believed() {
     fill(&log(a.path(), 1), 400);
     let first = log(a.path(), 2);
     let index = Index::open(&dir.path().join("index"));
-    while index.feed(&first) > 0 {}
+    while index.update(&first) > 0 {}
     // Same name, same segment numbers, other contents: the nonce tells them apart.
     fill(&log(b.path(), 3), 600);
     let second = log(b.path(), 4);

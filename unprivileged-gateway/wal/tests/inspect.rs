@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use wal::inspect::{Entry, Found, InspectError, Inspection, LogView, Placed};
+use wal::inspect::{Entry, Found, InspectError, Inspection, LocatedRecord, LogView};
 use wal::*;
 
 fn numbers(seed: u64) -> impl FnMut() -> u64 + Send {
@@ -69,7 +69,7 @@ fn every_file(path: &Path) -> BTreeMap<PathBuf, (Vec<u8>, std::time::SystemTime)
 
 fn frames(view: &LogView, from: u64) -> Vec<Frame> {
     let frame = |found| match found {
-        Found::Record(Placed { entry: Entry::Frame(f), .. }) => Some(*f),
+        Found::Record(LocatedRecord { entry: Entry::Frame(f), .. }) => Some(*f),
         _ => None,
     };
     view.walk(from).filter_map(frame).collect()
@@ -203,7 +203,7 @@ fn a_lost_cover_page_costs_a_page_and_a_missing_segment_is_counted() {
     fs::remove_file(dir.path().join("logs").join(&files[4])).unwrap();
     let view = seen.log("logs").unwrap();
     let sum = view.verify();
-    assert_eq!(sum.segments[2].info.cover, wal::inspect::CoverPage::Lost);
+    assert_eq!(sum.segments[2].info.cover, wal::inspect::HeaderCondition::Lost);
     assert!(sum.segments[2].frames > 0 && sum.stretches.iter().any(|s| s.file == files[2] && s.from == 0), "{sum:?}");
     assert_eq!(sum.lost_items, 600 - sum.items);
 }

@@ -33,7 +33,7 @@ fn number(name: &str, default: u64) -> u64 {
 fn every_story_keeps_the_rules() {
     let (first, stories) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_STORIES", 400));
     for seed in first..first + stories {
-        let mut dice = Dice(seed.wrapping_mul(77));
+        let mut dice = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
             0 => MIXED,
             1 => Weights { fail: 0, full: 0, crash: 0, power: 1, deliver: 30, ..MIXED },
@@ -44,7 +44,7 @@ fn every_story_keeps_the_rules() {
         if let Err(first) = play(seed, &ops) {
             eprintln!("seed {seed}: {first}");
             let (ops, why) = shrink::shrink(ops, |ops| play(seed, ops).err());
-            let _ = Sim::new(seed, 1500 + (seed % 5) * 2500, 1 << 26).tell(&ops);
+            let _ = Sim::new(seed, 1500 + (seed % 5) * 2500, 1 << 26).run_verbose(&ops);
             panic!("seed {seed}: {why}\nshortest story: {ops:?}");
         }
     }
@@ -53,9 +53,9 @@ fn every_story_keeps_the_rules() {
 #[test]
 fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     use wal::*;
-    let disk = simulated_disk::ForgetfulDisk::new(3);
+    let disk = simulated_disk::SimulatedDisk::new(3);
     let open = |start: u64| {
-        let mut dice = Dice(start);
+        let mut dice = Prng(start);
         let space = Space::new(1 << 30, &["logs"]);
         let epoch = Epoch { counter: start, random: start };
         let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || dice.next()));
@@ -63,19 +63,19 @@ fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     };
     let log = open(1);
     let epoch = Epoch { counter: 8, random: 8 };
-    let (node, stream) = (NodeId([5; 16]), Stream::Hop(NodeId([5; 16]), epoch));
+    let (node, stream) = (NodeId([5; 16]), Stream::Gateway(NodeId([5; 16]), epoch));
     let hop = |log: &Log, seq| {
-        let origin = Origin::Hop { node, epoch, seq };
+        let origin = Origin::Gateway { node, epoch, seq };
         log.append(NewFrame { parts: &[b"x"], items: 1, origin: Some(&origin), ..NewFrame::default() }).unwrap()
     };
-    log.begin_stream(&stream, 4);
+    log.set_stream_start(&stream, 4);
     assert_eq!(hop(&log, 6), Appended::Rewind { to: 4 });
     let Appended::New { seq } = hop(&log, 4) else { panic!("4 is new") };
-    assert_eq!(hop(&log, 4), Appended::Held { seq }, "appended, not yet synced");
+    assert_eq!(hop(&log, 4), Appended::Duplicate { seq }, "appended, not yet synced");
     let _ = log.commit(2).unwrap();
-    assert_eq!(hop(&log, 4), Appended::Held { seq: 0 });
+    assert_eq!(hop(&log, 4), Appended::Duplicate { seq: 0 });
     log.gap(&stream, 5, 9, "the sender's disk lost them", 3).unwrap();
-    assert_eq!(log.mark_synced(&stream).unwrap().ranges, [(4, 5)], "a gap counts when it is synced");
+    assert_eq!(log.synced_watermark(&stream).unwrap().ranges, [(4, 5)], "a gap counts when it is synced");
     assert!(matches!(hop(&log, 9), Appended::New { .. }));
     let file = |log: &Log, offset, len| {
         let origin = Origin::LogBytes { file: FILE, offset, len };
@@ -94,12 +94,12 @@ fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     drop(log);
     disk.power_cut();
     let log = open(2);
-    assert_eq!(log.mark_synced(&stream).unwrap().ranges, [(4, 10)]);
-    assert_eq!(log.mark_synced(&Stream::File(FILE)).unwrap().contiguous_end(), Some(15));
-    assert_eq!(log.mark_synced(&Stream::Journal([2; 16])).unwrap().text, "s=2;i=3");
-    let stacks = log.mark_synced(&Stream::Stack([4; 16])).unwrap();
+    assert_eq!(log.synced_watermark(&stream).unwrap().ranges, [(4, 10)]);
+    assert_eq!(log.synced_watermark(&Stream::File(FILE)).unwrap().contiguous_end(), Some(15));
+    assert_eq!(log.synced_watermark(&Stream::Journal([2; 16])).unwrap().text, "s=2;i=3");
+    let stacks = log.synced_watermark(&Stream::Stack([4; 16])).unwrap();
     assert_eq!((stacks.contiguous_end(), stacks.covers(5, 6)), (Some(2), true), "an island is held, and is no end");
-    assert_eq!(hop(&log, 9), Appended::Held { seq: 0 });
-    log.forget_streams(&|s, _| !matches!(s, Stream::Hop(..)));
-    assert!(log.mark(&stream).is_none());
+    assert_eq!(hop(&log, 9), Appended::Duplicate { seq: 0 });
+    log.forget_streams(&|s, _| !matches!(s, Stream::Gateway(..)));
+    assert!(log.watermark(&stream).is_none());
 }

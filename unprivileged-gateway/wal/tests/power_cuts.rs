@@ -26,7 +26,7 @@ const CALM: Weights = Weights {
 };
 
 fn campaign(seed: u64) -> (Vec<Op>, Weights) {
-    let mut dice = Dice(seed);
+    let mut dice = Prng(seed);
     let w = match seed % 4 {
         0 => CALM,
         1 => Weights { fail: 3, full: 2, ..CALM },
@@ -38,17 +38,17 @@ fn campaign(seed: u64) -> (Vec<Op>, Weights) {
 
 /// An index accompanies every story. At half of the starts it is deleted first; at the others it is what the last life
 /// left behind, and may know segments that no longer exist.
-fn play(seed: u64, ops: &[Op]) -> Result<Tally, String> {
+fn play(seed: u64, ops: &[Op]) -> Result<SimCounters, String> {
     let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
     let path = dir.path().join("index");
     let mut sim = Sim::new(seed, 2048 + (seed % 3) * 4096, 1 << 30);
-    let mut dice = Dice(seed);
+    let mut dice = Prng(seed);
     sim.on_start = Some(Box::new(move |log, _| {
         if dice.below(2) == 0 {
             let _ = std::fs::remove_dir_all(&path);
         }
         let index = Index::open(&path);
-        index.feed(log);
+        index.update(log);
         index.attach(log);
     }));
     sim.run(ops).map(|()| sim.tally)
@@ -58,7 +58,7 @@ fn play(seed: u64, ops: &[Op]) -> Result<Tally, String> {
 fn acknowledged_frames_stay_acknowledged_after_power_loss() {
     let wanted = number("BULKHEAD_POWER_CUTS", 200);
     let first = number("BULKHEAD_SEED", 1);
-    let mut sum = Tally::default();
+    let mut sum = SimCounters::default();
     let mut seed = first;
     while sum.cuts < wanted {
         let (ops, _) = campaign(seed);
@@ -98,7 +98,7 @@ fn a_cut_at_any_disk_operation_loses_nothing() {
     let crash = |after| Op::Arm { after, fault: Fault::Crash };
     let mut cuts = 0;
     for k in 0..24 {
-        let scenes: [(&str, Vec<Op>); 5] = [
+        let scenarios: [(&str, Vec<Op>); 5] = [
             (
                 "before the first cursor",
                 vec![Op::PowerTwice { after: k % 7 }, put(), crash(k / 3), Op::Commit, put(), Op::Commit],
@@ -166,7 +166,7 @@ fn a_cut_at_any_disk_operation_loses_nothing() {
                 ],
             ),
         ];
-        for (what, ops) in &scenes {
+        for (what, ops) in &scenarios {
             for seed in 0..6 {
                 let mut sim = Sim::new(seed * 1000 + k, 1 << 20, 1 << 30);
                 if let Err(why) = sim.run(ops) {

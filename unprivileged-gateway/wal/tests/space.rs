@@ -2,15 +2,15 @@
 
 mod sim;
 
-use sim::{Dice, fid_of, payload};
+use sim::{Prng, fid_of, payload};
 use std::sync::Arc;
-use wal::simulated_disk::ForgetfulDisk;
+use wal::simulated_disk::SimulatedDisk;
 use wal::*;
 
 const MINUTE: u64 = 60_000_000_000;
 
-fn open(disk: &ForgetfulDisk, name: &str, space: &Arc<Space>, retain_ns: u64) -> Log {
-    let mut dice = Dice(1);
+fn open(disk: &SimulatedDisk, name: &str, space: &Arc<Space>, retain_ns: u64) -> Log {
+    let mut dice = Prng(1);
     let epoch = Epoch { counter: 1, random: 1 };
     let options = LogOptions {
         segment_bytes: 16_384,
@@ -37,7 +37,7 @@ fn append(log: &Log, fid: u64) -> Result<u64, Refused> {
 #[test]
 fn the_local_view_gives_way_before_anybody_is_refused() {
     let space = Space::new(1 << 20, &["logs"]);
-    let log = open(&ForgetfulDisk::new(1), "logs", &space, 0);
+    let log = open(&SimulatedDisk::new(1), "logs", &space, 0);
     let (sink, view) = (destination("loki", "a"), destination("view", "local"));
     log.register(&[sink.clone(), view.clone()], 1).unwrap();
     let mut reader = log.reader(1);
@@ -53,7 +53,7 @@ fn the_local_view_gives_way_before_anybody_is_refused() {
     // The view's reader is told what it missed, and goes on.
     let batch = reader.read(1 << 20).unwrap();
     let [skipped] = batch.skipped[..] else { panic!("{:?}", batch.skipped) };
-    assert_eq!((skipped.from, skipped.why), (2, Why::Deleted));
+    assert_eq!((skipped.from, skipped.why), (2, SkipReason::Deleted));
     let first = &batch.frames[0];
     assert_eq!((skipped.to, skipped.items), (first.seq, first.seq - 2));
     assert_eq!(fid_of(&first.payload), Some(first.seq));
@@ -62,7 +62,7 @@ fn the_local_view_gives_way_before_anybody_is_refused() {
 #[test]
 fn delivered_segments_are_retained_while_there_is_room_and_no_longer() {
     let space = Space::new(1 << 20, &["logs"]);
-    let log = open(&ForgetfulDisk::new(1), "logs", &space, 10 * MINUTE);
+    let log = open(&SimulatedDisk::new(1), "logs", &space, 10 * MINUTE);
     let sink = destination("loki", "a");
     log.register(std::slice::from_ref(&sink), 1).unwrap();
     let take = |fid: u64, now: u64| {
@@ -87,7 +87,7 @@ fn delivered_segments_are_retained_while_there_is_room_and_no_longer() {
 fn a_log_that_nobody_empties_leaves_its_neighbour_its_share() {
     let space = Space::new(4 << 20, &["logs", "traces", QUARANTINE]);
     let (logs, traces) =
-        (open(&ForgetfulDisk::new(1), "logs", &space, 0), open(&ForgetfulDisk::new(2), "traces", &space, 0));
+        (open(&SimulatedDisk::new(1), "logs", &space, 0), open(&SimulatedDisk::new(2), "traces", &space, 0));
     for log in [&logs, &traces] {
         log.register(&[destination("otlp", "a")], 1).unwrap();
     }
@@ -109,7 +109,7 @@ fn a_log_that_nobody_empties_leaves_its_neighbour_its_share() {
 
 #[test]
 fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
-    let (disk, space) = (ForgetfulDisk::new(1), Space::new(1 << 30, &["logs"]));
+    let (disk, space) = (SimulatedDisk::new(1), Space::new(1 << 30, &["logs"]));
     let sink = destination("loki", "a");
     let wanted = std::slice::from_ref(&sink);
     let log = open(&disk, "logs", &space, 0);
@@ -135,9 +135,9 @@ fn nothing_is_deleted_before_the_registrations_of_this_start_are_synced() {
 #[test]
 fn the_newest_bytes_are_found_without_known_places_too() {
     let space = Space::new(1 << 30, &["logs"]);
-    let disk = ForgetfulDisk::new(1);
+    let disk = SimulatedDisk::new(1);
     let open = |epoch| {
-        let mut dice = Dice(epoch);
+        let mut dice = Prng(epoch);
         let epoch = Epoch { counter: epoch, random: 1 };
         let nonce = Box::new(move || dice.next());
         let options = LogOptions {

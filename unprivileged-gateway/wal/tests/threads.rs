@@ -2,7 +2,7 @@
 
 mod sim;
 
-use sim::{Dice, fid_of, payload};
+use sim::{Prng, fid_of, payload};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use wal::*;
@@ -20,7 +20,7 @@ impl Drop for Finally<'_> {
 }
 
 fn open(dir: &std::path::Path, start: u64) -> Log {
-    let mut dice = Dice(start);
+    let mut dice = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 200_000,

@@ -4,18 +4,18 @@
 
 use super::{Inode, Name, OpenFiles};
 use crate::pod_log::compressed::Compressed;
-use crate::pod_log::find::{Census, Found};
+use crate::pod_log::find::{FoundFile, ScanResult};
 use crate::pod_log::names::{container_log, is_gzip};
-use crate::pod_log::safe_open::{Attempt, Refusal};
+use crate::pod_log::safe_open::{OpenResult, Refusal};
 use crate::pod_log::tailed::TailedFile;
-use crate::pod_log::{Door, Now};
+use crate::pod_log::{LogSink, Now};
 use std::collections::HashSet;
 
 /// One in so many open files is closed when a descriptor is needed, so that choosing them is rare.
 const EVICT_ONE_IN: usize = 16;
 
 impl OpenFiles {
-    pub(in crate::pod_log) fn apply_scan(&mut self, mut census: Census, door: &dyn Door, now: Now) {
+    pub(in crate::pod_log) fn apply_scan(&mut self, mut census: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         // A container's files in their order; a file under its own name before a link to it.
         census.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
@@ -29,7 +29,7 @@ impl OpenFiles {
                 let state = (found.size, found.changed);
                 self.apply_found(inode, found, now);
                 if self.open.get(&inode).is_some_and(|file| (file.len, file.modified) != state) {
-                    self.poll(inode, door, now);
+                    self.poll(inode, sink, now);
                 }
             }
         }
@@ -38,7 +38,7 @@ impl OpenFiles {
         let gone: Vec<Inode> = self.open.keys().filter(|inode| !seen.contains(inode)).copied().collect();
         for inode in gone {
             self.mark_gone(inode, now);
-            self.poll(inode, door, now);
+            self.poll(inode, sink, now);
         }
         let several = self.groups.iter().filter(|(_, files)| files.len() > 1);
         for group in several.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
@@ -49,7 +49,7 @@ impl OpenFiles {
         census.refused.into_iter().for_each(|(name, why)| self.refuse(name, why));
     }
 
-    fn apply_found(&mut self, inode: Inode, found: Found, now: Now) {
+    fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {
         let (key, is_new) = match (self.open.get_mut(&inode), self.closed.get(&inode)) {
             (Some(file), _) => {
                 file.gone_since = None;
@@ -72,10 +72,10 @@ impl OpenFiles {
     }
 
     /// A file was written to.
-    pub(in crate::pod_log) fn written(&mut self, name: &Name, door: &dyn Door, now: Now) {
+    pub(in crate::pod_log) fn written(&mut self, name: &Name, sink: &dyn LogSink, now: Now) {
         let Some(&inode) = self.by_name.get(name) else { return };
         if self.open.contains_key(&inode) {
-            self.poll(inode, door, now);
+            self.poll(inode, sink, now);
         } else if let Some(closed) = self.closed.get_mut(&inode)
             && closed.len != u64::MAX
             && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
@@ -93,10 +93,10 @@ impl OpenFiles {
     }
 
     /// Opens queued files while there are descriptors. True: there was one.
-    pub(super) fn open_queued(&mut self, door: &dyn Door, now: Now) -> bool {
+    pub(super) fn open_queued(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let before = self.queued.len();
         while !self.queued.is_empty()
-            && (self.open.len() < self.files_max || self.evict(door, now))
+            && (self.open.len() < self.files_max || self.evict(sink, now))
             && let Some(found) = self.queued.pop_front()
         {
             self.open_file(found, now);
@@ -104,13 +104,13 @@ impl OpenFiles {
         self.queued.len() < before
     }
 
-    fn open_file(&mut self, found: Found, now: Now) {
+    fn open_file(&mut self, found: FoundFile, now: Now) {
         let place = &self.places[found.place];
         let Some(root) = &place.root else { return };
         let (file, stat) = match root.open_file(found.target.as_ref().unwrap_or(&found.path), place.is_pods()) {
-            Attempt::Open(file, stat) => (file, stat),
-            Attempt::Refused(why) => return self.refuse((found.place, found.path), why),
-            Attempt::Gone => return,
+            OpenResult::Open(file, stat) => (file, stat),
+            OpenResult::Refused(why) => return self.refuse((found.place, found.path), why),
+            OpenResult::Gone => return,
         };
         let inode = (stat.st_dev, stat.st_ino);
         if self.open.contains_key(&inode) {
@@ -124,7 +124,10 @@ impl OpenFiles {
         self.opened += 1;
         (file.group, file.order, file.scan) = (group.clone(), self.opened, self.scans);
         let key = self.closed.remove(&inode).and_then(|closed| closed.key);
-        if key.and_then(|key| self.positions.get(&key)).is_some_and(|known| !known.ended && known.high <= file.len) {
+        if key
+            .and_then(|key| self.positions.get(&key))
+            .is_some_and(|known| !known.ended && known.highest_read <= file.len)
+        {
             // It was only closed for its descriptor, and needs no second scan.
             file.scan = 0;
         }
@@ -139,14 +142,14 @@ impl OpenFiles {
     }
 
     /// Closes some of the files that have nothing to read. False: there is none.
-    fn evict(&mut self, door: &dyn Door, now: Now) -> bool {
+    fn evict(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let idle = self.open.iter().filter(|(inode, file)| self.is_read(**inode, file) && !self.ending.contains(inode));
         let mut idle: Vec<(i128, Inode)> = idle.map(|(inode, file)| (file.modified, *inode)).collect();
         idle.sort_unstable();
         idle.truncate(self.files_max.div_ceil(EVICT_ONE_IN));
         for (_, inode) in &idle {
             *self.dropped.entry("files_evicted").or_default() += 1;
-            self.close_file(*inode, "evicted", false, door, now);
+            self.close_file(*inode, "evicted", false, sink, now);
         }
         !idle.is_empty()
     }
@@ -161,7 +164,7 @@ impl OpenFiles {
     }
 }
 
-fn scan_order(found: &Found) -> impl Ord {
+fn scan_order(found: &FoundFile) -> impl Ord {
     let log = container_log(&found.path);
     (found.target.is_some(), found.place, log, log == found.path, &found.path)
 }

@@ -11,12 +11,12 @@ mod resume;
 mod send;
 
 use super::compressed::{Compressed, Decompressor};
-use super::find::{Found, Place};
+use super::find::{FoundFile, LogRoot};
 use super::identity::Id;
 use super::names::container_log;
 use super::positions::Positions;
 use super::tailed::TailedFile;
-use super::{Door, Now};
+use super::{LogSink, Now};
 use send::{Turns, Unacked};
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io;
@@ -48,14 +48,14 @@ struct ClosedFile {
 }
 
 pub(super) struct OpenFiles {
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<LogRoot>,
     pub(super) positions: Positions,
     decompressor: Arc<Decompressor>,
     files_max: usize,
     open: HashMap<Inode, TailedFile>,
     closed: HashMap<Inode, ClosedFile>,
     /// Files that wait for a descriptor.
-    queued: VecDeque<Found>,
+    queued: VecDeque<FoundFile>,
     /// As of the last scan.
     by_name: HashMap<Name, Inode>,
     /// The file that had a position last; see [`OpenFiles::holder`].
@@ -83,7 +83,7 @@ pub(super) struct OpenFiles {
 
 impl OpenFiles {
     pub(super) fn new(
-        places: Vec<Place>,
+        places: Vec<LogRoot>,
         positions: Positions,
         decompressor: Arc<Decompressor>,
         files_max: usize,
@@ -134,28 +134,28 @@ impl OpenFiles {
     }
 
     /// Opens, reads and closes what can be now. True: there is more to do immediately.
-    pub(super) fn advance(&mut self, door: &dyn Door, now: Now) -> bool {
+    pub(super) fn advance(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         std::mem::take(&mut self.stalled).into_iter().for_each(|inode| self.wake(inode));
-        let has_opened = self.open_queued(door, now);
-        let has_resolved = self.resolve_all(door, now);
-        let has_more = self.send(door, now);
-        self.close_finished(door, now) || has_opened || has_resolved || has_more
+        let has_opened = self.open_queued(sink, now);
+        let has_resolved = self.resolve_all(sink, now);
+        let has_more = self.send(sink, now);
+        self.close_finished(sink, now) || has_opened || has_resolved || has_more
     }
 
     /// Looks for changes of all open files.
-    pub(super) fn poll_all(&mut self, door: &dyn Door, now: Now) {
+    pub(super) fn poll_all(&mut self, sink: &dyn LogSink, now: Now) {
         let inodes: Vec<Inode> = self.open.keys().copied().collect();
-        inodes.into_iter().for_each(|inode| self.poll(inode, door, now));
+        inodes.into_iter().for_each(|inode| self.poll(inode, sink, now));
     }
 
-    fn poll(&mut self, inode: Inode, door: &dyn Door, now: Now) {
+    fn poll(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get_mut(&inode) else { return };
         let polled = file.poll(now.mono).and_then(|is_changed| Ok((is_changed, is_changed && file.is_rewritten()?)));
         match polled {
-            Ok((_, true)) => self.rewritten(inode, door, now),
+            Ok((_, true)) => self.rewritten(inode, sink, now),
             Ok((true, false)) if file.stream.is_none() => _ = self.unresolved.entry(inode).or_default(),
             Ok(_) => {}
-            Err(e) => return self.unreadable(inode, &e, door, now),
+            Err(e) => return self.unreadable(inode, &e, sink, now),
         }
         let can_flush = self.open.get(&inode).is_some_and(|file| self.can_flush(file, now));
         let Some(file) = self.open.get_mut(&inode) else { return };
@@ -167,21 +167,21 @@ impl OpenFiles {
     }
 
     /// The file has new content, which is read from its beginning. The old position is kept for a copy of the old content.
-    fn rewritten(&mut self, inode: Inode, door: &dyn Door, now: Now) {
+    fn rewritten(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) {
         // A read may notice it before a poll does. An error shows again when the file is resolved.
         let _ = self.open.get_mut(&inode).map(|file| file.poll(now.mono));
         let Some(stream) = self.open.get_mut(&inode).and_then(TailedFile::take_stream) else { return };
-        self.close_stream(&stream, "truncated", false, door);
+        self.close_stream(&stream, "truncated", false, sink);
         self.retire(stream.key, u64::try_from(self.open[&inode].modified).ok());
         self.unresolved.insert(inode, 0);
     }
 
-    fn unreadable(&mut self, inode: Inode, error: &io::Error, door: &dyn Door, now: Now) {
+    fn unreadable(&mut self, inode: Inode, error: &io::Error, sink: &dyn LogSink, now: Now) {
         let Some(file) = self.open.get(&inode) else { return };
         let path = self.places[file.place].absolute(&file.path);
         tracing::warn!(?path, %error, "a log file cannot be read; it is tried again when it changes or the probe starts");
         *self.refused.entry("unreadable").or_default() += 1;
-        self.close_file(inode, ipc::UNREADABLE, false, door, now);
+        self.close_file(inode, ipc::UNREADABLE, false, sink, now);
     }
 
     /// The file has no name within its pattern any more.
@@ -258,7 +258,7 @@ impl OpenFiles {
     }
 
     /// Closes the files that are final and read. True: there was one.
-    fn close_finished(&mut self, door: &dyn Door, now: Now) -> bool {
+    fn close_finished(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let can_end = |file: &TailedFile| file.next_since.or(file.gone_since).is_some() || file.compressed.is_some();
         self.ending.retain(|inode| self.open.get(inode).is_some_and(can_end));
         let is_due = |file: &TailedFile| !file.is_ready() && self.is_final(file, now);
@@ -266,7 +266,7 @@ impl OpenFiles {
         let due: Vec<Inode> = resolved.filter(|inode| self.open.get(inode).is_some_and(is_due)).collect();
         let before = self.open.len();
         for inode in due {
-            self.poll(inode, door, now);
+            self.poll(inode, sink, now);
             let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file)) else { continue };
             let is_deleted = file.is_deleted() && file.next_since.is_none();
             // An editor saves a file as a new one with the same name, which goes on at this position.
@@ -277,16 +277,16 @@ impl OpenFiles {
                 () if is_deleted => "deleted",
                 () => "rotated",
             };
-            self.close_file(inode, reason, !is_replaced, door, now);
+            self.close_file(inode, reason, !is_replaced, sink, now);
         }
         self.open.len() < before
     }
 
     /// `is_ended`: it was read to its end and will not grow.
-    fn close_file(&mut self, inode: Inode, reason: &'static str, is_ended: bool, door: &dyn Door, now: Now) {
+    fn close_file(&mut self, inode: Inode, reason: &'static str, is_ended: bool, sink: &dyn LogSink, now: Now) {
         let stream = self.open.get_mut(&inode).and_then(|file| file.stream.take());
         if let Some(stream) = &stream {
-            self.close_stream(stream, reason, is_ended, door);
+            self.close_stream(stream, reason, is_ended, sink);
         }
         self.release(inode, stream.map(|stream| stream.key), now);
     }

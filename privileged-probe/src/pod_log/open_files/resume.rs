@@ -8,9 +8,9 @@ use super::{Inode, OpenFiles};
 use crate::gzip::{OFFSETS_MAX, Survey};
 use crate::pod_log::identity::{Head, Id, id_of, tail_hash};
 use crate::pod_log::names::{container_log, is_named_after};
-use crate::pod_log::positions::Position;
+use crate::pod_log::positions::FilePosition;
 use crate::pod_log::tailed::TailedFile;
-use crate::pod_log::{Door, Now};
+use crate::pod_log::{LogSink, Now};
 use std::io::{self, ErrorKind};
 
 /// Pause before a file that has to wait is looked at again.
@@ -52,7 +52,7 @@ enum Verdict {
 
 impl OpenFiles {
     /// True: some file was announced or closed.
-    pub(super) fn resolve_all(&mut self, door: &dyn Door, now: Now) -> bool {
+    pub(super) fn resolve_all(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         let due = self.unresolved.iter().filter(|(_, at)| **at <= now.mono);
         let due = due.filter_map(|(inode, _)| Some((*inode, self.open.get(inode)?)));
         let due = due.filter(|(inode, file)| !(self.is_pods(file) && self.is_blocked(*inode, file)));
@@ -60,17 +60,17 @@ impl OpenFiles {
         due.sort_unstable();
         let before = self.unresolved.len();
         for (_, inode) in due {
-            match self.resolve(inode, door, now) {
+            match self.resolve(inode, sink, now) {
                 Ok(()) => self.unresolved.get_mut(&inode).into_iter().for_each(|at| *at = now.mono + RETRY_MS),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-                Err(e) => self.unreadable(inode, &e, door, now),
+                Err(e) => self.unreadable(inode, &e, sink, now),
             }
         }
         self.unresolved.len() < before
     }
 
     /// Announces a file or closes it; if it has to wait, it stays unresolved.
-    fn resolve(&mut self, inode: Inode, door: &dyn Door, now: Now) -> io::Result<()> {
+    fn resolve(&mut self, inode: Inode, sink: &dyn LogSink, now: Now) -> io::Result<()> {
         let Some(head) = self.read_head(inode, now)? else { return Ok(()) };
         let file = &self.open[&inode];
         let keys = self.keys(file, &head);
@@ -84,7 +84,7 @@ impl OpenFiles {
         let others = self.candidates(file, &keys, now);
         let known =
             own.iter().chain(others.iter().filter(|key| is_free(key))).filter_map(|key| self.positions.get(key));
-        let offsets: Vec<u64> = known.flat_map(|position| [position.high, position.given]).collect();
+        let offsets: Vec<u64> = known.flat_map(|position| [position.highest_read, position.sent_end]).collect();
         let Some(file) = self.open.get_mut(&inode) else { return Ok(()) };
         let survey = file.survey(&offsets)?;
         if survey.is_damaged && quiet_ms(file, now) < COMPRESSING_MS {
@@ -98,7 +98,7 @@ impl OpenFiles {
                 key
             }
         };
-        self.begin(inode, (key, keys.content), head, &survey, door, now);
+        self.begin(inode, (key, keys.content), head, &survey, sink, now);
         Ok(())
     }
 
@@ -138,7 +138,7 @@ impl OpenFiles {
     fn was_read_whole(&self, file: &TailedFile, key: &Id) -> bool {
         let Some(position) = self.positions.get(key).filter(|_| file.compressed.is_some()) else { return false };
         let is_ending = || self.unacked.values().any(|unacked| unacked.key == *key && unacked.is_ended);
-        (position.ended || is_ending()) && file.states_size(position.given)
+        (position.ended || is_ending()) && file.states_size(position.sent_end)
     }
 
     /// Positions of other files with the same first line; those with a sign of rotation first.
@@ -168,16 +168,19 @@ impl OpenFiles {
             () => (keys.early, keys.own),
         };
         let generation = [key, id].iter().map(|key| self.positions.next_generation(key)).max().unwrap_or(0);
-        let fresh = Position { id, generation, ..Position::default() };
+        let fresh = FilePosition { id, generation, ..FilePosition::default() };
         match self.compare(&self.open[&inode], keys, others, survey, now) {
             Verdict::Wait => return None,
             Verdict::Continues(other) => self.transfer(other, key),
             Verdict::Duplicate => {
                 let (end, given, high) = (survey.size, survey.size, survey.size);
-                self.positions.put(key, Position { end, given, high, ended: true, is_copy: true, ..fresh });
+                self.positions.put(
+                    key,
+                    FilePosition { end, sent_end: given, highest_read: high, ended: true, is_copy: true, ..fresh },
+                );
             }
             Verdict::New => {
-                self.positions.put(key, Position { seen: now.wall_s(), ..fresh });
+                self.positions.put(key, FilePosition { seen: now.wall_s(), ..fresh });
                 // After a restart, bytes of a generation that was never saved would pass for the old ones.
                 if generation > 0
                     && let Err(error) = self.positions.save()
@@ -198,13 +201,13 @@ impl OpenFiles {
         if !self.is_pods(file) && age_ms(file, now) < SETTLE_MS {
             return Verdict::Wait;
         }
-        let mut orphans: Vec<(Id, &Position)> = Vec::new();
+        let mut orphans: Vec<(Id, &FilePosition)> = Vec::new();
         for (key, other) in others.iter().filter_map(|key| Some((*key, self.positions.current(key)?))) {
             let holder = self.holder(&key);
             let verdict = match holder.and_then(|holder| self.open.get(&holder)) {
                 Some(original) => self.compare_open(file, original, other, survey, now),
                 None if holder.is_some() || other.is_copy => {
-                    (other.fits(survey) && other.given == survey.size).then_some(Verdict::Duplicate)
+                    (other.fits(survey) && other.sent_end == survey.size).then_some(Verdict::Duplicate)
                 }
                 None => {
                     orphans.push((key, other));
@@ -216,15 +219,15 @@ impl OpenFiles {
             }
         }
         if let Some((key, _)) =
-            orphans.iter().filter(|(_, other)| other.fits(survey)).max_by_key(|(_, other)| other.high)
+            orphans.iter().filter(|(_, other)| other.fits(survey)).max_by_key(|(_, other)| other.highest_read)
         {
             return Verdict::Continues(*key);
         }
         // The tail of a copy that is shorter than what was read is not known: lines came between copy and truncation, or a `.gz` is cut.
-        let is_shorter_copy = |other: &Position| {
+        let is_shorter_copy = |other: &FilePosition| {
             let is_expected =
                 other.was_truncated_within(TRUNCATED_S, now.wall_s()) && is_named_after(&file.path, &other.path);
-            survey.size < other.high && (is_expected || keys.is_unique && file.compressed.is_some())
+            survey.size < other.highest_read && (is_expected || keys.is_unique && file.compressed.is_some())
         };
         orphans
             .iter()
@@ -237,7 +240,7 @@ impl OpenFiles {
         &self,
         file: &TailedFile,
         original: &TailedFile,
-        position: &Position,
+        position: &FilePosition,
         survey: &Survey,
         now: Now,
     ) -> Option<Verdict> {
@@ -269,28 +272,29 @@ impl OpenFiles {
         (key, content): (Id, Id),
         head: Head,
         survey: &Survey,
-        door: &dyn Door,
+        sink: &dyn LogSink,
         now: Now,
     ) {
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
-        if position.high > survey.size {
+        if position.highest_read > survey.size {
             // Offsets behind its end stand for other bytes already, so it must not be read on if it grows.
-            (position.high, position.is_copy) = (survey.size, true);
-            (position.end, position.given) = (position.end.min(survey.size), position.given.min(survey.size));
+            (position.highest_read, position.is_copy) = (survey.size, true);
+            (position.end, position.sent_end) = (position.end.min(survey.size), position.sent_end.min(survey.size));
         }
         let tail_at = |offset| survey.tails.get(&offset).copied().unwrap_or_else(|| tail_hash(b""));
-        let (tail, is_over) = (tail_at(position.given), position.ended && position.end == survey.size);
-        (position.tail, position.content, position.ended) = (Some(tail_at(position.high)), Some(content), is_over);
+        let (tail, is_over) = (tail_at(position.sent_end), position.ended && position.end == survey.size);
+        (position.tail, position.content, position.ended) =
+            (Some(tail_at(position.highest_read)), Some(content), is_over);
         (position.path, position.seen, position.truncated) = (file.path.clone(), now.wall_s(), None);
         self.positions.put(key, position);
         match is_over {
             true => self.release(inode, Some(key), now),
-            false => self.open_stream(inode, key, head, tail, door),
+            false => self.open_stream(inode, key, head, tail, sink),
         }
     }
 
-    /// A position's file has other content now. `truncated`: see [`Position::truncated`].
+    /// A position's file has other content now. `truncated`: see [`FilePosition::truncated`].
     pub(super) fn retire(&mut self, key: Id, truncated: Option<u64>) {
         /// Earlier contents that are remembered of one file and first line.
         const KEPT: u32 = 4;
@@ -308,7 +312,7 @@ impl OpenFiles {
 }
 
 /// Whether there is a sign that a file was made from the one of another position.
-fn is_related(file: &TailedFile, other: &Position, now: Now) -> bool {
+fn is_related(file: &TailedFile, other: &FilePosition, now: Now) -> bool {
     if file.path == other.path {
         return !other.ended;
     }

@@ -7,7 +7,7 @@ use super::{Inode, Name, OpenFiles, is_live};
 use crate::pod_log::identity::{Head, Id};
 use crate::pod_log::names::top_level;
 use crate::pod_log::tailed::{Chunk, PIECE_BYTES, Stream, TailedFile};
-use crate::pod_log::{Door, Now};
+use crate::pod_log::{LogSink, Now};
 use ipc::{Closed, Mark, Opened, Root, Text};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::ErrorKind;
@@ -72,16 +72,16 @@ impl OpenFiles {
     }
 
     /// Announces a file, which is read on at the position `key`. `tail`: the hash there.
-    pub(super) fn open_stream(&mut self, inode: Inode, key: Id, head: Head, tail: u64, door: &dyn Door) {
+    pub(super) fn open_stream(&mut self, inode: Inode, key: Id, head: Head, tail: u64, sink: &dyn LogSink) {
         let (Some(file), Some(position)) = (self.open.get_mut(&inode), self.positions.get(&key)) else { return };
-        let (number, at, stream) = (self.next_number, position.given, (position.id, position.generation));
+        let (number, at, stream) = (self.next_number, position.sent_end, (position.id, position.generation));
         self.next_number = self.next_number.wrapping_add(1);
         let place = &self.places[file.place];
         let (root, path) = match &place.name {
             None => (Root::Pods, file.path.clone()),
             Some(name) => (Root::Files { name: name.clone() }, place.absolute(&file.path).into_os_string().into_vec()),
         };
-        door.opened(Opened {
+        sink.opened(Opened {
             file: number,
             root,
             path,
@@ -92,7 +92,7 @@ impl OpenFiles {
             length: file.size(),
             position: at,
             rotated: !is_live(file),
-            text: Text { mark: Mark::of(&head.line), flushed_at: position.is_flushed.then_some(position.high) },
+            text: Text { mark: Mark::of(&head.line), flushed_at: position.is_flushed.then_some(position.highest_read) },
         });
         file.stream = Some(Stream { number, key, head, at, tail });
         self.unacked.insert(number, Unacked { key, stream, given: at, safe: at, is_closed: false, is_ended: false });
@@ -101,8 +101,8 @@ impl OpenFiles {
         self.wake(inode);
     }
 
-    pub(super) fn close_stream(&mut self, stream: &Stream, reason: &'static str, is_ended: bool, door: &dyn Door) {
-        door.closed(Closed { file: stream.number, end: stream.at, reason: reason.to_owned() });
+    pub(super) fn close_stream(&mut self, stream: &Stream, reason: &'static str, is_ended: bool, sink: &dyn LogSink) {
+        sink.closed(Closed { file: stream.number, end: stream.at, reason: reason.to_owned() });
         let Some(mut unacked) = self.unacked.remove(&stream.number) else { return };
         (unacked.is_closed, unacked.is_ended) = (true, is_ended);
         if unacked.safe < unacked.given {
@@ -113,8 +113,8 @@ impl OpenFiles {
         }
     }
 
-    pub(in crate::pod_log) fn apply_acks(&mut self, door: &dyn Door) {
-        for (number, end) in door.take_durable() {
+    pub(in crate::pod_log) fn apply_acks(&mut self, sink: &dyn LogSink) {
+        for (number, end) in sink.take_durable() {
             let Some(unacked) = self.unacked.get_mut(&number) else { continue };
             let end = end.clamp(unacked.safe, unacked.given);
             self.unacked_bytes -= end - unacked.safe;
@@ -133,9 +133,9 @@ impl OpenFiles {
     }
 
     /// Hands over chunks while there is room. True: there is more, and room for it.
-    pub(super) fn send(&mut self, door: &dyn Door, now: Now) -> bool {
+    pub(super) fn send(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         for _ in 0..CHUNKS_A_ROUND {
-            if self.unacked_bytes + PIECE_BYTES as u64 > UNACKED_BYTES_MAX || door.stopping() {
+            if self.unacked_bytes + PIECE_BYTES as u64 > UNACKED_BYTES_MAX || sink.stopping() {
                 return false;
             }
             let Some(inode) = self.turns.pop() else { return false };
@@ -146,12 +146,12 @@ impl OpenFiles {
             let group = self.groups.get(&file.group).cloned().unwrap_or_default();
             let (can_flush, is_final) = (self.can_flush(file, now), self.is_final(file, now));
             match self.open.get_mut(&inode).map_or(Ok(Chunk::Nothing), |file| file.read(can_flush)) {
-                Ok(Chunk::Rest(bytes)) if !is_final => self.flush(inode, bytes, door),
-                Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.give(inode, bytes, false, door),
+                Ok(Chunk::Rest(bytes)) if !is_final => self.flush(inode, bytes, sink),
+                Ok(Chunk::Lines(bytes) | Chunk::Rest(bytes)) => self.give(inode, bytes, false, sink),
                 Ok(Chunk::Nothing) => {}
-                Ok(Chunk::Rewritten) => self.rewritten(inode, door, now),
+                Ok(Chunk::Rewritten) => self.rewritten(inode, sink, now),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => _ = self.stalled.insert(inode),
-                Err(e) => self.unreadable(inode, &e, door, now),
+                Err(e) => self.unreadable(inode, &e, sink, now),
             }
             group.into_iter().for_each(|inode| self.wake(inode));
         }
@@ -159,28 +159,29 @@ impl OpenFiles {
     }
 
     /// Hands over text without a newline. Closing the stream makes it a line at the gateway; a new one goes on behind it.
-    fn flush(&mut self, inode: Inode, bytes: Vec<u8>, door: &dyn Door) {
-        self.give(inode, bytes, true, door);
+    fn flush(&mut self, inode: Inode, bytes: Vec<u8>, sink: &dyn LogSink) {
+        self.give(inode, bytes, true, sink);
         let Some(stream) = self.open.get_mut(&inode).and_then(|file| file.stream.take()) else { return };
-        self.close_stream(&stream, "quiet", false, door);
-        self.open_stream(inode, stream.key, stream.head, stream.tail, door);
+        self.close_stream(&stream, "quiet", false, sink);
+        self.open_stream(inode, stream.key, stream.head, stream.tail, sink);
     }
 
     /// Hands over the bytes that were just read.
-    fn give(&mut self, inode: Inode, bytes: Vec<u8>, is_flushed: bool, door: &dyn Door) {
+    fn give(&mut self, inode: Inode, bytes: Vec<u8>, is_flushed: bool, sink: &dyn LogSink) {
         let Some(stream) = self.open.get(&inode).and_then(|file| file.stream.as_ref()) else { return };
         let len = bytes.len() as u64;
         // An outbox that is stopping takes nothing; the bytes stay unacknowledged, and the next start reads them again.
-        door.log_bytes(stream.number, stream.at - len, bytes);
+        sink.log_bytes(stream.number, stream.at - len, bytes);
         self.read_bytes += len;
         self.unacked_bytes += len;
         if let Some(unacked) = self.unacked.get_mut(&stream.number) {
             unacked.given = stream.at;
         }
         self.positions.change(&stream.key, |position| {
-            position.given = stream.at;
-            if stream.at >= position.high {
-                (position.high, position.tail, position.is_flushed) = (stream.at, Some(stream.tail), is_flushed);
+            position.sent_end = stream.at;
+            if stream.at >= position.highest_read {
+                (position.highest_read, position.tail, position.is_flushed) =
+                    (stream.at, Some(stream.tail), is_flushed);
             }
         });
     }

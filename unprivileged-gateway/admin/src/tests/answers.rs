@@ -1,7 +1,7 @@
 //! What is answered: status, metrics, health, page, errors, queries.
 
 use super::*;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use prost::Message as _;
@@ -20,8 +20,8 @@ pub(super) fn request(severities: &[i32]) -> Vec<u8> {
         .encode_to_vec()
 }
 
-pub(super) fn sidecar() -> Sidecar {
-    Sidecar { received_at: unix_ms() * 1_000_000, ..Sidecar::default() }
+pub(super) fn intake_meta() -> IntakeMetadata {
+    IntakeMetadata { received_at: unix_ms() * 1_000_000, ..IntakeMetadata::default() }
 }
 
 /// Value of the one series that starts with `series`.
@@ -163,7 +163,7 @@ async fn logs_and_traces_are_searched_over_http() {
     let office = office().await;
     let empty = office.get("/api/v1/logs").await.json();
     assert_eq!((empty["total"].as_u64(), empty["lines"].as_array().map(Vec::len)), (Some(0), Some(0)));
-    office.view.logs(1, &sidecar(), &request(&[9, 17, 13])).unwrap();
+    office.view.logs(1, &intake_meta(), &request(&[9, 17, 13])).unwrap();
     let answer = office.get("/api/v1/logs?level=error,warn&q=LINE&limit=1").await.json();
     assert_eq!((answer["matched"].as_u64(), answer["lines"][0]["line"].as_str()), (Some(2), Some("line 2")));
     let before = answer["lines"][0]["id"].as_str().unwrap();
@@ -189,7 +189,7 @@ async fn logs_and_traces_are_searched_over_http() {
 #[tokio::test]
 async fn no_query_string_panics_or_hangs() {
     let office = office().await;
-    office.view.logs(1, &sidecar(), &request(&[9, 17])).unwrap();
+    office.view.logs(1, &intake_meta(), &request(&[9, 17])).unwrap();
     let mut random = fastrand::Rng::with_seed(5);
     let words =
         ["q", "level", "limit", "from_ms", "to_ms", "before", "label.x", "trace_id", "min_ms", "sort", "window_s"];
@@ -224,9 +224,9 @@ async fn no_query_string_panics_or_hangs() {
 }
 
 /// Holds one quarantined record; counts what it was asked to forget.
-struct OneDesk(Mutex<Vec<String>>);
+struct FakeWalAdmin(Mutex<Vec<String>>);
 
-impl WalDesk for OneDesk {
+impl WalAdmin for FakeWalAdmin {
     fn stats(&self) -> Result<serde_json::Value, ApiError> {
         Ok(serde_json::json!({ "logs": {} }))
     }
@@ -246,9 +246,9 @@ impl WalDesk for OneDesk {
 }
 
 #[tokio::test]
-async fn the_desk_is_asked_and_its_bugs_end_one_answer_only() {
-    let desk = Arc::new(OneDesk(Mutex::default()));
-    let office = office_with(Http::default(), desk.clone()).await;
+async fn the_service_is_asked_and_its_bugs_end_one_answer_only() {
+    let service = Arc::new(FakeWalAdmin(Mutex::default()));
+    let office = office_with(Http::default(), service.clone()).await;
     assert_eq!(office.get("/api/v1/wal/stats").await.status, 200);
     let page = office.get("/api/v1/wal/quarantine?limit=9999999&before=12").await.json();
     assert_eq!((page["limit"].as_u64(), page["before"].as_u64()), (Some(1000), Some(12)));
@@ -257,7 +257,7 @@ async fn the_desk_is_asked_and_its_bugs_end_one_answer_only() {
     let key = format!("Authorization: Bearer {TOKEN}");
     let post = async |path: &str| office.ask(&format!("POST /api/v1/wal/{path}"), &[&key, "Content-Length: 0"]).await;
     assert_eq!(post("forget/loki/old%20logs").await.json()["records"], 3);
-    assert_eq!(*desk.0.lock().unwrap(), ["loki/old logs"]);
+    assert_eq!(*service.0.lock().unwrap(), ["loki/old logs"]);
     let reply = post("verify").await;
     assert_eq!(reply.status, 500);
     assert!(reply.json()["error"].is_string());
@@ -274,10 +274,10 @@ async fn series_and_their_points_come_in_the_shape_the_page_expects() {
     let office = office().await;
     let now = unix_ms() as i64;
     for (seq, (at_ms, value)) in [(now - 2000, 10.0), (now - 1000, 14.0), (now, 3.0)].into_iter().enumerate() {
-        let mut writer = model::series::Writer::new(&[("job", "host"), ("instance", "n1")]);
+        let mut writer = model::series::SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
         writer.family("node_cpu_seconds_total", model::series::Type::Counter, "Seconds the CPUs spent.");
         writer.sample("node_cpu_seconds_total", &[("cpu", "0")], value, at_ms);
-        office.view.series(seq as u64 + 1, &sidecar(), &writer.finish()).unwrap();
+        office.view.series(seq as u64 + 1, &intake_meta(), &writer.finish()).unwrap();
     }
     let names = office.get("/api/v1/series?q=cpu&limit=10").await.json();
     assert!(names["covers"]["to_ms"].as_u64() > Some(0) && names["covers"]["evicted"] == 0);

@@ -80,7 +80,7 @@ async fn a_browser_without_the_key_is_told_where_to_find_it() {
 #[tokio::test]
 async fn a_name_that_is_not_ours_is_refused_even_for_open_paths() {
     let http = Http { hosts: vec!["bulkhead.Example".to_owned()], ..Http::default() };
-    let office = office_with(http, Arc::new(NoDesk)).await;
+    let office = office_with(http, Arc::new(NoWalAdmin)).await;
     let port = office.address.port();
     let ours =
         ["localhost", "LOCALHOST:1", "127.0.0.1", "[::1]:80", "127.0.0.2", "bulkhead.example:9", "BULKHEAD.example"];
@@ -118,7 +118,7 @@ async fn what_changes_something_must_come_from_our_own_page_or_no_browser() {
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
         office.ask("POST /api/v1/wal/forget/loki/logs", headers).await.status
     };
-    // 404: through the gate, to a desk that holds nothing.
+    // 404: through the gate, to a service that holds nothing.
     assert_eq!(post("").await, 404);
     assert_eq!(post(&format!("Origin: http://127.0.0.1:{port}")).await, 404);
     for origin in ["http://evil.example", "null", "http://127.0.0.1:1", "http://localhost", "file://", "http://"] {
@@ -136,7 +136,7 @@ async fn auth_none_opens_and_bearer_and_basic_ask_for_their_own() {
     let path = folder.path().join("secret");
     std::fs::write(&path, "open sesame\n").unwrap();
     let file = SecretSource::File(path.clone());
-    let with = async |auth: Auth| office_with(Http { auth, ..Http::default() }, Arc::new(NoDesk)).await;
+    let with = async |auth: Auth| office_with(Http { auth, ..Http::default() }, Arc::new(NoWalAdmin)).await;
 
     let open = with(Auth::Open).await;
     assert_eq!(open.ask("GET /api/v1/status", &[]).await.status, 200);
@@ -165,7 +165,7 @@ async fn auth_none_opens_and_bearer_and_basic_ask_for_their_own() {
 
 #[tokio::test]
 async fn mtls_without_a_certificate_is_refused() {
-    let office = office_with(Http { auth: Auth::Mtls, ..Http::default() }, Arc::new(NoDesk)).await;
+    let office = office_with(Http { auth: Auth::Mtls, ..Http::default() }, Arc::new(NoWalAdmin)).await;
     assert_eq!(office.get("/api/v1/status").await.status, 401);
     assert_eq!(office.ask("GET /-/ready", &[]).await.status, 200);
 }
@@ -179,7 +179,7 @@ async fn https_speaks_the_same_and_its_cookie_is_secure() {
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: None };
     let server = tls::Server::load(&files, &[tls::ALPN_HTTP1]).unwrap();
-    let office = office_on("127.0.0.1:0", Http::default(), Arc::new(NoDesk), Some(server)).await;
+    let office = office_on("127.0.0.1:0", Http::default(), Arc::new(NoWalAdmin), Some(server)).await;
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();

@@ -1,8 +1,8 @@
 //! Members of a cluster that meet at this port, behind HTTPS.
 
 use super::*;
-use config::{Imagined, Request, load};
-use discovery::Owner;
+use config::{FakeEnvironment, Request, load};
+use discovery::TargetOwnership;
 use loadgen::certificates::{Authority, Pair};
 use tokio::time::timeout;
 
@@ -45,13 +45,13 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_asks_for_
         let file = folder.path().join(format!("{name}.yaml"));
         std::fs::write(&file, text).unwrap();
         let request = Request { files: vec![file], ..Request::default() };
-        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let (cluster, engine) = Cluster::open(&config, address, None).unwrap();
         let tls = tls::Server::load(config.http.tls.as_ref().unwrap(), &[tls::ALPN_HTTP1]).unwrap();
-        let office = office_of(cluster.clone(), listener, config.http, Arc::new(NoDesk), Some(tls));
+        let office = office_of(cluster.clone(), listener, config.http, Arc::new(NoWalAdmin), Some(tls));
         let (stop, stopped) = watch::channel(false);
         let engine = tokio::spawn(engine.unwrap().run(stopped));
-        cluster.take_part();
+        cluster.activate();
         members.push((cluster, office, stop, engine));
     }
     for (cluster, ..) in &members {

@@ -15,8 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 use telemetry::source::Source;
 use telemetry::{
-    Condition, Destination, DestinationInfo, DestinationState, DestinationStatus, Held, LogStatus, Loss, Ready,
-    Settled, Waiting, Wire,
+    BacklogTotals, Condition, Destination, DestinationInfo, DestinationState, DestinationStatus, ExportProtocol,
+    FinishedRecords, LogStatus, Ready, RecordsAndBytes, Waiting,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -25,16 +25,16 @@ use tokio::sync::oneshot;
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// A store with one log and one destination that has sent seven of ten records.
-struct Played {
+struct FakeStatus {
     destination: Arc<Destination>,
     why: Mutex<Vec<String>>,
     closed: Mutex<Option<String>>,
 }
 
-impl StatusSource for Played {
+impl StatusSource for FakeStatus {
     fn snapshot(&self) -> StatusSnapshot {
         let waiting = Waiting { records: 2, bytes: 500, oldest_age_s: 1.5 };
-        let ledger = self.destination.read(Signal::Logs, || Held { accepted: 10, waiting });
+        let ledger = self.destination.read(Signal::Logs, || BacklogTotals { accepted: 10, waiting });
         let destination = DestinationStatus {
             info: self.destination.info().clone(),
             configured: true,
@@ -55,30 +55,30 @@ impl StatusSource for Played {
     }
 }
 
-struct Office {
+struct TestAdmin {
     address: SocketAddr,
     telemetry: Telemetry,
     view: View,
-    played: Arc<Played>,
+    played: Arc<FakeStatus>,
     /// Dropped: the office closes.
     _open: oneshot::Sender<()>,
     closed: tokio::task::JoinHandle<()>,
 }
 
-fn shown() -> crate::reloads::Shown {
+fn shown() -> crate::reloads::ConfigStatus {
     let page = ConfigPage { yaml: "node: {}\n".to_owned(), ..ConfigPage::default() };
-    crate::reloads::Shown { page, ..Default::default() }
+    crate::reloads::ConfigStatus { page, ..Default::default() }
 }
 
-async fn office() -> Office {
-    office_with(Http::default(), Arc::new(NoDesk)).await
+async fn office() -> TestAdmin {
+    office_with(Http::default(), Arc::new(NoWalAdmin)).await
 }
 
-async fn office_with(http: Http, wal: Arc<dyn WalDesk>) -> Office {
+async fn office_with(http: Http, wal: Arc<dyn WalAdmin>) -> TestAdmin {
     office_on("127.0.0.1:0", http, wal, None).await
 }
 
-async fn office_on(listen: &str, http: Http, wal: Arc<dyn WalDesk>, tls: Option<Arc<tls::Server>>) -> Office {
+async fn office_on(listen: &str, http: Http, wal: Arc<dyn WalAdmin>, tls: Option<Arc<tls::Server>>) -> TestAdmin {
     let listener = TcpListener::bind(listen).await.unwrap();
     office_of(Cluster::alone("n1", SocketAddr::from(([127, 0, 0, 1], 12345))), listener, http, wal, tls)
 }
@@ -87,27 +87,27 @@ fn office_of(
     cluster: Cluster,
     listener: TcpListener,
     http: Http,
-    wal: Arc<dyn WalDesk>,
+    wal: Arc<dyn WalAdmin>,
     tls: Option<Arc<tls::Server>>,
-) -> Office {
+) -> TestAdmin {
     let telemetry = Telemetry::new();
     telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 10, 4000);
     telemetry.refused(Source::OtlpHttp, Signal::Logs, "full", 3);
     let destination = telemetry.register(DestinationInfo {
         kind: "loki".to_owned(),
         name: "logs".to_owned(),
-        wire: Wire::LokiPush,
+        wire: ExportProtocol::LokiPush,
         signals: vec![Signal::Logs],
         url: "http://127.0.0.1:3100".to_owned(),
         host: "127.0.0.1:3100".to_owned(),
         tenant: String::new(),
     });
-    let quarantined = [("line_too_long", Loss { records: 1, bytes: 9 })];
-    let settled = Settled { sent: 7, sent_bytes: 700, quarantined: &quarantined, ..Settled::default() };
-    destination.settle(Signal::Logs, &settled, || ());
-    let played = Arc::new(Played { destination, why: Mutex::default(), closed: Mutex::default() });
+    let quarantined = [("line_too_long", RecordsAndBytes { records: 1, bytes: 9 })];
+    let settled = FinishedRecords { sent: 7, sent_bytes: 700, quarantined: &quarantined, ..FinishedRecords::default() };
+    destination.record_finished(Signal::Logs, &settled, || ());
+    let played = Arc::new(FakeStatus { destination, why: Mutex::default(), closed: Mutex::default() });
     let view = View::new(1 << 20, Duration::from_secs(900));
-    let admin = Admin::new(Parts {
+    let admin = Admin::new(AdminContext {
         telemetry: telemetry.clone(),
         status: played.clone(),
         view: Some(view.clone()),
@@ -116,17 +116,17 @@ fn office_of(
         cluster,
         wal,
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
-        reloads: Reloads::new(shown()).0,
+        reloads: ReloadHandle::new(shown()).0,
         http,
         token: Secret::new(TOKEN),
-        leave: Bell::default(),
+        leave: LeaveSignal::default(),
     });
     let address = listener.local_addr().unwrap();
     let (open, closing) = oneshot::channel::<()>();
     let closed = tokio::spawn(admin.serve(listener, tls, async {
         let _ = closing.await;
     }));
-    Office { address, telemetry, view, played, _open: open, closed }
+    TestAdmin { address, telemetry, view, played, _open: open, closed }
 }
 
 #[derive(Debug)]
@@ -162,7 +162,7 @@ impl Reply {
     }
 }
 
-impl Office {
+impl TestAdmin {
     /// Sends the bytes as they are and reads until the other side closes.
     async fn raw(&self, request: &[u8]) -> Vec<u8> {
         let mut socket = TcpStream::connect(self.address).await.unwrap();

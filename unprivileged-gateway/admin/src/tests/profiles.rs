@@ -1,13 +1,13 @@
 //! Who ran where, and how the probe is, in the shapes the page expects.
 
 use super::*;
-use model::envelope::Sidecar;
-use model::pprof::{Kind, Limits, Location, Shape, Stack, Tables, build, period_ns};
+use model::envelope::IntakeMetadata;
+use model::pprof::{Kind, Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
 use serde_json::json;
 use std::io::Write as _;
 
 fn show(view: &View, at_ms: u64) {
-    let shape = Shape {
+    let shape = ProfileHeader {
         time_ns: at_ms * 1_000_000,
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
@@ -21,8 +21,8 @@ fn show(view: &View, at_ms: u64) {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&piece.pprof).unwrap();
     let enrichment = vec![("service_name".to_owned(), "ebpf/init".to_owned())];
-    let sidecar = Sidecar { received_at: unix_ms() * 1_000_000, enrichment, ..Sidecar::default() };
-    view.profiles(1, &sidecar, &gzip.finish().unwrap()).unwrap();
+    let intake_meta = IntakeMetadata { received_at: unix_ms() * 1_000_000, enrichment, ..IntakeMetadata::default() };
+    view.profiles(1, &intake_meta, &gzip.finish().unwrap()).unwrap();
 }
 
 #[tokio::test]

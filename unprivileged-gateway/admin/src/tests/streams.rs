@@ -1,6 +1,6 @@
 //! The event stream and the curves.
 
-use super::answers::{request, sidecar};
+use super::answers::{intake_meta, request};
 use super::*;
 
 /// One open event stream, read event by event.
@@ -10,7 +10,7 @@ struct Stream {
 }
 
 impl Stream {
-    async fn open(office: &Office, query: &str) -> Stream {
+    async fn open(office: &TestAdmin, query: &str) -> Stream {
         let mut socket = TcpStream::connect(office.address).await.unwrap();
         let request =
             format!("GET /api/v1/events{query} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
@@ -66,11 +66,11 @@ async fn a_stream_tells_the_status_at_once_and_every_second() {
 async fn a_tail_sends_lines_that_match_and_says_what_it_left_out() {
     let office = office().await;
     let mut stream = Stream::open(&office, "?logs=1&level=error").await;
-    office.view.logs(1, &sidecar(), &request(&[9, 17, 9])).unwrap();
+    office.view.logs(1, &intake_meta(), &request(&[9, 17, 9])).unwrap();
     let event = stream.next("logs").await;
     assert_eq!((event["lines"].as_array().unwrap().len(), event["skipped"].as_u64()), (1, Some(0)));
     assert_eq!(event["lines"][0]["level"], "error");
-    office.view.logs(2, &sidecar(), &request(&[17; 700])).unwrap();
+    office.view.logs(2, &intake_meta(), &request(&[17; 700])).unwrap();
     let (mut lines, mut skipped) = (0, 0);
     while lines + skipped < 700 {
         let event = stream.next("logs").await;
@@ -93,7 +93,7 @@ async fn new_traces_are_announced() {
     let spans = (1..4).map(|i| Span { trace_id: vec![i; 16], span_id: vec![1; 8], ..Span::default() }).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { scope_spans, ..ResourceSpans::default() }];
-    office.view.traces(1, &sidecar(), &ExportTraceServiceRequest { resource_spans }.encode_to_vec()).unwrap();
+    office.view.traces(1, &intake_meta(), &ExportTraceServiceRequest { resource_spans }.encode_to_vec()).unwrap();
     assert_eq!(stream.next("traces").await["new"], 3);
 }
 
@@ -106,7 +106,7 @@ async fn streams_beyond_the_limit_are_refused_and_end_with_the_office() {
     }
     assert_eq!(office.get("/api/v1/events").await.status, 503);
     assert_eq!(office.get("/api/v1/status").await.status, 200);
-    let Office { _open, closed, .. } = office;
+    let TestAdmin { _open, closed, .. } = office;
     drop(_open);
     for stream in &mut streams {
         while stream.more().await {}

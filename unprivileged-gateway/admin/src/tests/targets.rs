@@ -1,12 +1,12 @@
 //! `/api/v1/targets` as Prometheus' readers and our page ask for it.
 
 use super::*;
-use discovery::relabel::{self, Preset};
+use discovery::relabel::{self, TargetDefaults};
 use discovery::{Job, Settings};
 use model::labels::Labels;
 use model::relabel::{Action, Rule, Rules};
-use scrape::scrape_loop::Roll;
-use scrape::{Last, Watched};
+use scrape::scrape_loop::LoopStatus;
+use scrape::{ActiveTarget, LastScrape};
 
 /// Two jobs: one with an answer, a silence and a dropped target; one that cannot be served.
 pub(super) fn played() -> Targets {
@@ -17,23 +17,24 @@ pub(super) fn played() -> Targets {
         ..Rule::default()
     };
     let settings = Settings::default();
-    let preset = Preset::new("node", &settings);
+    let preset = TargetDefaults::new("node", &settings);
     let found = ["a:1", "b:1", "c:1"].map(|address| Labels::new([("__address__", address)]));
     let job = relabel::job("static/node", settings, preset, &Rules::new(&[drop]).unwrap(), found);
     let broken = Job {
         problem: Some("no such Secret".to_owned()),
         ..Job::new("serviceMonitor/x/y/0", Settings::default(), vec![])
     };
-    let at = |error: Option<&str>| Last {
+    let at = |error: Option<&str>| LastScrape {
         begun_ms: Some(1_700_000_000_500),
         took: Duration::from_millis(20),
         error: error.map(Into::into),
         skipped: None,
     };
-    let watched = vec![Watched::played(&job, 0, at(None)), Watched::played(&job, 1, at(Some("Connection refused")))];
-    let targets = Targets { roll: Roll::played(watched), ..Targets::default() };
+    let watched =
+        vec![ActiveTarget::played(&job, 0, at(None)), ActiveTarget::played(&job, 1, at(Some("Connection refused")))];
+    let targets = Targets { roll: LoopStatus::played(watched), ..Targets::default() };
     let jobs = [job, broken].map(|job| (job.id.clone(), Arc::new(job)));
-    targets.board.publish("test", jobs.into_iter().collect());
+    targets.board.replace_jobs("test", jobs.into_iter().collect());
     targets
 }
 

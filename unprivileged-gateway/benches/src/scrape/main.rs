@@ -10,7 +10,7 @@
 mod naive;
 
 use model::labels::Labels;
-use model::scrape::{Format, How, Memory, REPORT, Stamp};
+use model::scrape::{Format, REPORT, ScrapeOptions, ScrapeTime, TargetCache};
 use model::series::{Part, parts};
 use naive::Naive;
 use std::collections::BTreeSet;
@@ -56,12 +56,12 @@ fn measure() -> Result<String, String> {
         Some(path) => std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?,
         None => BODY.to_owned(),
     };
-    let (target, how) = (Labels::new(TARGET), How::default());
-    let (mut memory, mut naive, mut out, mut at_ms) = (Memory::new(1), Naive::default(), Vec::new(), FIRST_MS);
-    let mut ours = |memory: &mut Memory, out: &mut Vec<u8>| {
+    let (target, how) = (Labels::new(TARGET), ScrapeOptions::default());
+    let (mut memory, mut naive, mut out, mut at_ms) = (TargetCache::new(1), Naive::default(), Vec::new(), FIRST_MS);
+    let mut ours = |memory: &mut TargetCache, out: &mut Vec<u8>| {
         at_ms += 1;
         out.clear();
-        let stamp = Stamp { at_ms, ..Stamp::default() };
+        let stamp = ScrapeTime { at_ms, ..ScrapeTime::default() };
         memory.scraped(&how, &target, body.as_bytes(), Format::Text, stamp, out).map_err(|e| e.to_string())
     };
     let sums = ours(&mut memory, &mut out)?;
@@ -80,7 +80,7 @@ fn measure() -> Result<String, String> {
             Ok::<f64, String>(1e3 * (scrapes * body.len()) as f64 / (processor_ns()? - start).max(1) as f64)
         };
         let known = lane(KNOWN_SCRAPES, &mut || ours(&mut memory, &mut out).map(drop))?;
-        let fresh = lane(OTHER_SCRAPES, &mut || ours(&mut Memory::new(1), &mut out).map(drop))?;
+        let fresh = lane(OTHER_SCRAPES, &mut || ours(&mut TargetCache::new(1), &mut out).map(drop))?;
         let twin = lane(OTHER_SCRAPES, &mut || {
             naive.scraped(&TARGET, black_box(&body), FIRST_MS).map(|raw| drop(black_box(raw)))
         })?;
@@ -100,14 +100,14 @@ fn measure() -> Result<String, String> {
 }
 
 /// Resident memory that a million series take, spread over targets with this body. Unit: MiB.
-fn remember(how: &How, target: &Labels, body: &str, series: usize) -> Result<f64, String> {
+fn remember(how: &ScrapeOptions, target: &Labels, body: &str, series: usize) -> Result<f64, String> {
     let before = resident()?;
     let (mut memories, mut out) = (Vec::new(), Vec::new());
     for _ in 0..REMEMBERED / series {
-        let mut memory = Memory::new(1);
+        let mut memory = TargetCache::new(1);
         for at_ms in [FIRST_MS, FIRST_MS + 1] {
             out.clear();
-            let stamp = Stamp { at_ms, ..Stamp::default() };
+            let stamp = ScrapeTime { at_ms, ..ScrapeTime::default() };
             memory.scraped(how, target, body.as_bytes(), Format::Text, stamp, &mut out).map_err(|e| e.to_string())?;
         }
         memories.push(memory);

@@ -3,7 +3,7 @@
 //! Every line is split, every label becomes two `String`s in a `BTreeMap`, and yesterday's maps are compared with today's. It knows
 //! neither escapes nor times of the target, and it is right about everything else.
 
-use model::series::{STALE, Type, Writer};
+use model::series::{STALE, SeriesWriter, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 type Labels = BTreeMap<String, String>;
@@ -16,7 +16,7 @@ pub(crate) struct Naive {
 impl Naive {
     /// The record of a scrape, without the series that are said of every scrape. Errors: a line that is no exposition.
     pub(crate) fn scraped(&mut self, target: &[(&str, &str)], body: &str, at_ms: i64) -> Result<Vec<u8>, String> {
-        let mut writer = Writer::new(&[]);
+        let mut writer = SeriesWriter::new(&[]);
         let (mut seen, mut help) = (BTreeSet::new(), HashMap::new());
         for line in body.lines().filter(|line| !line.is_empty()) {
             let wrong = || format!("what is {line:?}?");

@@ -20,17 +20,17 @@ use std::time::Duration;
 
 use foca::{Member as Told, Message};
 
-use super::{Do, Node};
+use super::{Effect, Node};
 use crate::bytes::Reader;
 use crate::counters::Refused;
 use crate::entry::Entry;
 use crate::id::Id;
-use crate::seal::{Head, Kind, To, Window};
+use crate::seal::{Kind, MessageHeader, Recipient, ReplayWindow};
 use crate::settings::EXCHANGE_BYTES_MAX;
 
 /// A request under way.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingExchange {
     number: u64,
     pub(super) at: Duration,
     /// The other's session; 0: not known.
@@ -48,31 +48,31 @@ const DISPUTES_MAX: usize = 8;
 
 impl Node {
     /// Starts a conversation, unless there is one with this address.
-    pub(super) fn talk(&mut self, now: Duration, to: SocketAddr, kind: Kind) {
-        self.ask_about(now, to, kind, None);
+    pub(super) fn start_exchange(&mut self, now: Duration, to: SocketAddr, kind: Kind) {
+        self.refute_dispute(now, to, kind, None);
     }
 
-    fn ask_about(&mut self, now: Duration, to: SocketAddr, kind: Kind, disputed: Option<Id>) {
-        if self.left || to == self.me.addr || self.asking.contains_key(&to) {
+    fn refute_dispute(&mut self, now: Duration, to: SocketAddr, kind: Kind, disputed: Option<Id>) {
+        if self.left || to == self.me.addr || self.pending_exchanges.contains_key(&to) {
             return;
         }
         let session = self.foca.iter_membership_state().find(|m| m.id().addr == to).map_or(0, |m| m.id().session);
         let kind = if session == 0 { Kind::Hello } else { kind };
-        self.request(to, kind, Asked { number: 0, at: now, session, cookie: 0, rounds: 0, disputed });
+        self.request(to, kind, PendingExchange { number: 0, at: now, session, cookie: 0, rounds: 0, disputed });
     }
 
-    fn request(&mut self, to: SocketAddr, kind: Kind, asked: Asked) {
+    fn request(&mut self, to: SocketAddr, kind: Kind, asked: PendingExchange) {
         let body = match kind {
             Kind::Compare => self.digest().to_le_bytes().to_vec(),
-            Kind::Push => [&asked.cookie.to_le_bytes()[..], &self.digest().to_le_bytes(), &self.all_i_know()].concat(),
+            Kind::Push => [&asked.cookie.to_le_bytes()[..], &self.digest().to_le_bytes(), &self.full_state()].concat(),
             _ => Vec::new(),
         };
         let session = if kind == Kind::Hello { 0 } else { asked.session };
-        let request = self.close(kind, To { session, request: 0 }, &body);
+        let request = self.close(kind, Recipient { session, request: 0 }, &body);
         self.counters.exchanges_out += 1;
         self.counters.exchange_bytes_out += request.len() as u64;
-        self.asking.insert(to, Asked { number: self.number, rounds: asked.rounds + 1, ..asked });
-        self.todo.push_back(Do::Exchange { to, request });
+        self.pending_exchanges.insert(to, PendingExchange { number: self.number, rounds: asked.rounds + 1, ..asked });
+        self.todo.push_back(Effect::Exchange { to, request });
     }
 
     /// What goes back for a request.
@@ -85,38 +85,38 @@ impl Node {
         }
         let head = self.seal.head(request, self.me.session)?;
         let session = if head.kind == Kind::Hello { 0 } else { self.me.session };
-        let body = self.open(head, To { session, request: 0 }, request)?;
+        let body = self.open(head, Recipient { session, request: 0 }, request)?;
         let (kind, body) = match head.kind {
             Kind::Hello => self.challenge(now, head.from),
             Kind::Compare if !self.peers.contains_key(&head.from) => self.challenge(now, head.from),
             Kind::Compare => {
                 self.tick_off(now, head)?;
                 let theirs = Reader(&body).u64().ok_or(Refused::Malformed)?;
-                self.compared(theirs)
+                self.handle_compare(theirs)
             }
             Kind::Push => self.take_push(now, head, &body)?,
             _ => return Err(Refused::Format),
         };
-        Ok(self.close(kind, To { session: head.from, request: head.number }, &body))
+        Ok(self.close(kind, Recipient { session: head.from, request: head.number }, &body))
     }
 
     fn challenge(&self, now: Duration, session: u64) -> (Kind, Vec<u8>) {
-        (Kind::Challenge, self.cookies.bake(session, now).to_le_bytes().to_vec())
+        (Kind::Challenge, self.cookies.issue(session, now).to_le_bytes().to_vec())
     }
 
-    fn compared(&mut self, theirs: u64) -> (Kind, Vec<u8>) {
+    fn handle_compare(&mut self, theirs: u64) -> (Kind, Vec<u8>) {
         let mine = self.digest();
         if mine == theirs {
             return (Kind::Same, self.incarnation.to_le_bytes().to_vec());
         }
         self.counters.states_given += 1;
-        (Kind::State, [&mine.to_le_bytes()[..], &self.all_i_know()].concat())
+        (Kind::State, [&mine.to_le_bytes()[..], &self.full_state()].concat())
     }
 
-    fn take_push(&mut self, now: Duration, head: Head, body: &[u8]) -> Result<(Kind, Vec<u8>), Refused> {
+    fn take_push(&mut self, now: Duration, head: MessageHeader, body: &[u8]) -> Result<(Kind, Vec<u8>), Refused> {
         let mut r = Reader(body);
         let (cookie, theirs) = r.u64().zip(r.u64()).ok_or(Refused::Malformed)?;
-        if !self.peers.contains_key(&head.from) && !self.cookies.good(cookie, head.from, now) {
+        if !self.peers.contains_key(&head.from) && !self.cookies.verify(cookie, head.from, now) {
             return Ok(self.challenge(now, head.from));
         }
         let entries = Entry::read_all(r).ok_or(Refused::Malformed)?;
@@ -131,13 +131,13 @@ impl Node {
             if !self.newcomers.take(now) {
                 return Err(Refused::Rate);
             }
-            self.meet(now, sender).window = Some(Window::after(head.number));
+            self.add_peer(now, sender).window = Some(ReplayWindow::after(head.number));
         }
-        self.see(now, head.from, &entries);
+        self.store_view(now, head.from, &entries);
         self.merge(now, entries);
         // What the news has brought about comes first: an objection raises the incarnation that is answered with.
-        self.settle(now);
-        Ok(self.compared(theirs))
+        self.run_detector(now);
+        Ok(self.handle_compare(theirs))
     }
 
     /// Judges the answer to `asked`, and asks on if there is more to say.
@@ -145,7 +145,7 @@ impl Node {
         &mut self,
         now: Duration,
         with: SocketAddr,
-        asked: &Asked,
+        asked: &PendingExchange,
         bytes: &[u8],
     ) -> Result<(), Refused> {
         if self.left {
@@ -158,7 +158,7 @@ impl Node {
         if asked.session != 0 && head.from != asked.session {
             return Err(Refused::Stranger);
         }
-        let body = self.open(head, To { session: self.me.session, request: asked.number }, bytes)?;
+        let body = self.open(head, Recipient { session: self.me.session, request: asked.number }, bytes)?;
         if head.from == self.me.session || self.peers.get(&head.from).is_some_and(|peer| peer.id.addr != with) {
             // A seed can be a second address of somebody we know, or of ourselves: no need to look there again.
             self.seeds.retain(|seed| *seed != with);
@@ -170,7 +170,7 @@ impl Node {
         let again = match head.kind {
             Kind::Challenge => {
                 let cookie = r.u64().ok_or(Refused::Malformed)?;
-                let asked = Asked { session: head.from, cookie, ..asked.clone() };
+                let asked = PendingExchange { session: head.from, cookie, ..asked.clone() };
                 if asked.rounds < ROUNDS_MAX {
                     self.request(with, Kind::Push, asked);
                 }
@@ -181,7 +181,7 @@ impl Node {
                 if let Some(peer) = self.peers.get(&head.from) {
                     self.apply(vec![Told::new(peer.id, incarnation, foca::State::Alive)]);
                 }
-                self.see_the_same(now, head.from);
+                self.store_same_view(now, head.from);
                 false
             }
             Kind::State => {
@@ -189,27 +189,27 @@ impl Node {
                 let entries = Entry::read_all(r).ok_or(Refused::Malformed)?;
                 let me = self.me;
                 self.merge(now, entries.clone());
-                self.see(now, head.from, &entries);
-                self.settle(now);
+                self.store_view(now, head.from, &entries);
+                self.run_detector(now);
                 self.me != me || self.digest() != theirs
             }
             _ => return Err(Refused::Format),
         };
-        self.lives(now, head.from);
+        self.mark_alive(now, head.from);
         if let Some(id) = asked.disputed.filter(|id| id.session == head.from) {
             // Somebody has buried it alive. It comes back under a new identity once it knows.
             self.send_message(id, Message::TurnUndead, Vec::new());
         }
         if again && asked.rounds < ROUNDS_MAX {
-            self.request(with, Kind::Push, Asked { session: head.from, disputed: None, ..asked.clone() });
+            self.request(with, Kind::Push, PendingExchange { session: head.from, disputed: None, ..asked.clone() });
         }
         Ok(())
     }
 
-    pub(super) fn not_answered(&mut self, now: Duration, with: SocketAddr, asked: &Asked) {
+    pub(super) fn not_answered(&mut self, now: Duration, with: SocketAddr, asked: &PendingExchange) {
         if asked.session != 0 && asked.rounds == 1 {
             // It may have restarted: then it cannot read what was meant for its former life.
-            return self.request(with, Kind::Hello, Asked { at: now, session: 0, ..asked.clone() });
+            return self.request(with, Kind::Hello, PendingExchange { at: now, session: 0, ..asked.clone() });
         }
         self.counters.exchanges_failed += 1;
         if let Some(id) = asked.disputed {
@@ -217,18 +217,18 @@ impl Node {
         }
     }
 
-    fn open(&self, head: Head, to: To, bytes: &[u8]) -> Result<Vec<u8>, Refused> {
+    fn open(&self, head: MessageHeader, to: Recipient, bytes: &[u8]) -> Result<Vec<u8>, Refused> {
         match self.peers.get(&head.from) {
             Some(peer) => self.seal.open(&peer.key, head, to, bytes),
             None => self.seal.open(&self.seal.session(head.from), head, to, bytes),
         }
     }
 
-    fn tick_off(&mut self, now: Duration, head: Head) -> Result<(), Refused> {
+    fn tick_off(&mut self, now: Duration, head: MessageHeader) -> Result<(), Refused> {
         let peer = self.peers.get_mut(&head.from).ok_or(Refused::Stranger)?;
-        let window = peer.window.get_or_insert_with(|| Window::around(head.number));
+        let window = peer.window.get_or_insert_with(|| ReplayWindow::around(head.number));
         peer.heard = now;
-        window.tick_off(head.number).then_some(()).ok_or(Refused::Replay)
+        window.accept(head.number).then_some(()).ok_or(Refused::Replay)
     }
 
     /// Takes in what another member knows.
@@ -238,24 +238,24 @@ impl Node {
         for told in entries.iter().map(|entry| &entry.member) {
             if told.state() == foca::State::Down && self.is_living(told.id()) {
                 // After a split both sides hold each other for dead. Word of mouth must not kill whom we can ask.
-                if self.asking.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
-                    self.ask_about(now, told.id().addr, Kind::Push, Some(*told.id()));
+                if self.pending_exchanges.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
+                    self.refute_dispute(now, told.id().addr, Kind::Push, Some(*told.id()));
                 }
-            } else if self.admits(now, told, &mut newcomers) {
+            } else if self.accepts_update(now, told, &mut newcomers) {
                 news.push(told.clone());
             }
         }
         self.apply(news);
-        self.settle(now);
+        self.run_detector(now);
         for entry in entries {
             if let Some(card) = entry.card {
-                self.learn(entry.member.id().session, card);
+                self.update_info(entry.member.id().session, card);
             }
         }
     }
 
     /// Self first, then everybody known, the dead too.
-    fn all_i_know(&self) -> Vec<u8> {
+    fn full_state(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.my_entry().write(&mut out);
         for member in self.foca.iter_membership_state() {

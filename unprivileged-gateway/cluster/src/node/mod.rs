@@ -20,22 +20,22 @@ use std::time::Duration;
 use foca::{AccumulatingRuntime, Foca, Member as Told, NoCustomBroadcast};
 
 use crate::counters::{Counters, Refused};
-use crate::entry::Written;
-use crate::id::{Dice, Id, START_MAX};
-use crate::member::{Card, State};
-use crate::seal::{Cookies, Head, Kind, OVERHEAD, Seal, SessionKey, To};
+use crate::entry::MemberRecord;
+use crate::id::{Id, Prng, START_MAX};
+use crate::member::{MemberInfo, MemberState};
+use crate::seal::{JoinCookies, Kind, MessageHeader, OVERHEAD, Recipient, Seal, SessionKey};
 use crate::settings::{MEMBERS_MAX, PACKET_BYTES_MAX, Settings};
 use crate::swim::Codec;
-use crate::timers::Agenda;
+use crate::timers::TimerQueue;
 
-use exchange::Asked;
+use exchange::PendingExchange;
 use packet::Probe;
 use peers::Peer;
-use periodic::{Bucket, Task};
+use periodic::{JoinLimiter, Task};
 
 /// What the caller should do now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Do {
+pub enum Effect {
     /// Send one datagram. It may be lost.
     Send { to: SocketAddr, bytes: Vec<u8> },
     /// Open a stream, send the request, and hand the answer or the failure to [`Node::exchanged`], within about 2 s.
@@ -48,37 +48,37 @@ pub enum Do {
 pub struct Node {
     settings: Settings,
     seal: Seal,
-    cookies: Cookies,
+    cookies: JoinCookies,
     key: SessionKey,
     /// Of the last message that was closed.
     number: u64,
     me: Id,
-    card: Written,
+    card: MemberRecord,
     since: Duration,
     /// How often this node has objected to being suspected, as far as told.
     incarnation: u16,
-    foca: Foca<Id, Codec, Dice, NoCustomBroadcast>,
+    foca: Foca<Id, Codec, Prng, NoCustomBroadcast>,
     out: AccumulatingRuntime<Id>,
-    dice: Dice,
+    dice: Prng,
     probe: Option<Probe>,
-    /// By session. Everybody in `foca`'s list has been met, and for half a minute those who knocked.
+    /// By session. Everybody in `foca`'s list has been met, and for half a minute those who asked to join.
     peers: BTreeMap<u64, Peer>,
     /// Requests under way.
-    asking: BTreeMap<SocketAddr, Asked>,
+    pending_exchanges: BTreeMap<SocketAddr, PendingExchange>,
     seeds: Vec<SocketAddr>,
     /// Who should be here and is not: since when, and when to look again.
-    away: BTreeMap<SocketAddr, (Duration, Duration)>,
+    missing: BTreeMap<SocketAddr, (Duration, Duration)>,
     /// Sessions whose cards have changed, and how often they are still to be told.
-    news: BTreeMap<u64, u8>,
+    pending_gossip: BTreeMap<u64, u8>,
     gossip_planned: bool,
     gossiped: Duration,
-    newcomers: Bucket,
-    agenda: Agenda<Task>,
-    todo: VecDeque<Do>,
+    newcomers: JoinLimiter,
+    agenda: TimerQueue<Task>,
+    todo: VecDeque<Effect>,
     changed: bool,
-    /// What the last [`Do::Changed`] was about.
-    shown: Vec<Card>,
-    outbid_at: Duration,
+    /// What the last [`Effect::Changed`] was about.
+    shown: Vec<MemberInfo>,
+    last_conflict_at: Duration,
     left: bool,
     counters: Counters,
 }
@@ -97,7 +97,7 @@ impl Node {
     /// `random` must come from the operating system: freshness and the seal depend on it. It is used in here only.
     pub fn new(
         mut settings: Settings,
-        me: Card,
+        me: MemberInfo,
         mut random: impl FnMut() -> u64 + Send + 'static,
         now: Duration,
     ) -> Node {
@@ -120,65 +120,65 @@ impl Node {
             periodic_gossip: None,
         };
         let mut node = Node {
-            cookies: Cookies::new([random(), random(), random(), random()]),
+            cookies: JoinCookies::new([random(), random(), random(), random()]),
             key: seal.session(id.session),
             seal,
             number: 0,
             me: id,
-            card: Written::new(&me),
+            card: MemberRecord::new(&me),
             since: now,
             incarnation: 0,
-            foca: Foca::new(id, config, Dice(random()), Codec),
+            foca: Foca::new(id, config, Prng(random()), Codec),
             out: AccumulatingRuntime::new(),
-            dice: Dice(random()),
+            dice: Prng(random()),
             probe: None,
             peers: BTreeMap::new(),
-            asking: BTreeMap::new(),
+            pending_exchanges: BTreeMap::new(),
             seeds: Vec::new(),
-            away: BTreeMap::new(),
-            news: BTreeMap::new(),
+            missing: BTreeMap::new(),
+            pending_gossip: BTreeMap::new(),
             gossip_planned: false,
             gossiped: now,
-            newcomers: Bucket::full(now),
-            agenda: Agenda::new(),
+            newcomers: JoinLimiter::full(now),
+            agenda: TimerQueue::new(),
             todo: VecDeque::new(),
             changed: false,
             shown: vec![me],
-            outbid_at: Duration::ZERO,
+            last_conflict_at: Duration::ZERO,
             left: false,
             counters: Counters::default(),
             settings,
         };
-        node.plan_chores(now);
+        node.schedule_tasks(now);
         node
     }
 
     /// A datagram came.
     pub fn packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
-        self.agenda.awake(now);
+        self.agenda.resumed(now);
         self.counters.packets_in += 1;
         self.counters.packet_bytes_in += bytes.len() as u64;
         let outcome = self.take_packet(now, from, bytes);
-        self.settle(now);
+        self.run_detector(now);
         outcome.map_err(|why| self.counters.refuse(why))
     }
 
     /// A request came over a stream. The answer goes back the same way; if there is none, close the stream.
     pub fn exchange(&mut self, now: Duration, _from: SocketAddr, request: &[u8]) -> Result<Vec<u8>, Refused> {
-        self.agenda.awake(now);
+        self.agenda.resumed(now);
         self.counters.exchanges_in += 1;
         self.counters.exchange_bytes_in += request.len() as u64;
         let answer = self.answer(now, request);
-        self.settle(now);
+        self.run_detector(now);
         let answer = answer.map_err(|why| self.counters.refuse(why))?;
         self.counters.exchange_bytes_out += answer.len() as u64;
         Ok(answer)
     }
 
-    /// A [`Do::Exchange`] was answered, or failed.
+    /// A [`Effect::Exchange`] was answered, or failed.
     pub fn exchanged(&mut self, now: Duration, with: SocketAddr, answer: Result<&[u8], String>) {
-        self.agenda.awake(now);
-        if let Some(asked) = self.asking.remove(&with) {
+        self.agenda.resumed(now);
+        if let Some(asked) = self.pending_exchanges.remove(&with) {
             match answer {
                 Ok(bytes) => {
                     self.counters.exchange_bytes_in += bytes.len() as u64;
@@ -190,35 +190,35 @@ impl Node {
                 Err(_) => self.not_answered(now, with, &asked),
             }
         }
-        self.settle(now);
+        self.run_detector(now);
     }
 
-    /// Does what is due. Call it at [`Node::wake`]; earlier does no harm.
+    /// Does what is due. Call it at [`Node::next_deadline`]; earlier does no harm.
     pub fn tick(&mut self, now: Duration) {
-        self.agenda.awake(now);
+        self.agenda.resumed(now);
         while let Some(task) = self.agenda.due(now) {
-            self.chore(now, task);
-            self.settle(now);
+            self.run_task(now, task);
+            self.run_detector(now);
         }
     }
 
     /// When [`Node::tick`] is due next.
-    pub fn wake(&self) -> Duration {
+    pub fn next_deadline(&self) -> Duration {
         self.agenda.next().unwrap_or(NEVER)
     }
 
     /// What to do now; `None`: nothing more.
-    pub fn poll(&mut self) -> Option<Do> {
+    pub fn poll(&mut self) -> Option<Effect> {
         self.todo.pop_front()
     }
 
     /// Tells everybody what this node does from now on.
-    pub fn set_state(&mut self, now: Duration, state: State) {
+    pub fn set_state(&mut self, now: Duration, state: MemberState) {
         if !self.left && self.card.state != state {
             self.card.state = state;
             self.rewrite_card();
             self.tell_everybody();
-            self.settle(now);
+            self.run_detector(now);
         }
     }
 
@@ -232,31 +232,31 @@ impl Node {
         self.seeds.retain(|seed| *seed != self.me.addr);
         self.seeds.truncate(self.settings.members_max);
         self.look_for_seeds(now);
-        self.settle(now);
+        self.run_detector(now);
     }
 
-    /// Says goodbye to everybody. Go on calling [`Node::tick`] for [`Node::FAREWELL`]: it is said five times.
+    /// Says goodbye to everybody. Go on calling [`Node::tick`] for [`Node::LEAVE_DURATION`]: it is said five times.
     pub fn leave(&mut self, now: Duration) {
         if !self.left {
-            self.say_goodbye(now);
-            self.settle(now);
+            self.announce_leave(now);
+            self.run_detector(now);
         }
     }
 
     /// How long a goodbye takes.
-    pub const FAREWELL: Duration = Duration::from_millis(250);
+    pub const LEAVE_DURATION: Duration = Duration::from_millis(250);
 
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
     /// Records held in memory, all kinds together. At most about a dozen for each of [`Settings::members_max`].
-    pub fn held(&self) -> usize {
+    pub fn tracked_count(&self) -> usize {
         self.peers.len()
-            + self.asking.len()
+            + self.pending_exchanges.len()
             + self.seeds.len()
-            + self.away.len()
-            + self.news.len()
+            + self.missing.len()
+            + self.pending_gossip.len()
             + self.agenda.len()
             + self.todo.len()
             + self.foca.iter_membership_state().len()
@@ -264,9 +264,9 @@ impl Node {
     }
 
     /// Closes one message of ours.
-    fn close(&mut self, kind: Kind, to: To, body: &[u8]) -> Vec<u8> {
+    fn close(&mut self, kind: Kind, to: Recipient, body: &[u8]) -> Vec<u8> {
         self.number += 1;
-        self.seal.close(&self.key, Head { kind, from: self.me.session, number: self.number }, to, body)
+        self.seal.close(&self.key, MessageHeader { kind, from: self.me.session, number: self.number }, to, body)
     }
 
     /// Hands news of members to the failure detector.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use foca::{Header, Member as Told, Message, OwnedNotification as Note, Timer};
 
 use super::periodic::{APPEALS, Task};
-use super::{Do, Node};
+use super::{Effect, Node};
 use crate::bytes::Reader;
 use crate::counters::Refused;
-use crate::entry::{Entry, Written};
+use crate::entry::{Entry, MemberRecord};
 use crate::id::Id;
-use crate::seal::{Kind, To, Window};
+use crate::seal::{Kind, Recipient, ReplayWindow};
 use crate::settings::PACKET_BYTES_MAX;
 use crate::swim::Swim;
 
@@ -31,20 +31,20 @@ impl Node {
             return Err(Refused::Length);
         }
         let head = self.seal.head(bytes, self.me.session)?;
-        let to = To { session: self.me.session, request: 0 };
+        let to = Recipient { session: self.me.session, request: 0 };
         let Some(peer) = self.peers.get_mut(&head.from) else {
             // A member that we have not heard of, or a copy of an old letter of one: only an exchange can tell.
             self.seal.open(&self.seal.session(head.from), head, to, bytes)?;
             if self.newcomers.take(now) {
-                // Over HTTP `from` is nobody's door: then somebody we know can tell.
+                // Over HTTP `from` is nobody's listener: then somebody we know can tell.
                 let known = self.knows(from) || self.seeds.contains(&from);
-                let whom = if known { Some(from) } else { self.anybody() };
-                whom.into_iter().for_each(|to| self.talk(now, to, Kind::Push));
+                let whom = if known { Some(from) } else { self.random_alive_peer() };
+                whom.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));
             }
             return Err(Refused::Stranger);
         };
         let body = self.seal.open(&peer.key, head, to, bytes)?;
-        if !peer.window.get_or_insert_with(|| Window::around(head.number)).tick_off(head.number) {
+        if !peer.window.get_or_insert_with(|| ReplayWindow::around(head.number)).accept(head.number) {
             return Err(Refused::Replay);
         }
         peer.heard = now;
@@ -71,7 +71,7 @@ impl Node {
             self.peers.entry(from.session).and_modify(|peer| peer.left = true);
         }
         let mut newcomers = 0;
-        swim.updates.retain(|told| self.admits(now, told, &mut newcomers));
+        swim.updates.retain(|told| self.accepts_update(now, told, &mut newcomers));
         self.foca.handle_data(&swim.to_foca(), &mut self.out).map_err(|_| Refused::Malformed)
     }
 
@@ -85,12 +85,12 @@ impl Node {
     }
 
     /// Has the member that was probed not answered yet?
-    pub(super) fn misses(&self, probed: &Id) -> bool {
+    pub(super) fn awaits_ack(&self, probed: &Id) -> bool {
         self.probe.as_ref().is_some_and(|probe| probe.to == *probed)
     }
 
     /// A stream has shown that this member lives: that answers a probe as well as a datagram would.
-    pub(super) fn lives(&mut self, now: Duration, session: u64) {
+    pub(super) fn mark_alive(&mut self, now: Duration, session: u64) {
         self.peers.entry(session).and_modify(|peer| peer.heard = now);
         if let Some(probe) = self.probe.take_if(|probe| probe.to.session == session) {
             let message = Message::Ack(probe.number);
@@ -103,12 +103,12 @@ impl Node {
     }
 
     /// May this news go to the failure detector? `newcomers`: how many that it does not know yet go there together with it.
-    pub(super) fn admits(&mut self, now: Duration, told: &Told<Id>, newcomers: &mut usize) -> bool {
+    pub(super) fn accepts_update(&mut self, now: Duration, told: &Told<Id>, newcomers: &mut usize) -> bool {
         let id = told.id();
         if id.addr == self.me.addr {
             if id.session != self.me.session && foca::Identity::win_addr_conflict(id, &self.me) {
                 // We have restarted, and the clock went backwards in between: others take us for the older one.
-                self.outbid(now, id.start);
+                self.reclaim_address(now, id.start);
             }
             return *id == self.me;
         }
@@ -128,9 +128,9 @@ impl Node {
     }
 
     /// At most once a second: two nodes that claim one address must not shout each other down.
-    fn outbid(&mut self, now: Duration, start: u64) {
-        if now >= self.outbid_at {
-            self.outbid_at = now + Duration::from_secs(1);
+    fn reclaim_address(&mut self, now: Duration, start: u64) {
+        if now >= self.last_conflict_at {
+            self.last_conflict_at = now + Duration::from_secs(1);
             let renewed = self.me.renewed_after(start);
             if self.foca.change_identity(renewed, &mut self.out).is_ok() {
                 self.renewed(renewed);
@@ -148,14 +148,14 @@ impl Node {
     }
 
     /// Carries out what the failure detector has decided, until it wants nothing more.
-    pub(super) fn settle(&mut self, now: Duration) {
+    pub(super) fn run_detector(&mut self, now: Duration) {
         loop {
             if let Some(note) = self.out.to_notify() {
-                self.take_note(now, note);
+                self.handle_notification(now, note);
             } else if let Some((after, timer)) = self.out.to_schedule() {
                 if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
                     for part in 1..=APPEALS {
-                        self.agenda.add(now + after * part / (APPEALS + 1), Task::Appeal(member_id.addr));
+                        self.agenda.add(now + after * part / (APPEALS + 1), Task::ProbeOverStream(member_id.addr));
                     }
                 }
                 self.agenda.add(now + after, Task::Detect(timer));
@@ -166,23 +166,23 @@ impl Node {
             }
         }
         self.plan_gossip(now);
-        self.show();
+        self.publish_changes();
     }
 
-    fn take_note(&mut self, now: Duration, note: Note<Id>) {
+    fn handle_notification(&mut self, now: Duration, note: Note<Id>) {
         self.changed = true;
         match note {
             Note::MemberUp(id) => {
                 self.counters.joined += 1;
-                self.meet(now, id);
+                self.add_peer(now, id);
             }
             Note::Rename(before, id) => {
                 self.counters.updated += 1;
                 // A restarted node is what it was until it says otherwise.
                 let card = self.peers.get(&before.session).and_then(|peer| peer.card.clone());
-                let peer = self.meet(now, id);
+                let peer = self.add_peer(now, id);
                 if peer.card.is_none() {
-                    peer.card = card.map(|card| Written { time: 0, ..card });
+                    peer.card = card.map(|card| MemberRecord { time: 0, ..card });
                 }
             }
             Note::MemberDown(id) => {
@@ -217,9 +217,9 @@ impl Node {
     }
 
     pub(super) fn send(&mut self, to: Id, kind: Kind, body: &[u8]) {
-        let bytes = self.close(kind, To { session: to.session, request: 0 }, body);
+        let bytes = self.close(kind, Recipient { session: to.session, request: 0 }, body);
         self.counters.packets_out += 1;
         self.counters.packet_bytes_out += bytes.len() as u64;
-        self.todo.push_back(Do::Send { to: to.addr, bytes });
+        self.todo.push_back(Effect::Send { to: to.addr, bytes });
     }
 }

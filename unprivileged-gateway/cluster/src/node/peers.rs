@@ -7,21 +7,21 @@ use std::time::Duration;
 use foca::Member as Told;
 use xxhash_rust::xxh64::xxh64;
 
-use super::{Do, Node, TOLD_TIMES};
+use super::{Effect, Node, TOLD_TIMES};
 use crate::bytes::Put;
-use crate::entry::{Entry, Written};
+use crate::entry::{Entry, MemberRecord};
 use crate::id::Id;
-use crate::member::{Card, Member, State, View};
+use crate::member::{Member, MemberInfo, MemberState, PeerView};
 use crate::ring::Name;
-use crate::seal::{Kind, SessionKey, Window};
+use crate::seal::{Kind, ReplayWindow, SessionKey};
 
 /// One session that this node reads.
 pub(super) struct Peer {
     pub(super) id: Id,
     pub(super) key: SessionKey,
     /// `None`: other members have named it, and nothing came from itself yet.
-    pub(super) window: Option<Window>,
-    pub(super) card: Option<Written>,
+    pub(super) window: Option<ReplayWindow>,
+    pub(super) card: Option<MemberRecord>,
     pub(super) rtt: Option<Duration>,
     pub(super) since: Duration,
     /// When anything came from it that was sealed for this node.
@@ -29,7 +29,7 @@ pub(super) struct Peer {
     pub(super) down_since: Option<Duration>,
     /// It has said goodbye: nobody looks for it.
     pub(super) left: bool,
-    view: Option<View>,
+    view: Option<PeerView>,
 }
 
 /// News goes to everybody at once in a cluster up to this size; in a larger one it is passed on.
@@ -50,14 +50,14 @@ impl Node {
     }
 
     /// Asks every member at once what it sees; [`Node::views`] has the answers as they come.
-    pub fn ask(&mut self, now: Duration) {
+    pub fn request_views(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
-        all.into_iter().for_each(|id| self.talk(now, id.addr, Kind::Compare));
-        self.settle(now);
+        all.into_iter().for_each(|id| self.start_exchange(now, id.addr, Kind::Compare));
+        self.run_detector(now);
     }
 
     /// What each peer said that it sees, the last time it was in an exchange with this node.
-    pub fn views(&self) -> Vec<View> {
+    pub fn views(&self) -> Vec<PeerView> {
         self.living().filter_map(|id| self.peers.get(&id.session)?.view.clone()).collect()
     }
 
@@ -81,21 +81,21 @@ impl Node {
     }
 
     /// A random living member.
-    pub(super) fn anybody(&mut self) -> Option<SocketAddr> {
+    pub(super) fn random_alive_peer(&mut self) -> Option<SocketAddr> {
         let all: Vec<Id> = self.living().collect();
-        self.dice.pick(all, 1).first().map(|id| id.addr)
+        self.dice.sample(all, 1).first().map(|id| id.addr)
     }
 
     pub(super) fn knows(&self, addr: SocketAddr) -> bool {
         self.foca.iter_membership_state().any(|member| member.id().addr == addr)
     }
 
-    fn card_of(&self, id: &Id) -> Option<&Written> {
+    fn card_of(&self, id: &Id) -> Option<&MemberRecord> {
         self.peers.get(&id.session)?.card.as_ref()
     }
 
     /// From now on this node reads what `id` sends.
-    pub(super) fn meet(&mut self, now: Duration, id: Id) -> &mut Peer {
+    pub(super) fn add_peer(&mut self, now: Duration, id: Id) -> &mut Peer {
         let key = || self.seal.session(id.session);
         let peer = self.peers.entry(id.session).or_insert_with(|| Peer {
             id,
@@ -118,7 +118,7 @@ impl Node {
     }
 
     /// A card has come, from its owner or by others.
-    pub(super) fn learn(&mut self, session: u64, card: Written) {
+    pub(super) fn update_info(&mut self, session: u64, card: MemberRecord) {
         self.counters.lamport = self.counters.lamport.max(card.time);
         let Some(peer) = self.peers.get_mut(&session) else { return };
         if peer.card.as_ref().is_some_and(|known| known.time >= card.time) {
@@ -134,7 +134,7 @@ impl Node {
             self.counters.conflicts += 1;
         }
         self.peers.entry(session).and_modify(|peer| peer.card = Some(card));
-        self.news.insert(session, TOLD_TIMES.get());
+        self.pending_gossip.insert(session, TOLD_TIMES.get());
         self.changed = true;
     }
 
@@ -142,7 +142,7 @@ impl Node {
     pub(super) fn rewrite_card(&mut self) {
         self.counters.lamport = self.counters.lamport.max(self.card.time).saturating_add(1);
         self.card.time = self.counters.lamport;
-        self.news.insert(self.me.session, TOLD_TIMES.get());
+        self.pending_gossip.insert(self.me.session, TOLD_TIMES.get());
         self.changed = true;
     }
 
@@ -181,44 +181,44 @@ impl Node {
     }
 
     /// Says so if what [`Node::members`] gives has changed.
-    pub(super) fn show(&mut self) {
+    pub(super) fn publish_changes(&mut self) {
         if std::mem::take(&mut self.changed) {
-            let shown: Vec<Card> = self.members().into_iter().map(|member| member.card).collect();
+            let shown: Vec<MemberInfo> = self.members().into_iter().map(|member| member.card).collect();
             if shown != self.shown {
                 self.shown = shown;
-                self.todo.push_back(Do::Changed);
+                self.todo.push_back(Effect::Changed);
             }
         }
     }
 
     /// Keeps what another member has said that it sees.
-    pub(super) fn see(&mut self, now: Duration, session: u64, entries: &[Entry]) {
+    pub(super) fn store_view(&mut self, now: Duration, session: u64, entries: &[Entry]) {
         let seen = entries.iter().filter(|entry| entry.member.state() != foca::State::Down);
         let members = seen.filter_map(|entry| entry.card.as_ref()).map(|card| (card.name.clone(), card.state));
         self.keep_view(now, session, members.collect());
     }
 
     /// The other member sees what this one sees.
-    pub(super) fn see_the_same(&mut self, now: Duration, session: u64) {
+    pub(super) fn store_same_view(&mut self, now: Duration, session: u64) {
         let members = self.members().into_iter().map(|member| (member.card.name, member.card.state));
         self.keep_view(now, session, members.collect());
     }
 
-    fn keep_view(&mut self, at: Duration, session: u64, mut members: Vec<(Name, State)>) {
+    fn keep_view(&mut self, at: Duration, session: u64, mut members: Vec<(Name, MemberState)>) {
         members.sort_unstable();
         if let Some(peer) = self.peers.get_mut(&session)
             && let Some(card) = &peer.card
         {
-            peer.view = Some(View { of: card.name.clone(), at, members });
+            peer.view = Some(PeerView { of: card.name.clone(), at, members });
         }
     }
 
-    /// Drops who is in nobody's list any more. Those who knocked and were not taken stay long enough for their cookie to go
+    /// Drops who is in nobody's list any more. Those who asked to join and were not taken stay long enough for their cookie to go
     /// stale, so that a copy of their request finds its tick.
-    pub(super) fn forget_strangers(&mut self, now: Duration) {
+    pub(super) fn remove_unlisted_peers(&mut self, now: Duration) {
         let listed: BTreeMap<u64, ()> = self.foca.iter_membership_state().map(|m| (m.id().session, ())).collect();
         let fresh = |peer: &Peer| now < peer.since + Duration::from_secs(30);
         self.peers.retain(|session, peer| listed.contains_key(session) || fresh(peer));
-        self.news.retain(|session, _| *session == self.me.session || self.peers.contains_key(session));
+        self.pending_gossip.retain(|session, _| *session == self.me.session || self.peers.contains_key(session));
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use foca::{Member as Told, Message, Timer};
 
-use super::{Do, FAN_OUT, Node};
+use super::{Effect, FAN_OUT, Node};
 use crate::id::Id;
-use crate::member::State;
+use crate::member::MemberState;
 use crate::seal::{Kind, OVERHEAD};
 use crate::settings::PACKET_BYTES_MAX;
 
@@ -16,15 +16,15 @@ pub(super) enum Task {
     /// Something that the failure detector wanted to be reminded of.
     Detect(Timer<Id>),
     /// A suspect is asked over a stream, before it is declared dead.
-    Appeal(SocketAddr),
+    ProbeOverStream(SocketAddr),
     /// News goes to a few members.
     Gossip,
     /// All that is known is compared with one member.
     Sync,
     /// Who is missing is looked for; who is long gone is forgotten.
-    Tidy,
+    Cleanup,
     /// A goodbye is repeated.
-    Goodbye(Vec<Id>),
+    AnnounceLeave(Vec<Id>),
 }
 
 /// Streams that a suspect is asked over, spread evenly over the time it has.
@@ -39,7 +39,7 @@ const SEEDS_AT_ONCE: usize = 5;
 const ASKING_MAX: Duration = Duration::from_secs(10);
 
 /// How many newcomers may be taken in: 32 at once, 4 a second.
-pub(super) struct Bucket {
+pub(super) struct JoinLimiter {
     left: u32,
     filled: Duration,
 }
@@ -47,9 +47,9 @@ pub(super) struct Bucket {
 const BUCKET: u32 = 32;
 const DROP_EVERY: Duration = Duration::from_millis(250);
 
-impl Bucket {
-    pub(super) fn full(now: Duration) -> Bucket {
-        Bucket { left: BUCKET, filled: now }
+impl JoinLimiter {
+    pub(super) fn full(now: Duration) -> JoinLimiter {
+        JoinLimiter { left: BUCKET, filled: now }
     }
 
     pub(super) fn take(&mut self, now: Duration) -> bool {
@@ -67,22 +67,22 @@ impl Bucket {
 }
 
 impl Node {
-    pub(super) fn plan_chores(&mut self, now: Duration) {
-        self.agenda.add(now + TIDY_EVERY, Task::Tidy);
+    pub(super) fn schedule_tasks(&mut self, now: Duration) {
+        self.agenda.add(now + TIDY_EVERY, Task::Cleanup);
         self.agenda.add(now + self.settings.sync_every, Task::Sync);
     }
 
-    pub(super) fn chore(&mut self, now: Duration, task: Task) {
+    pub(super) fn run_task(&mut self, now: Duration, task: Task) {
         match task {
-            Task::Goodbye(all) => self.goodbye(&all),
+            Task::AnnounceLeave(all) => self.goodbye(&all),
             _ if self.left => {}
             Task::Detect(timer) => self.detect(now, timer),
-            Task::Appeal(addr) => {
+            Task::ProbeOverStream(addr) => {
                 let suspected = |m: &&Told<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
                 let suspect = self.foca.iter_members().find(suspected).cloned();
                 if let Some(suspect) = suspect {
                     self.send_message(*suspect.id(), Message::Gossip, vec![suspect]);
-                    self.talk(now, addr, Kind::Push);
+                    self.start_exchange(now, addr, Kind::Push);
                 }
             }
             Task::Gossip => {
@@ -92,24 +92,24 @@ impl Node {
             }
             Task::Sync => {
                 self.agenda.add(now + self.settings.sync_every, Task::Sync);
-                if let Some(one) = self.anybody() {
-                    self.talk(now, one, Kind::Compare);
+                if let Some(one) = self.random_alive_peer() {
+                    self.start_exchange(now, one, Kind::Compare);
                 }
             }
-            Task::Tidy => {
-                self.agenda.add(now + TIDY_EVERY, Task::Tidy);
+            Task::Cleanup => {
+                self.agenda.add(now + TIDY_EVERY, Task::Cleanup);
                 self.forget(now);
-                self.look_for_the_missing(now);
+                self.retry_missing(now);
             }
         }
     }
 
     fn detect(&mut self, now: Duration, timer: Timer<Id>) {
         if let Timer::SendIndirectProbe { probed_id, .. } = &timer
-            && self.misses(probed_id)
+            && self.awaits_ack(probed_id)
         {
             self.counters.health = (self.counters.health + 1).min(8);
-            self.talk(now, probed_id.addr, Kind::Push);
+            self.start_exchange(now, probed_id.addr, Kind::Push);
         }
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
             // It has restarted, or was heard after all: a letter of its own counts for more than a missed one.
@@ -124,7 +124,7 @@ impl Node {
     }
 
     pub(super) fn plan_gossip(&mut self, now: Duration) {
-        let some = self.foca.updates_backlog() > 0 || !self.news.is_empty();
+        let some = self.foca.updates_backlog() > 0 || !self.pending_gossip.is_empty();
         if some && !self.gossip_planned && !self.left && self.foca.num_members() > 0 {
             self.gossip_planned = true;
             // The first word goes out soon, but not alone: what comes in together is told together.
@@ -138,7 +138,7 @@ impl Node {
             self.counters.faults += 1;
         }
         let all = self.living().collect();
-        for to in self.dice.pick(all, FAN_OUT.get()) {
+        for to in self.dice.sample(all, FAN_OUT.get()) {
             let body = self.some_news();
             if !body.is_empty() {
                 self.counters.broadcasts += 1;
@@ -149,7 +149,8 @@ impl Node {
 
     /// What fits one packet, what was told least first.
     fn some_news(&mut self) -> Vec<u8> {
-        let mut sessions: Vec<(u8, u64)> = self.news.iter().map(|(session, left)| (*left, *session)).collect();
+        let mut sessions: Vec<(u8, u64)> =
+            self.pending_gossip.iter().map(|(session, left)| (*left, *session)).collect();
         sessions.sort_unstable_by(|a, b| b.cmp(a));
         let mut body = Vec::new();
         for (left, session) in sessions {
@@ -164,9 +165,9 @@ impl Node {
                 break;
             }
             if left > 1 && body.len() > before {
-                self.news.insert(session, left - 1);
+                self.pending_gossip.insert(session, left - 1);
             } else {
-                self.news.remove(&session);
+                self.pending_gossip.remove(&session);
             }
         }
         body
@@ -174,37 +175,37 @@ impl Node {
 
     pub(super) fn look_for_seeds(&mut self, now: Duration) {
         let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
-        for seed in self.dice.pick(missing, SEEDS_AT_ONCE) {
-            self.talk(now, seed, Kind::Push);
+        for seed in self.dice.sample(missing, SEEDS_AT_ONCE) {
+            self.start_exchange(now, seed, Kind::Push);
         }
     }
 
     /// Few at a time, and less often the longer they are away: a split heals within seconds, and a machine that is off costs
     /// a packet now and then.
-    fn look_for_the_missing(&mut self, now: Duration) {
+    fn retry_missing(&mut self, now: Duration) {
         let gone = |id: &Id| {
             let peer = self.peers.get(&id.session);
             peer.is_none_or(|p| {
                 p.left
                     || p.down_since.is_some_and(|down| down + LOOK_FOR < now)
-                    || p.card.as_ref().is_some_and(|card| card.state == State::Terminating)
+                    || p.card.as_ref().is_some_and(|card| card.state == MemberState::Terminating)
             })
         };
         let dead = self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down && !gone(m.id()));
         let mut missing: Vec<SocketAddr> = self.seeds.iter().copied().chain(dead.map(|m| m.id().addr)).collect();
         missing.retain(|addr| !self.living().any(|id| id.addr == *addr));
-        self.away.retain(|addr, _| missing.contains(addr));
+        self.missing.retain(|addr, _| missing.contains(addr));
         for addr in &missing {
-            self.away.entry(*addr).or_insert((now, now));
+            self.missing.entry(*addr).or_insert((now, now));
         }
         let mut due: Vec<SocketAddr> =
-            self.away.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
+            self.missing.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
         // Who lives but has not introduced itself yet.
         due.extend(
             self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.card.is_none())).map(|id| id.addr),
         );
-        for (place, addr) in self.dice.pick(due, FAN_OUT.get()).into_iter().enumerate() {
-            if let Some((since, next)) = self.away.get_mut(&addr) {
+        for (place, addr) in self.dice.sample(due, FAN_OUT.get()).into_iter().enumerate() {
+            if let Some((since, next)) = self.missing.get_mut(&addr) {
                 let pause = (now - *since) / 60;
                 *next = now + pause.clamp(TIDY_EVERY / 2, Duration::from_secs(15));
             }
@@ -215,7 +216,7 @@ impl Node {
                 self.send_message(id, Message::Gossip, Vec::new());
             }
             if place == 0 {
-                self.talk(now, addr, Kind::Push);
+                self.start_exchange(now, addr, Kind::Push);
             }
         }
     }
@@ -232,25 +233,25 @@ impl Node {
         for (_, id) in dead {
             self.detect(now, Timer::RemoveDown(id));
         }
-        self.forget_strangers(now);
-        self.asking.retain(|_, asked| now < asked.at + ASKING_MAX);
+        self.remove_unlisted_peers(now);
+        self.pending_exchanges.retain(|_, asked| now < asked.at + ASKING_MAX);
     }
 
-    pub(super) fn say_goodbye(&mut self, now: Duration) {
+    pub(super) fn announce_leave(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
-        self.card.state = State::Terminating;
+        self.card.state = MemberState::Terminating;
         self.rewrite_card();
         self.left = true;
-        self.asking.clear();
+        self.pending_exchanges.clear();
         self.seeds.clear();
-        self.away.clear();
-        self.news.clear();
+        self.missing.clear();
+        self.pending_gossip.clear();
         // What was still to be asked or told is no longer ours to do.
-        self.todo.retain(|todo| !matches!(todo, Do::Exchange { .. }));
+        self.todo.retain(|todo| !matches!(todo, Effect::Exchange { .. }));
         self.goodbye(&all);
         // The last of two has nobody who passes it on: at 5 % loss, one goodbye in three million gets lost five times.
         for part in 1..=4 {
-            self.agenda.add(now + Node::FAREWELL * part / 4, Task::Goodbye(all.clone()));
+            self.agenda.add(now + Node::LEAVE_DURATION * part / 4, Task::AnnounceLeave(all.clone()));
         }
     }
 

@@ -12,25 +12,25 @@ const NOW: Duration = Duration::from_secs(100);
 
 fn node(n: u8) -> Node {
     let addr = SocketAddr::from(([10, 0, 0, n], 7946));
-    let card = Card {
+    let card = MemberInfo {
         name: format!("node-{n}").into(),
         addr,
         http: addr,
         hand_over: 7947,
-        state: State::Participant,
+        state: MemberState::Participant,
         incarnation: 1000,
         config_hash: 0,
     };
-    let mut dice = Dice(u64::from(n));
+    let mut dice = Prng(u64::from(n));
     let settings = Settings { members_max: 10, ..Settings::default() };
-    Node::new(settings, card, move || dice.roll(), NOW)
+    Node::new(settings, card, move || dice.next_u64(), NOW)
 }
 
 /// Carries exchanges until nobody asks any more.
 fn join(a: &mut Node, b: &mut Node) {
     a.join(NOW, &[b.me.addr]);
     while let Some(todo) = a.poll() {
-        if let Do::Exchange { to, request } = todo {
+        if let Effect::Exchange { to, request } = todo {
             let answer = b.exchange(NOW, a.me.addr, &request).expect("an answer");
             a.exchanged(NOW, to, Ok(&answer));
         }
@@ -71,37 +71,42 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
 }
 
 #[test]
-fn a_member_that_talks_nonsense_breaks_nothing() {
+fn a_member_that_talks_invalid_data_breaks_nothing() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     let real = bodies(&a, &b);
-    let mut dice = Dice(9);
+    let mut dice = Prng(9);
     let mut seen = BTreeSet::new();
     let mut now = NOW;
     for _ in 0..100_000 {
-        let (kind, mut body) = real[dice.roll() as usize % real.len()].clone();
-        for _ in 0..dice.roll() % 4 {
-            let at = dice.roll() as usize % (body.len() + 1);
-            match dice.roll() % 8 {
+        let (kind, mut body) = real[dice.next_u64() as usize % real.len()].clone();
+        for _ in 0..dice.next_u64() % 4 {
+            let at = dice.next_u64() as usize % (body.len() + 1);
+            match dice.next_u64() % 8 {
                 0 => body.truncate(at),
                 1 => body.extend_from_within(at..),
-                _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = dice.roll() as u8),
+                _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = dice.next_u64() as u8),
             }
         }
-        let bytes = a.close(kind, To { session: b.me.session, request: 0 }, &body);
+        let bytes = a.close(kind, Recipient { session: b.me.session, request: 0 }, &body);
         let outcome = match kind {
             Kind::Swim | Kind::News => b.packet(now, a.me.addr, &bytes).err(),
             _ => b.exchange(now, a.me.addr, &bytes).err(),
         };
         seen.insert(outcome.map(Refused::reason));
         while let Some(todo) = b.poll() {
-            if let Do::Exchange { to, .. } = todo {
+            if let Effect::Exchange { to, .. } = todo {
                 b.exchanged(now, to, Err("nobody there".into()));
             }
         }
         now += Duration::from_millis(1);
         b.tick(now);
-        assert!(b.members().len() <= 10 && b.held() < 400, "{} members, {} held", b.members().len(), b.held());
+        assert!(
+            b.members().len() <= 10 && b.tracked_count() < 400,
+            "{} members, {} held",
+            b.members().len(),
+            b.tracked_count()
+        );
     }
     assert!(seen.contains(&None) && seen.contains(&Some("malformed")), "{seen:?}");
     assert_eq!(b.counters.faults, 0);
@@ -127,7 +132,7 @@ fn what_was_meant_for_an_earlier_life_does_not_end_this_one() {
     a.send_message(before, foca::Message::TurnUndead, Vec::new());
     a.send_message(before, foca::Message::TurnUndead, Vec::new());
     while let Some(todo) = a.poll() {
-        if let Do::Send { bytes, .. } = todo {
+        if let Effect::Send { bytes, .. } = todo {
             let _ = b.packet(NOW, a.me.addr, &bytes);
         }
     }
@@ -138,20 +143,20 @@ fn what_was_meant_for_an_earlier_life_does_not_end_this_one() {
 fn a_clock_that_went_backwards_does_not_keep_a_node_out() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
-    let mut dice = Dice(44);
-    let card = Card { incarnation: 3, ..b.card.card(b.me) };
-    let mut again = Node::new(b.settings.clone(), card, move || dice.roll(), NOW);
+    let mut dice = Prng(44);
+    let card = MemberInfo { incarnation: 3, ..b.card.card(b.me) };
+    let mut again = Node::new(b.settings.clone(), card, move || dice.next_u64(), NOW);
     join(&mut again, &mut a);
     assert!(again.me.start > b.me.start);
 }
 
 /// Lets `a` do what is due until `end`; its datagrams are lost, its requests reach `b`.
 fn run_on_streams(a: &mut Node, b: &mut Node, end: Duration) {
-    while a.wake() <= end {
-        let now = a.wake();
+    while a.next_deadline() <= end {
+        let now = a.next_deadline();
         a.tick(now);
         while let Some(todo) = a.poll() {
-            if let Do::Exchange { to, request } = todo {
+            if let Effect::Exchange { to, request } = todo {
                 let answer = b.exchange(now, a.me.addr, &request).expect("an answer");
                 a.exchanged(now, to, Ok(&answer));
             }
@@ -175,7 +180,7 @@ fn a_death_by_word_of_mouth_is_checked_by_asking() {
     join(&mut a, &mut b);
     c.join(NOW, &[a.me.addr]);
     while let Some(todo) = c.poll() {
-        if let Do::Exchange { to, request } = todo {
+        if let Effect::Exchange { to, request } = todo {
             let answer = if to == a.me.addr { a.exchange(NOW, c.me.addr, &request).ok() } else { None };
             c.exchanged(NOW, to, answer.as_deref().ok_or_else(String::new));
         }
@@ -186,11 +191,11 @@ fn a_death_by_word_of_mouth_is_checked_by_asking() {
     let mut rumour = [0; 16].to_vec();
     c.my_entry().write(&mut rumour);
     Entry { member: Told::down(b.me), card: None }.write(&mut rumour);
-    let rumour = c.close(Kind::Push, To { session: a.me.session, request: 0 }, &rumour);
+    let rumour = c.close(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
     a.exchange(NOW, c.me.addr, &rumour).expect("an answer");
     assert_eq!(a.members().len(), 3, "b lives until it was asked");
     let asked =
-        std::iter::from_fn(|| a.poll()).find(|todo| matches!(todo, Do::Exchange { to, .. } if *to == b.me.addr));
+        std::iter::from_fn(|| a.poll()).find(|todo| matches!(todo, Effect::Exchange { to, .. } if *to == b.me.addr));
     assert!(asked.is_some());
     // Neither the sealed request nor the greeting that follows is answered: it is dead indeed.
     a.exchanged(NOW, b.me.addr, Err("refused".into()));

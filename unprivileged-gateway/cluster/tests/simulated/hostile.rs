@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::network::{Dice, SECOND, World};
-use cluster::{Card, Do, Node, PACKET_BYTES_MAX, Refused, Secret, Settings, State};
+use crate::network::{Prng, SECOND, SimNetwork};
+use cluster::{Effect, MemberInfo, MemberState, Node, PACKET_BYTES_MAX, Refused, Secret, Settings};
 
 const NOW: Duration = Duration::from_secs(100);
 
@@ -12,13 +12,13 @@ fn addr(n: u32) -> SocketAddr {
     SocketAddr::from(((0x0a00_0000 + n).to_be_bytes(), 7946))
 }
 
-fn card(n: u32) -> Card {
-    Card {
+fn card(n: u32) -> MemberInfo {
+    MemberInfo {
         name: format!("node-{n}").into(),
         addr: addr(n),
         http: addr(n),
         hand_over: 7947,
-        state: State::Participant,
+        state: MemberState::Participant,
         incarnation: 1_700_000_000_000 + u64::from(n),
         config_hash: 0,
     }
@@ -29,7 +29,7 @@ fn settings(name: &str, key: Option<&[u8]>) -> Settings {
 }
 
 fn node(n: u32, settings: Settings) -> Node {
-    let mut dice = Dice(u64::from(n));
+    let mut dice = Prng(u64::from(n));
     Node::new(settings, card(n), move || dice.roll(), NOW)
 }
 
@@ -39,9 +39,9 @@ const KEY: Option<&[u8]> = Some(b"sixteen bytes and more");
 fn wants(node: &mut Node) -> Vec<(SocketAddr, bool, Vec<u8>)> {
     std::iter::from_fn(|| node.poll())
         .filter_map(|todo| match todo {
-            Do::Send { to, bytes } => Some((to, false, bytes)),
-            Do::Exchange { to, request } => Some((to, true, request)),
-            Do::Changed => None,
+            Effect::Send { to, bytes } => Some((to, false, bytes)),
+            Effect::Exchange { to, request } => Some((to, true, request)),
+            Effect::Changed => None,
         })
         .collect()
 }
@@ -110,15 +110,15 @@ fn another_key_another_name_and_no_key_are_refused_with_their_reason() {
 /// T-GOS-2: everything that a cluster has ever said is said again, to everybody, and then to a node that has restarted.
 #[test]
 fn nothing_that_was_recorded_works_a_second_time() {
-    let mut world = World::new(11, 3);
+    let mut world = SimNetwork::new(11, 3);
     world.tape = Some(Vec::new());
     (0..3).for_each(|at| world.start(at));
-    assert!(world.run_until(10 * SECOND, World::agrees).is_some());
+    assert!(world.run_until(10 * SECOND, SimNetwork::agrees).is_some());
     world.run_for(20 * SECOND);
     let tape = world.tape.take().expect("it was recorded");
     assert!(tape.len() > 100, "{}", tape.len());
 
-    let again = |world: &mut World, at: usize| {
+    let again = |world: &mut SimNetwork, at: usize| {
         let before = world.with(at, |node, _| node.members());
         for (_, from, bytes) in tape.iter().filter(|(to, ..)| *to == at) {
             let outcome = world.with(at, |node, now| node.packet(now, *from, bytes));
@@ -144,7 +144,7 @@ fn a_recorded_join_does_not_work_a_second_time() {
     assert_eq!(outcomes[..2], [Ok(()), Err(Refused::Replay)]);
     assert_eq!(b.members(), before);
     // To the same address after a restart.
-    let mut dice = Dice(77);
+    let mut dice = Prng(77);
     let mut b = Node::new(settings("c", KEY), card(2), move || dice.roll(), NOW);
     for request in &requests {
         let _ = b.exchange(NOW, addr(9), request);
@@ -169,7 +169,7 @@ fn a_join_that_was_held_back_proves_nothing() {
 fn ten_thousand_fake_joins_change_nothing() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
     introduce(&mut a, &mut b, NOW);
-    let (held, members) = (b.held(), b.members());
+    let (held, members) = (b.tracked_count(), b.members());
     for n in 0..10_000 {
         let mut fake = node(1000 + n, settings("c", Some(b"a key that was guessed")));
         fake.join(NOW, &[addr(2)]);
@@ -178,7 +178,7 @@ fn ten_thousand_fake_joins_change_nothing() {
             assert_eq!(b.packet(NOW, addr(1000 + n), &request), Err(Refused::Seal));
         }
     }
-    assert_eq!((b.held(), b.members()), (held, members));
+    assert_eq!((b.tracked_count(), b.members()), (held, members));
     assert_eq!(refused(&b, Refused::Seal), 20_000);
 }
 
@@ -219,9 +219,9 @@ fn a_node_that_meets_itself_takes_no_notice() {
 
 #[test]
 fn the_older_of_two_namesakes_keeps_the_name() {
-    let named = |n: u32| Card { name: "same".into(), ..card(n) };
+    let named = |n: u32| MemberInfo { name: "same".into(), ..card(n) };
     let new = |n: u32| {
-        let mut dice = Dice(u64::from(n));
+        let mut dice = Prng(u64::from(n));
         Node::new(settings("c", KEY), named(n), move || dice.roll(), NOW)
     };
     let (mut older, mut newer) = (new(1), new(2));
@@ -235,17 +235,17 @@ fn the_older_of_two_namesakes_keeps_the_name() {
     assert_eq!(newer.conflict(), None, "the name is free again");
 }
 
-/// Noise, and real messages with a few bytes changed, cut or lengthened. What is well sealed and still nonsense is tested
+/// Noise, and real messages with a few bytes changed, cut or lengthened. What is well sealed and still invalid data is tested
 /// inside the crate (`node/tests.rs`).
 #[test]
 fn no_bytes_bring_a_node_down() {
-    let mut dice = Dice(5);
+    let mut dice = Prng(5);
     for key in [KEY, None] {
         let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
         let mut real = introduce(&mut a, &mut b, NOW);
         let mut now = NOW;
         for _ in 0..40 {
-            now = a.wake().min(b.wake()).max(now);
+            now = a.next_deadline().min(b.next_deadline()).max(now);
             a.tick(now);
             b.tick(now);
             real.extend(introduce(&mut a, &mut b, now));
@@ -270,7 +270,7 @@ fn no_bytes_bring_a_node_down() {
         }
         assert_eq!(b.members().len(), members, "{key:?}");
         assert_eq!(b.counters().faults, 0);
-        assert!(b.held() < 100, "{}", b.held());
+        assert!(b.tracked_count() < 100, "{}", b.tracked_count());
     }
 }
 

@@ -32,10 +32,12 @@ fn a_target_is_neglected_or_shared_only_for_a_moment() {
     let moment = std::time::Duration::from_millis(250);
     for seed in 0..20 {
         let moved = |what| scenarios::moved(seed, what).unwrap_or_else(|broken| panic!("{broken}"));
-        for (neglected, shared) in [moved(scenarios::Move::Joins), moved(scenarios::Move::Leaves)] {
+        for (neglected, shared) in
+            [moved(scenarios::MembershipChange::Joins), moved(scenarios::MembershipChange::Leaves)]
+        {
             assert!(neglected < moment && shared < moment, "{neglected:?}, {shared:?} with seed {seed}");
         }
-        let (neglected, shared) = moved(scenarios::Move::Crashes);
+        let (neglected, shared) = moved(scenarios::MembershipChange::Crashes);
         assert!(
             neglected > moment && neglected < scenarios::CRASH_KNOWN && shared < moment,
             "{neglected:?}, {shared:?}"
@@ -56,16 +58,16 @@ fn an_idle_node_is_quiet() {
 fn what_members_hold_survives_their_leaving() {
     let mut sum = hand_over::Report::default();
     for seed in 0..100 {
-        sum += hand_over::run(seed, hand_over::Rule::None, false).unwrap_or_else(|broken| panic!("{broken}"));
+        sum += hand_over::run(seed, hand_over::InjectedBug::None, false).unwrap_or_else(|broken| panic!("{broken}"));
     }
-    let hand_over::Report { time, letters, handed_over, twice, left } = sum;
-    assert!(time > Duration::from_secs(3600) && letters > 10_000 && handed_over > 1_000, "a dull story: {sum:?}");
+    let hand_over::Report { time, records, handed_over, twice, left } = sum;
+    assert!(time > Duration::from_secs(3600) && records > 10_000 && handed_over > 1_000, "a dull story: {sum:?}");
     assert!(twice > 0 && left.0 > 100 && left.1 > 0, "nothing ever went wrong: {sum:?}");
 }
 
 #[test]
 fn whoever_breaks_a_rule_of_leaving_is_noticed() {
-    for rule in hand_over::Rule::ALL {
+    for rule in hand_over::InjectedBug::ALL {
         let noticed = (0..1000).find_map(|seed| hand_over::run(seed, rule, false).err());
         let said = noticed.unwrap_or_else(|| panic!("nobody notices that rule {rule:?} is broken"));
         println!("{rule:?}: {said}");

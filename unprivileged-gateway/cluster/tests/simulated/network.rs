@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use cluster::{Card, Do, Name, Node, Ring, Secret, Settings, State};
+use cluster::{Effect, MemberInfo, MemberState, Name, Node, Ring, Secret, Settings};
 
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -22,9 +22,9 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// SplitMix64.
 #[derive(Clone)]
-pub(crate) struct Dice(pub u64);
+pub(crate) struct Prng(pub u64);
 
-impl Dice {
+impl Prng {
     pub(crate) fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -47,7 +47,7 @@ impl Dice {
 
 /// How the network behaves now.
 #[derive(Clone, Debug)]
-pub(crate) struct Net {
+pub(crate) struct NetworkConditions {
     /// Lost and doubled datagrams. Unit: one in a thousand.
     pub(crate) loss: u64,
     pub(crate) doubles: u64,
@@ -58,9 +58,9 @@ pub(crate) struct Net {
     pub(crate) cut: BTreeSet<(usize, usize)>,
 }
 
-impl Default for Net {
-    fn default() -> Net {
-        Net { loss: 0, doubles: 0, delay: (MS / 4, MS), streams_only: false, cut: BTreeSet::new() }
+impl Default for NetworkConditions {
+    fn default() -> NetworkConditions {
+        NetworkConditions { loss: 0, doubles: 0, delay: (MS / 4, MS), streams_only: false, cut: BTreeSet::new() }
     }
 }
 
@@ -91,11 +91,11 @@ enum Event {
     Thaw { at: usize },
 }
 
-pub(crate) struct World {
+pub(crate) struct SimNetwork {
     pub(crate) now: Duration,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) net: Net,
-    pub(crate) dice: Dice,
+    pub(crate) net: NetworkConditions,
+    pub(crate) dice: Prng,
     pub(crate) settings: Settings,
     /// Everything that was sent, for tests that send it again.
     pub(crate) tape: Option<Vec<(usize, SocketAddr, Vec<u8>)>>,
@@ -106,9 +106,9 @@ pub(crate) struct World {
     changes: u64,
 }
 
-impl World {
-    pub(crate) fn new(seed: u64, size: usize) -> World {
-        let mut dice = Dice(seed);
+impl SimNetwork {
+    pub(crate) fn new(seed: u64, size: usize) -> SimNetwork {
+        let mut dice = Prng(seed);
         let hosts = (0..size).map(|at| Host {
             addr: SocketAddr::from((Ipv4Addr::new(10, 0, (at / 250) as u8, (at % 250 + 1) as u8), 7946)),
             node: None,
@@ -121,10 +121,10 @@ impl World {
             sent: 0,
         });
         let key = Secret::new(*b"the key of a simulated cluster");
-        World {
+        SimNetwork {
             hosts: hosts.collect(),
             now: Duration::ZERO,
-            net: Net::default(),
+            net: NetworkConditions::default(),
             settings: Settings { name: "sim".into(), key, ..Settings::default() },
             tape: None,
             trace: false,
@@ -137,19 +137,19 @@ impl World {
 
     /// Starts a node that looks for all hosts, and takes part a moment later. Its clock may have gone backwards.
     pub(crate) fn start(&mut self, at: usize) {
-        let mut random = Dice(self.dice.roll());
+        let mut random = Prng(self.dice.roll());
         let clock = 1_700_000_000_000 + self.now.as_millis() as u64 - self.dice.below(600_000);
         let all: Vec<SocketAddr> = self.hosts.iter().map(|host| host.addr).collect();
         let host = &mut self.hosts[at];
         host.life += 1;
         host.tick_at = Duration::MAX;
         host.waiting.clear();
-        let card = Card {
+        let card = MemberInfo {
             name: format!("node-{at}").into(),
             addr: host.addr,
             http: SocketAddr::new(host.addr.ip(), 12345),
             hand_over: 7947,
-            state: State::Viewer,
+            state: MemberState::Viewer,
             incarnation: clock,
             config_hash: 7,
         };
@@ -177,7 +177,7 @@ impl World {
         self.say(at, "leaves");
         self.with(at, |node, now| node.leave(now));
         let life = self.hosts[at].life;
-        self.after(Node::FAREWELL + MS, Event::End { at, life });
+        self.after(Node::LEAVE_DURATION + MS, Event::End { at, life });
     }
 
     /// The process does nothing for a while; what comes in waits.
@@ -212,7 +212,7 @@ impl World {
     }
 
     /// Runs until `done` holds of what the nodes see; `None` if it does not within `limit`.
-    pub(crate) fn run_until(&mut self, limit: Duration, done: impl Fn(&World) -> bool) -> Option<Duration> {
+    pub(crate) fn run_until(&mut self, limit: Duration, done: impl Fn(&SimNetwork) -> bool) -> Option<Duration> {
         let (start, end) = (self.now, self.now + limit);
         let mut looked = None;
         while looked == Some(self.changes) || !done(self) {
@@ -232,7 +232,7 @@ impl World {
             let members = self.hosts[*at].node.as_ref().expect("it lives").members();
             members.len() == living.len()
                 && members.iter().all(|member| {
-                    member.card.state == State::Participant
+                    member.card.state == MemberState::Participant
                         && living.iter().any(|other| self.hosts[*other].addr == member.card.addr)
                 })
         })
@@ -244,12 +244,12 @@ impl World {
         let mut rings: BTreeMap<Vec<Name>, Ring> = BTreeMap::new();
         for node in self.hosts.iter().filter_map(|host| host.node.as_ref()) {
             let members = node.members();
-            let at_work = members.iter().filter(|member| member.card.state == State::Participant);
+            let at_work = members.iter().filter(|member| member.card.state == MemberState::Participant);
             let names: Vec<Name> = at_work.map(|member| member.card.name.clone()).collect();
             let ring = rings.entry(names.clone()).or_insert_with(|| Ring::new(names));
             let myself = members.iter().find(|member| member.is_self).map(|member| &*member.card.name);
             for (target, claims) in (0..).zip(&mut claims) {
-                *claims += u32::from(ring.owner(Dice(target).roll()) == myself);
+                *claims += u32::from(ring.owner(Prng(target).roll()) == myself);
             }
         }
         (claims.contains(&0), claims.iter().any(|claims| *claims > 1))
@@ -311,13 +311,13 @@ impl World {
         }
         let lives = |life: &u32| self.hosts[at].life == *life && self.hosts[at].node.is_some();
         match event {
-            // An alarm that was set anew since says nothing.
+            // An alarm that was set again since says nothing.
             Event::Tick { life, .. } if lives(&life) && self.hosts[at].tick_at <= self.now => {
                 self.hosts[at].tick_at = Duration::MAX;
                 self.with(at, |node, now| node.tick(now));
             }
             Event::Participate { life, .. } if lives(&life) => {
-                self.with(at, |node, now| node.set_state(now, State::Participant));
+                self.with(at, |node, now| node.set_state(now, MemberState::Participant));
             }
             Event::End { life, .. } if lives(&life) => self.crash(at),
             Event::Packet { from, bytes, .. } if self.hosts[at].node.is_some() => {
@@ -375,8 +375,8 @@ impl World {
     fn drain(&mut self, at: usize) {
         while let Some(todo) = self.hosts[at].node.as_mut().and_then(Node::poll) {
             match todo {
-                Do::Send { to, bytes } => self.post(at, to, bytes),
-                Do::Exchange { to, request } => {
+                Effect::Send { to, bytes } => self.post(at, to, bytes),
+                Effect::Exchange { to, request } => {
                     let life = self.hosts[at].life;
                     self.hosts[at].sent += STREAM_HEADERS / 2 + request.len() as u64;
                     let late = Event::Answer { to: at, life, with: to, answer: Err("timed out".to_owned()) };
@@ -391,14 +391,14 @@ impl World {
                     }
                     self.after(STREAM_TIMEOUT, late);
                 }
-                Do::Changed => {
+                Effect::Changed => {
                     self.changes += 1;
                     self.show(at);
                 }
             }
         }
         let Some(node) = &self.hosts[at].node else { return };
-        let (wake, host) = (node.wake(), &self.hosts[at]);
+        let (wake, host) = (node.next_deadline(), &self.hosts[at]);
         let ahead = wake.saturating_sub(self.clock(at)) + Duration::from_micros(1);
         if self.now + ahead < host.tick_at {
             let life = host.life;
@@ -431,7 +431,7 @@ impl World {
             let members = node.members();
             let words = members
                 .iter()
-                .map(|m| format!("{}:{}", m.card.name.trim_start_matches("node-"), &m.card.state.word()[..1]));
+                .map(|m| format!("{}:{}", m.card.name.trim_start_matches("node-"), &m.card.state.as_str()[..1]));
             println!("{:>10.3?} node-{at} sees {}", self.now, words.collect::<Vec<_>>().join(" "));
         }
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cluster::State;
+use cluster::MemberState;
 
-use crate::network::{MS, Net, SECOND, World};
+use crate::network::{MS, NetworkConditions, SECOND, SimNetwork};
 
 /// What one seed has shown.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,15 +20,15 @@ pub(crate) struct Report {
 
 /// A broken promise.
 #[derive(Clone, Debug)]
-pub(crate) struct Broken {
+pub(crate) struct InvariantViolation {
     pub(crate) seed: u64,
     pub(crate) at: Duration,
     pub(crate) what: String,
 }
 
-impl std::fmt::Display for Broken {
+impl std::fmt::Display for InvariantViolation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Broken { seed, at, what } = self;
+        let InvariantViolation { seed, at, what } = self;
         writeln!(f, "seed {seed}, after {at:.3?}: {what}")?;
         write!(f, "see it again: cargo run --profile ci -p cluster --example simulate -- --seed {seed}")
     }
@@ -41,18 +41,18 @@ pub(crate) const JOINED: Duration = Duration::from_secs(5);
 pub(crate) const SETTLED: Duration = Duration::from_secs(20);
 
 /// One story: a cluster forms, suffers, and must be whole again each time it is left in peace.
-pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, Broken> {
-    let mut world = World::new(seed, 0);
+pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, InvariantViolation> {
+    let mut world = SimNetwork::new(seed, 0);
     let size = 2 + world.dice.below(7) as usize;
-    world = World::new(seed, size);
+    world = SimNetwork::new(seed, size);
     world.trace = trace;
     let mut report = Report::default();
-    tell(&mut world, &mut report).map_err(|what| Broken { seed, at: world.now, what })?;
+    tell(&mut world, &mut report).map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     report.time = world.now;
     Ok(report)
 }
 
-fn tell(world: &mut World, report: &mut Report) -> Result<(), String> {
+fn tell(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
     world.net.loss = [0, 0, 10, 50][world.dice.below(4) as usize];
     for at in 0..world.hosts.len() {
         let pause = world.dice.between(Duration::ZERO, 300 * MS);
@@ -90,15 +90,15 @@ fn tell(world: &mut World, report: &mut Report) -> Result<(), String> {
     Ok(())
 }
 
-fn must_agree(world: &mut World, limit: Duration, after: &str) -> Result<Duration, String> {
-    world.run_until(limit, World::agrees).ok_or_else(|| format!("members do not agree {limit:?} after {after}"))
+fn must_agree(world: &mut SimNetwork, limit: Duration, after: &str) -> Result<Duration, String> {
+    world.run_until(limit, SimNetwork::agrees).ok_or_else(|| format!("members do not agree {limit:?} after {after}"))
 }
 
 /// What must hold at all times.
-fn sound(world: &World) -> Result<(), String> {
+fn sound(world: &SimNetwork) -> Result<(), String> {
     for (at, host) in world.hosts.iter().enumerate() {
         let Some(node) = &host.node else { continue };
-        let (held, most) = (node.held(), 20 * world.hosts.len() + 20);
+        let (held, most) = (node.tracked_count(), 20 * world.hosts.len() + 20);
         if held > most {
             return Err(format!("node-{at} holds {held} records; {most} are enough for {} members", world.hosts.len()));
         }
@@ -109,11 +109,11 @@ fn sound(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-fn anybody(world: &mut World) -> usize {
+fn anybody(world: &mut SimNetwork) -> usize {
     world.dice.below(world.hosts.len() as u64) as usize
 }
 
-fn crash(world: &mut World) -> Result<Duration, String> {
+fn crash(world: &mut SimNetwork) -> Result<Duration, String> {
     let at = anybody(world);
     world.crash(at);
     world
@@ -121,7 +121,7 @@ fn crash(world: &mut World) -> Result<Duration, String> {
         .ok_or_else(|| format!("somebody still sees node-{at} {CRASH_KNOWN:?} after its crash"))
 }
 
-fn leave(world: &mut World) -> Result<Duration, String> {
+fn leave(world: &mut SimNetwork) -> Result<Duration, String> {
     let at = anybody(world);
     world.leave(at);
     let known = world
@@ -132,7 +132,7 @@ fn leave(world: &mut World) -> Result<Duration, String> {
 }
 
 /// Only a split that both halves have noticed tells how soon a cluster grows together.
-fn split(world: &mut World) -> Result<Option<Duration>, String> {
+fn split(world: &mut SimNetwork) -> Result<Option<Duration>, String> {
     let half: Vec<usize> = (0..world.hosts.len()).filter(|_| world.dice.chance(500)).collect();
     world.split(&half);
     let length = world.dice.between(SECOND, 60 * SECOND);
@@ -145,7 +145,7 @@ fn split(world: &mut World) -> Result<Option<Duration>, String> {
     Ok((noticed && !half.is_empty() && half.len() < world.hosts.len()).then_some(healed))
 }
 
-fn restart(world: &mut World) {
+fn restart(world: &mut SimNetwork) {
     let at = anybody(world);
     world.crash(at);
     let pause = world.dice.between(Duration::ZERO, 12 * SECOND);
@@ -153,23 +153,23 @@ fn restart(world: &mut World) {
     world.start(at);
 }
 
-fn freeze(world: &mut World) {
+fn freeze(world: &mut SimNetwork) {
     let at = anybody(world);
     let length = world.dice.between(100 * MS, 20 * SECOND);
     world.freeze(at, length);
     world.run_for(length + MS);
 }
 
-fn storm(world: &mut World) {
+fn storm(world: &mut SimNetwork) {
     let calm = world.net.clone();
-    world.net = Net { loss: 300, doubles: 200, delay: (MS, 400 * MS), ..Net::default() };
+    world.net = NetworkConditions { loss: 300, doubles: 200, delay: (MS, 400 * MS), ..NetworkConditions::default() };
     let length = world.dice.between(SECOND, 30 * SECOND);
     world.run_for(length);
     world.net = calm;
 }
 
 /// One node's words do not arrive at another, but the other way they do.
-fn one_way(world: &mut World) {
+fn one_way(world: &mut SimNetwork) {
     let pair = (anybody(world), anybody(world));
     world.net.cut.insert(pair);
     world.run_for(15 * SECOND);
@@ -177,7 +177,7 @@ fn one_way(world: &mut World) {
 }
 
 /// A policy that forgets UDP: nobody may be lost.
-fn streams_only(world: &mut World) -> Result<(), String> {
+fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
     world.net.streams_only = true;
     world.run_for(30 * SECOND);
     let whole = world.agrees();
@@ -186,8 +186,8 @@ fn streams_only(world: &mut World) -> Result<(), String> {
 }
 
 /// How long until every survivor knows of a crash. `loss`: one in a thousand.
-pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, Broken> {
-    let mut world = World::new(seed, size);
+pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, InvariantViolation> {
+    let mut world = SimNetwork::new(seed, size);
     world.net.loss = loss;
     (0..size).for_each(|at| world.start(at));
     let known = must_agree(&mut world, SETTLED, "joining").and_then(|_| {
@@ -198,31 +198,31 @@ pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, Br
         let known = world.run_until(60 * SECOND, |world| world.all_miss(at));
         known.ok_or_else(|| format!("somebody still sees node-{at} a minute after its crash"))
     });
-    known.map_err(|what| Broken { seed, at: world.now, what })
+    known.map_err(|what| InvariantViolation { seed, at: world.now, what })
 }
 
 /// What one node does to a cluster of six.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Move {
+pub(crate) enum MembershipChange {
     Joins,
     Leaves,
     Crashes,
 }
 
 /// How long some target was asked by nobody, and some by several, after such a move.
-pub(crate) fn moved(seed: u64, what: Move) -> Result<(Duration, Duration), Broken> {
-    let mut world = World::new(seed, 7);
+pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Duration), InvariantViolation> {
+    let mut world = SimNetwork::new(seed, 7);
     (0..6).for_each(|at| world.start(at));
-    must_agree(&mut world, SETTLED, "joining").map_err(|what| Broken { seed, at: world.now, what })?;
+    must_agree(&mut world, SETTLED, "joining").map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     world.run_for(5 * SECOND);
     match what {
-        Move::Joins => world.start(6),
-        Move::Leaves => {
+        MembershipChange::Joins => world.start(6),
+        MembershipChange::Leaves => {
             // As the gateway does it: first it takes no more work, then it goes.
-            world.with(0, |node, now| node.set_state(now, State::Terminating));
+            world.with(0, |node, now| node.set_state(now, MemberState::Terminating));
             world.leave(0);
         }
-        Move::Crashes => world.crash(0),
+        MembershipChange::Crashes => world.crash(0),
     }
     let (end, mut neglected, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
     while world.now < end {
@@ -235,10 +235,10 @@ pub(crate) fn moved(seed: u64, what: Move) -> Result<(Duration, Duration), Broke
 }
 
 /// Bytes that an idle node sends in a second, headers included, once the cluster has settled.
-pub(crate) fn idle(seed: u64, size: usize) -> Result<f64, Broken> {
-    let mut world = World::new(seed, size);
+pub(crate) fn idle(seed: u64, size: usize) -> Result<f64, InvariantViolation> {
+    let mut world = SimNetwork::new(seed, size);
     (0..size).for_each(|at| world.start(at));
-    must_agree(&mut world, SETTLED, "joining").map_err(|what| Broken { seed, at: world.now, what })?;
+    must_agree(&mut world, SETTLED, "joining").map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     world.run_for(30 * SECOND);
     let before: u64 = world.hosts.iter().map(|host| host.sent).sum();
     world.run_for(120 * SECOND);

@@ -1,10 +1,10 @@
 //! Destinations.
 
 use super::graph::{Component, Graph};
-use super::{Move, settings};
-use crate::conversion::{Desk, Part, slug};
+use super::{AlloyConversion, settings};
+use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
-use crate::value::{Entry, Value};
+use crate::value::{Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, log_sources, otlp, relabel};
 use std::collections::BTreeSet;
@@ -42,9 +42,9 @@ pub(super) fn places(graph: &Graph) -> Vec<Vec<Place>> {
         if kind == "otlp" {
             return vec![free(kind, &[label])];
         }
-        let endpoints: Vec<&Entry> =
+        let endpoints: Vec<&Setting> =
             part.body.0.iter().filter(|entry| entry.name == "endpoint").take(ENDPOINTS_MAX).collect();
-        let given = |endpoint: &Entry| match &endpoint.body()?.peek("name")?.value {
+        let given = |endpoint: &Setting| match &endpoint.body()?.peek("name")?.value {
             Value::Text(text) => text.plain().filter(|name| !name.is_empty()).map(slug),
             _ => None,
         };
@@ -62,7 +62,7 @@ const ENDPOINTS_MAX: usize = 100;
 const KEYS: [&str; 8] =
     ["url", "endpoint", "protocol", "signals", "tenant", "line", "native_histograms", "external_labels"];
 
-pub(super) fn convert(moving: &mut Move<'_>, at: usize) {
+pub(super) fn convert(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let places = moving.places[at].clone();
     let Some([_, kind, _]) = places.first() else { return };
@@ -71,19 +71,19 @@ pub(super) fn convert(moving: &mut Move<'_>, at: usize) {
     }
     moving.done.insert(at);
     if kind == "otlp" && moving.graph.arriving(at).next().is_none() {
-        let cure = "once something else sends there, add it below `send.otlp`";
-        return moving.desk.lost(part, part.at, "it got only what parts without a counterpart make", cure);
+        let fix = "once something else sends there, add it below `send.otlp`";
+        return moving.conversion.lost(part, part.at, "it got only what parts without a counterpart make", fix);
     }
     let mut common = Map::default();
     match kind.as_str() {
         "otlp" => {}
-        "loki" => log_sources::external_labels(&mut moving.desk, part, &mut common),
-        _ => moving.desk.put_labels(part, "external_labels", &mut common, "external_labels"),
+        "loki" => log_sources::external_labels(&mut moving.conversion, part, &mut common),
+        _ => moving.conversion.put_labels(part, "external_labels", &mut common, "external_labels"),
     }
-    let endpoints: Vec<Part<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };
+    let endpoints: Vec<SourceSection<'_>> = if kind == "otlp" { vec![part] } else { part.each("endpoint").collect() };
     for (place, endpoint) in places.iter().zip(endpoints) {
         let path = [place[0].as_str(), &place[1], &place[2]];
-        let mut out = match moving.desk.out.at(&path[..2]).get(path[2]) {
+        let mut out = match moving.conversion.out.at(&path[..2]).get(path[2]) {
             Some(Yaml::Map(begun)) => begun.clone(),
             _ => Map::default(),
         };
@@ -95,23 +95,23 @@ pub(super) fn convert(moving: &mut Move<'_>, at: usize) {
         }
         match kind.as_str() {
             "otlp" => exporter(moving, at, &mut out),
-            "remote_write" => remote_write(&mut moving.desk, endpoint, &mut out),
+            "remote_write" => remote_write(&mut moving.conversion, endpoint, &mut out),
             _ => {
-                access::put_address(&mut moving.desk, endpoint, "url", &mut out, "url");
-                moving.desk.put_text(endpoint, "tenant_id", &mut out, "tenant");
-                access::put_destination(&mut moving.desk, endpoint, &mut out);
+                access::put_address(&mut moving.conversion, endpoint, "url", &mut out, "url");
+                moving.conversion.put_text(endpoint, "tenant_id", &mut out, "tenant");
+                access::put_destination(&mut moving.conversion, endpoint, &mut out);
             }
         }
         // It is the destination's name.
         endpoint.body.take("name");
-        moving.desk.finish(endpoint, &SENDING);
+        moving.conversion.finish(endpoint, &SENDING);
         out.order(&KEYS);
-        let all = moving.desk.out.at(&path[..2]);
+        let all = moving.conversion.out.at(&path[..2]);
         all.put(path[2], out);
         all.note(path[2], part.id);
-        moving.desk.kept(part, &place.join("."));
+        moving.conversion.kept(part, &place.join("."));
     }
-    moving.desk.finish(part, &SENDING);
+    moving.conversion.finish(part, &SENDING);
 }
 
 /// Alloy adds external labels behind the rules of `prometheus.relabel`; here they come first, and are written again if a rule may remove them.
@@ -138,26 +138,27 @@ fn restore_external_labels(out: &mut Map) {
     out.extend("write_relabel", rules);
 }
 
-fn remote_write(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
+fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     restore_external_labels(out);
-    access::put_address(desk, part, "url", out, "url");
-    if let Some(message) = desk.plain(part, "protobuf_message")
+    access::put_address(conversion, part, "url", out, "url");
+    if let Some(message) = conversion.plain(part, "protobuf_message")
         && message.contains("v2")
     {
         out.put("protocol", Yaml::word(2));
     }
     // Alloy sends none unless told to.
-    let native = desk.flag(part, "send_native_histograms").unwrap_or(false);
+    let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
-    access::put_destination(desk, part, out);
-    let rules: Vec<Yaml> = part.each("write_relabel_config").filter_map(|rule| relabel::rule(desk, rule)).collect();
+    access::put_destination(conversion, part, out);
+    let rules: Vec<Yaml> =
+        part.each("write_relabel_config").filter_map(|rule| relabel::rule(conversion, rule)).collect();
     if !rules.is_empty() {
         out.extend("write_relabel", rules);
     }
     for name in ["sigv4", "azuread", "google_iam"] {
         if let Some(block) = part.below(name) {
             block.body.tick_all();
-            desk.lost(
+            conversion.lost(
                 part,
                 block.at,
                 format!("credentials of the form `{name}` are not known"),
@@ -167,20 +168,25 @@ fn remote_write(desk: &mut Desk, part: Part<'_>, out: &mut Map) {
     }
 }
 
-fn exporter(moving: &mut Move<'_>, at: usize, out: &mut Map) {
+fn exporter(moving: &mut AlloyConversion<'_>, at: usize, out: &mut Map) {
     let part = moving.part(at);
     let signals = moving.graph.arriving(at).map(|signal| Yaml::word(signal.word())).collect();
     out.put("signals", Yaml::List(signals));
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     let Some(client) = part.below("client") else {
-        return desk.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
+        return conversion.lost(part, part.at, "it has no `client`", "name the backend as `endpoint`");
     };
-    otlp::client(desk, part, client, moving.graph.parts[at].kind.ends_with("otlphttp"), out);
+    otlp::client(conversion, part, client, moving.graph.parts[at].kind.ends_with("otlphttp"), out);
     if let Some(auth) = client.body.take("auth") {
         match moving.graph.named_in(&auth.value)[..] {
-            [found] => settings::handler(desk, moving.graph, found, out),
-            _ => desk.lost(part, auth.at, "its `auth` names no part of these files", "write the credentials by hand"),
+            [found] => settings::handler(conversion, moving.graph, found, out),
+            _ => conversion.lost(
+                part,
+                auth.at,
+                "its `auth` names no part of these files",
+                "write the credentials by hand",
+            ),
         }
     }
-    desk.finish(client, &SENDING);
+    conversion.finish(client, &SENDING);
 }

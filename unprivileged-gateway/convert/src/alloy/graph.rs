@@ -2,8 +2,8 @@
 //!
 //! It finds sources and destinations that are not connected. A computed edge is reported as lost.
 
-use crate::conversion::Part;
-use crate::source::At;
+use crate::conversion::SourceSection;
+use crate::source::Position;
 use crate::value::{Body, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub(super) struct Component {
     pub(super) kind: String,
     pub(super) label: String,
     pub(super) id: String,
-    pub(super) at: At,
+    pub(super) at: Position,
     pub(super) body: Body,
 }
 
@@ -45,9 +45,9 @@ pub(super) struct Graph {
     next: Vec<BTreeSet<(Signal, usize)>>,
     before: Vec<BTreeSet<usize>>,
     /// Parts that each signal reaches from some source.
-    wet: [BTreeSet<usize>; 4],
+    reachable: [BTreeSet<usize>; 4],
     /// Pipes that could not be followed: the part, where, and why.
-    pub(super) unclear: Vec<(usize, At, String)>,
+    pub(super) unclear: Vec<(usize, Position, String)>,
 }
 
 impl Graph {
@@ -64,7 +64,7 @@ impl Graph {
                 graph.before[*to].insert(from);
             }
         }
-        graph.wet = Signal::ALL.map(|signal| graph.reached(&sources, Some(signal)));
+        graph.reachable = Signal::ALL.map(|signal| graph.reached(&sources, Some(signal)));
         graph
     }
 
@@ -117,9 +117,9 @@ impl Graph {
         }
     }
 
-    pub(super) fn part(&self, at: usize) -> Part<'_> {
+    pub(super) fn part(&self, at: usize) -> SourceSection<'_> {
         let component = &self.parts[at];
-        Part { id: &component.id, at: component.at, body: &component.body }
+        SourceSection { id: &component.id, at: component.at, body: &component.body }
     }
 
     /// Parts that something begins at: they lead somewhere, and nothing leads to them.
@@ -173,7 +173,7 @@ impl Graph {
 
     /// Signals that come to a part.
     pub(super) fn arriving(&self, at: usize) -> impl Iterator<Item = Signal> {
-        Signal::ALL.into_iter().zip(&self.wet).filter(move |(_, wet)| wet.contains(&at)).map(|(signal, _)| signal)
+        Signal::ALL.into_iter().zip(&self.reachable).filter(move |(_, wet)| wet.contains(&at)).map(|(signal, _)| signal)
     }
 
     pub(super) fn is_fed(&self, at: usize) -> bool {

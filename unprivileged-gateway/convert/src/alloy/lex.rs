@@ -1,6 +1,6 @@
 //! The lexer of Alloy's syntax. Line ends are tokens, because they end an attribute.
 
-use crate::source::{At, Mistake};
+use crate::source::{Position, SyntaxError};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Word {
@@ -33,12 +33,12 @@ impl<'a> Lexer<'a> {
         &self.text[self.byte..]
     }
 
-    fn here(&self) -> At {
-        At { file: self.file, byte: self.byte }
+    fn here(&self) -> Position {
+        Position { file: self.file, byte: self.byte }
     }
 
     /// The next word and where it begins.
-    pub(super) fn next(&mut self) -> Result<(At, Word), Mistake> {
+    pub(super) fn next(&mut self) -> Result<(Position, Word), SyntaxError> {
         self.skip()?;
         let (at, rest) = (self.here(), self.rest());
         let Some(first) = rest.chars().next() else { return Ok((at, Word::End)) };
@@ -63,7 +63,7 @@ impl<'a> Lexer<'a> {
                 }
                 None => {
                     let help = "outside of strings Alloy knows letters, digits and the signs of its operators";
-                    return Err(Mistake::new(at, format!("{c:?} has no meaning here"), help));
+                    return Err(SyntaxError::new(at, format!("{c:?} has no meaning here"), help));
                 }
             },
         };
@@ -71,7 +71,7 @@ impl<'a> Lexer<'a> {
     }
 
     /// Blanks and comments. A comment over several lines ends none of them; neither does Alloy's.
-    fn skip(&mut self) -> Result<(), Mistake> {
+    fn skip(&mut self) -> Result<(), SyntaxError> {
         loop {
             let rest = self.rest();
             let blank = rest.len() - rest.trim_start_matches([' ', '\t', '\r']).len();
@@ -81,7 +81,7 @@ impl<'a> Lexer<'a> {
                 self.byte += rest.find('\n').unwrap_or(rest.len());
             } else if let Some(inner) = rest.strip_prefix("/*") {
                 let Some(end) = inner.find("*/") else {
-                    return Err(Mistake::new(self.here(), "this comment has no end", "close it with */"));
+                    return Err(SyntaxError::new(self.here(), "this comment has no end", "close it with */"));
                 };
                 self.byte += end + 4;
             } else {
@@ -90,7 +90,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    fn number(&mut self, at: At) -> Result<Word, Mistake> {
+    fn number(&mut self, at: Position) -> Result<Word, SyntaxError> {
         let rest = self.rest();
         let mut end = 0;
         for (index, c) in rest.char_indices() {
@@ -107,22 +107,22 @@ impl<'a> Lexer<'a> {
             _ => digits.parse().ok().filter(|n: &f64| n.is_finite()),
         };
         parsed.map(Word::Number).ok_or_else(|| {
-            Mistake::new(at, "this is no number", "write a duration or a size between quotes, such as \"30s\"")
+            SyntaxError::new(at, "this is no number", "write a duration or a size between quotes, such as \"30s\"")
         })
     }
 
-    fn raw(&mut self, at: At) -> Result<Word, Mistake> {
+    fn raw(&mut self, at: Position) -> Result<Word, SyntaxError> {
         let inner = &self.rest()[1..];
         let Some(end) = inner.find('`') else {
-            return Err(Mistake::new(at, "this string has no end", "close it with a back quote"));
+            return Err(SyntaxError::new(at, "this string has no end", "close it with a back quote"));
         };
         self.byte += end + 2;
         Ok(Word::Text(inner[..end].replace('\r', "")))
     }
 
-    fn quoted(&mut self, at: At) -> Result<Word, Mistake> {
+    fn quoted(&mut self, at: Position) -> Result<Word, SyntaxError> {
         let open =
-            || Mistake::new(at, "this string has no end on its line", "close it with a quote, or use back quotes");
+            || SyntaxError::new(at, "this string has no end on its line", "close it with a quote, or use back quotes");
         let rest = self.rest();
         let (mut text, mut chars) = (String::new(), rest.char_indices().skip(1));
         loop {
@@ -135,8 +135,8 @@ impl<'a> Lexer<'a> {
                 '\n' => return Err(open()),
                 '\\' => {
                     let (_, kind) = chars.next().ok_or_else(open)?;
-                    let place = At { byte: at.byte + index, ..at };
-                    let wrong = || Mistake::new(place, "this escape is not known", "write \\\\ for a backslash");
+                    let place = Position { byte: at.byte + index, ..at };
+                    let wrong = || SyntaxError::new(place, "this escape is not known", "write \\\\ for a backslash");
                     let digits = match kind {
                         'x' => 2,
                         'u' => 4,
@@ -181,7 +181,7 @@ fn simple_escape(kind: char) -> Option<char> {
 mod tests {
     use super::*;
 
-    fn words(text: &str) -> Result<Vec<Word>, Mistake> {
+    fn words(text: &str) -> Result<Vec<Word>, SyntaxError> {
         let mut lexer = Lexer::new(text, 0);
         let mut words = Vec::new();
         loop {

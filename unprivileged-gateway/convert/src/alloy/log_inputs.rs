@@ -1,46 +1,46 @@
 //! What comes in by itself or from this machine: OTLP, logs of pods, files and the journal.
 
-use super::Move;
+use super::AlloyConversion;
 use super::targets::Origin;
 use crate::conversion::slug;
 use crate::log_sources::{self, Found};
 use crate::otlp;
 use crate::value::Value;
 
-pub(super) fn otlp(moving: &mut Move<'_>, at: usize) {
+pub(super) fn otlp(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let graph = moving.graph;
     let find = |auth: &Value| match auth {
         Value::Reference(path) => graph.resolve(path).map(|at| (graph.parts[at].kind.as_str(), graph.part(at))),
         _ => None,
     };
-    otlp::receiver(&mut moving.desk, part, part, "0.0.0.0", &find);
-    moving.desk.finish(part, &[("debug_metrics", "needs no setting")]);
+    otlp::receiver(&mut moving.conversion, part, part, "0.0.0.0", &find);
+    moving.conversion.finish(part, &[("debug_metrics", "needs no setting")]);
 }
 
-pub(super) fn files(moving: &mut Move<'_>, at: usize) {
+pub(super) fn files(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let (feeds, unclear) = moving.tracker.feeds(part, "targets");
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     for (place, why) in unclear {
-        desk.lost(part, place, format!("its files come from {why}"), "name them below `logs.files`");
+        conversion.lost(part, place, format!("its files come from {why}"), "name them below `logs.files`");
     }
     let stem = slug(&moving.graph.parts[at].label);
     for feed in feeds {
         match feed.origin {
-            Origin::Fixed => match log_sources::files(desk, part, feed.part, &feed.rules, &stem) {
-                Found::Pods => log_sources::pods(desk, part),
+            Origin::Fixed => match log_sources::files(conversion, part, feed.part, &feed.rules, &stem) {
+                Found::Pods => log_sources::pods(conversion, part),
                 Found::Files(set) => {
                     moving.jobs.entry(at).or_default().push(["logs", "files", &set].map(str::to_owned).to_vec());
                 }
                 Found::Nothing => {}
             },
             Origin::Part(found) if moving.graph.parts[found].kind == "discovery.kubernetes" => {
-                log_sources::picked_pods(desk, part, feed.part, &feed.rules);
+                log_sources::picked_pods(conversion, part, feed.part, &feed.rules);
             }
             Origin::Part(_) => {
                 feed.part.body.tick_all();
-                desk.lost(
+                conversion.lost(
                     part,
                     feed.part.at,
                     format!("files of `{}` are not read", feed.part.id),
@@ -49,8 +49,8 @@ pub(super) fn files(moving: &mut Move<'_>, at: usize) {
             }
         }
     }
-    if desk.flag(part, "tail_from_end") == Some(true) {
-        desk.changed(part, "files that are there at the first start are read from their beginning", "");
+    if conversion.flag(part, "tail_from_end") == Some(true) {
+        conversion.changed(part, "files that are there at the first start are read from their beginning", "");
     }
     let moot = [
         ("legacy_positions_file", "is not read: files begin anew"),
@@ -58,29 +58,29 @@ pub(super) fn files(moving: &mut Move<'_>, at: usize) {
         ("file_match", "needs no setting"),
         ("on_positions_file_error", "needs no setting"),
     ];
-    desk.finish(part, &moot);
+    conversion.finish(part, &moot);
 }
 
-pub(super) fn api_logs(moving: &mut Move<'_>, at: usize) {
+pub(super) fn api_logs(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let (feeds, unclear) = moving.tracker.feeds(part, "targets");
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     for (place, why) in unclear {
-        desk.lost(part, place, format!("its pods come from {why}"), "all pods of a node are read");
+        conversion.lost(part, place, format!("its pods come from {why}"), "all pods of a node are read");
     }
     for feed in feeds.iter().filter(|feed| matches!(feed.origin, Origin::Part(_))) {
-        log_sources::picked_pods(desk, part, feed.part, &feed.rules);
+        log_sources::picked_pods(conversion, part, feed.part, &feed.rules);
     }
-    log_sources::pods(desk, part);
+    log_sources::pods(conversion, part);
     for name in ["clustering", "client"] {
         part.below(name).iter().for_each(|inner| inner.body.tick_all());
     }
-    desk.finish(part, &[]);
-    let cure = "run probe and gateway on every node; the right to `pods/log` is no longer needed";
-    desk.changed(part, "logs are read from the node's files, not through the API server", cure);
+    conversion.finish(part, &[]);
+    let fix = "run probe and gateway on every node; the right to `pods/log` is no longer needed";
+    conversion.changed(part, "logs are read from the node's files, not through the API server", fix);
 }
 
-pub(super) fn journal(moving: &mut Move<'_>, at: usize) {
+pub(super) fn journal(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let mut rules = Vec::new();
     if let Some(Value::Reference(path)) = part.body.take("relabel_rules").map(|entry| &entry.value)
@@ -89,5 +89,5 @@ pub(super) fn journal(moving: &mut Move<'_>, at: usize) {
         moving.tracker.used.insert(found);
         rules = moving.graph.part(found).each("rule").collect();
     }
-    log_sources::journal(&mut moving.desk, part, &rules);
+    log_sources::journal(&mut moving.conversion, part, &rules);
 }

@@ -16,9 +16,9 @@ mod settings;
 mod stages;
 mod targets;
 
-use crate::conversion::{Desk, Part, slug};
-use crate::report::Fate;
-use crate::source::{Files, Mistake};
+use crate::conversion::{Conversion, SourceSection, slug};
+use crate::report::ItemStatus;
+use crate::source::{Files, SyntaxError};
 use crate::value::Value;
 use crate::yaml_output::Yaml;
 use graph::{Component, Graph, Signal};
@@ -30,8 +30,8 @@ use targets::Tracker;
 const PARTS_MAX: usize = 1_000;
 
 /// Everything that is known while the parts are carried over.
-struct Move<'a> {
-    desk: Desk,
+struct AlloyConversion<'a> {
+    conversion: Conversion,
     graph: &'a Graph,
     tracker: Tracker<'a>,
     /// Where a source's jobs were written, by its place in the graph.
@@ -47,11 +47,11 @@ struct Move<'a> {
     /// Parts that were spoken of.
     done: BTreeSet<usize>,
     /// The first part that shares its targets out.
-    clustered: Option<Part<'a>>,
+    clustered: Option<SourceSection<'a>>,
 }
 
 /// Reads the files from `first` on as one configuration, as Alloy reads a folder.
-pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Desk, Vec<Mistake>> {
+pub(crate) fn convert(files: &Files, first: usize, mut conversion: Conversion) -> Result<Conversion, Vec<SyntaxError>> {
     let (mut entries, mut mistakes) = (Vec::new(), Vec::new());
     for (at, input) in files.iter().enumerate().skip(first) {
         match parse::parse(&input.text, at) {
@@ -75,7 +75,7 @@ pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Des
                         Some(_) => (format!("there are two parts `{id}`"), "convert one configuration at a time"),
                         None => (format!("there are more than {PARTS_MAX} parts"), "is it the right file?"),
                     };
-                    return Err(vec![Mistake::new(entry.at, what, help)]);
+                    return Err(vec![SyntaxError::new(entry.at, what, help)]);
                 }
                 parts.push(Component { kind: entry.name, label: entry.label, id, at: entry.at, body });
             }
@@ -83,11 +83,11 @@ pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Des
         }
     }
     for entry in &rooms {
-        settings::top(&mut desk, entry);
+        settings::top(&mut conversion, entry);
     }
     let graph = Graph::new(parts);
-    let mut moving = Move {
-        desk,
+    let mut moving = AlloyConversion {
+        conversion,
         graph: &graph,
         tracker: Tracker::new(&graph),
         jobs: BTreeMap::new(),
@@ -106,17 +106,17 @@ pub(crate) fn convert(files: &Files, first: usize, mut desk: Desk) -> Result<Des
         clustered: None,
     };
     moving.run();
-    Ok(moving.desk)
+    Ok(moving.conversion)
 }
 
-impl<'a> Move<'a> {
+impl<'a> AlloyConversion<'a> {
     fn run(&mut self) {
         for at in 0..self.graph.parts.len() {
-            settings::secrets(&mut self.desk, self.graph, at);
+            settings::secrets(&mut self.conversion, self.graph, at);
         }
         for (from, at, why) in &self.graph.unclear {
-            let cure = "look where its data should go";
-            self.desk.lost(self.graph.part(*from), *at, why.clone(), cure);
+            let fix = "look where its data should go";
+            self.conversion.lost(self.graph.part(*from), *at, why.clone(), fix);
         }
         for at in 0..self.graph.parts.len() {
             self.source(at);
@@ -127,13 +127,13 @@ impl<'a> Move<'a> {
         }
         self.routes();
         self.rest();
-        if let Some(part) = self.clustered.filter(|_| !self.desk.is_in_chart()) {
-            settings::cluster(&mut self.desk, part);
+        if let Some(part) = self.clustered.filter(|_| !self.conversion.is_in_chart()) {
+            settings::cluster(&mut self.conversion, part);
         }
-        crate::derived_sections::sections(&mut self.desk);
+        crate::derived_sections::sections(&mut self.conversion);
     }
 
-    fn part(&self, at: usize) -> Part<'a> {
+    fn part(&self, at: usize) -> SourceSection<'a> {
         self.graph.part(at)
     }
 
@@ -166,8 +166,8 @@ impl<'a> Move<'a> {
         reached.into_iter().filter(|end| destinations::is_destination(&self.graph.parts[*end].kind)).collect()
     }
 
-    fn note_clustering(&mut self, part: Part<'a>) -> bool {
-        let on = part.below("clustering").and_then(|inner| self.desk.flag(inner, "enabled")) == Some(true);
+    fn note_clustering(&mut self, part: SourceSection<'a>) -> bool {
+        let on = part.below("clustering").and_then(|inner| self.conversion.flag(inner, "enabled")) == Some(true);
         self.clustered = self.clustered.or(on.then_some(part));
         on
     }
@@ -187,7 +187,7 @@ impl<'a> Move<'a> {
             let receivers = self.done.iter().filter(|at| self.graph.parts[**at].kind == "otelcol.receiver.otlp");
             for at in receivers.filter(|_| !all.is_empty() && signal != Signal::Profiles) {
                 if !ends.iter().any(|(source, _)| source == at) {
-                    crate::otlp::newly_taken(&mut self.desk, self.graph.part(*at), signal.word());
+                    crate::otlp::newly_taken(&mut self.conversion, self.graph.part(*at), signal.word());
                 }
             }
             for (at, ends) in ends {
@@ -205,9 +205,9 @@ impl<'a> Move<'a> {
                         strays.join(", "),
                         signal.word()
                     );
-                    let cure = "where that must not be, run a second gateway for one of the two, each with its own sources and destinations";
+                    let fix = "where that must not be, run a second gateway for one of the two, each with its own sources and destinations";
                     let part = self.part(at);
-                    self.desk.lost(part, part.at, what, cure);
+                    self.conversion.lost(part, part.at, what, fix);
                 }
             }
         }
@@ -219,9 +219,10 @@ impl<'a> Move<'a> {
             let part = self.part(at);
             let kind = self.graph.parts[at].kind.as_str();
             if self.tracker.used.contains(&at) {
-                self.desk.needless(part, "stands in what used it");
+                self.conversion.not_needed(part, "stands in what used it");
             }
-            if self.done.contains(&at) || self.tracker.used.contains(&at) || self.desk.kept.contains_key(part.id) {
+            if self.done.contains(&at) || self.tracker.used.contains(&at) || self.conversion.kept.contains_key(part.id)
+            {
                 continue;
             }
             let known_source = [
@@ -244,9 +245,9 @@ impl<'a> Move<'a> {
                 _ => false,
             };
             if dry {
-                self.desk.report.add(Fate::Idle, part.at, part.id, "left out", "");
+                self.conversion.report.add(ItemStatus::Unconnected, part.at, part.id, "left out", "");
             } else {
-                self.desk.lost(part, part.at, format!("`{kind}` has no counterpart"), processors::advice(kind));
+                self.conversion.lost(part, part.at, format!("`{kind}` has no counterpart"), processors::advice(kind));
             }
         }
     }

@@ -5,8 +5,8 @@
 
 use super::evaluate;
 use super::lex::{Lexer, Word};
-use crate::source::{At, Mistake};
-use crate::value::{Body, Entry, Node, Text, Value};
+use crate::source::{Position, SyntaxError};
+use crate::value::{Body, Node, Setting, Text, Value};
 
 /// Deepest nesting of blocks and brackets together.
 const DEPTH_MAX: usize = 64;
@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 64;
 const VALUES_MAX: usize = 50_000;
 
 /// Reads one file.
-pub(super) fn parse(text: &str, file: usize) -> Result<Body, Mistake> {
+pub(super) fn parse(text: &str, file: usize) -> Result<Body, SyntaxError> {
     let mut lexer = Lexer::new(text, file);
     let (at, word) = lexer.next()?;
     let mut parser = Parser { lexer, at, word, depth: 0, values: 0 };
@@ -26,16 +26,16 @@ struct Parser<'a> {
     lexer: Lexer<'a>,
     /// The word that is looked at, and its place.
     word: Word,
-    at: At,
+    at: Position,
     depth: usize,
     values: usize,
 }
 
-type Parsed<T> = Result<T, Mistake>;
+type Parsed<T> = Result<T, SyntaxError>;
 
 impl Parser<'_> {
     /// Gives the word that is looked at, and looks at the next one.
-    fn advance(&mut self) -> Parsed<(At, Word)> {
+    fn advance(&mut self) -> Parsed<(Position, Word)> {
         let (at, word) = self.lexer.next()?;
         Ok((std::mem::replace(&mut self.at, at), std::mem::replace(&mut self.word, word)))
     }
@@ -67,7 +67,7 @@ impl Parser<'_> {
         }
     }
 
-    fn unexpected(&self, wanted: &str, help: &str) -> Mistake {
+    fn unexpected(&self, wanted: &str, help: &str) -> SyntaxError {
         let found = match &self.word {
             Word::End => "the end of the file".to_owned(),
             Word::LineEnd => "the end of the line".to_owned(),
@@ -76,7 +76,7 @@ impl Parser<'_> {
             Word::Text(_) => "a string".to_owned(),
             Word::Number(_) => "a number".to_owned(),
         };
-        Mistake::new(self.at, format!("here stands {found} instead of {wanted}"), help)
+        SyntaxError::new(self.at, format!("here stands {found} instead of {wanted}"), help)
     }
 
     /// Runs `inner` one level deeper.
@@ -84,11 +84,15 @@ impl Parser<'_> {
         self.values += 1;
         if self.values > VALUES_MAX {
             let message = format!("there are more than {VALUES_MAX} values");
-            return Err(Mistake::new(self.at, message, "no Alloy configuration has that many; is it the right file?"));
+            return Err(SyntaxError::new(
+                self.at,
+                message,
+                "no Alloy configuration has that many; is it the right file?",
+            ));
         }
         if self.depth == DEPTH_MAX {
             let message = format!("this is nested more than {DEPTH_MAX} levels deep");
-            return Err(Mistake::new(self.at, message, "no Alloy configuration needs that; is it the right file?"));
+            return Err(SyntaxError::new(self.at, message, "no Alloy configuration needs that; is it the right file?"));
         }
         self.depth += 1;
         let result = inner(self);
@@ -113,7 +117,7 @@ impl Parser<'_> {
     }
 
     /// `name = value`, or `some.name "label" { ... }`.
-    fn entry(&mut self) -> Parsed<Entry> {
+    fn entry(&mut self) -> Parsed<Setting> {
         let at = self.at;
         let mut name = self.name("the name of an attribute or a block")?;
         while self.eat(".")? {
@@ -123,7 +127,7 @@ impl Parser<'_> {
         if !name.contains('.') && self.eat("=")? {
             self.lines()?;
             let value = self.expression()?.value;
-            return Ok(Entry::new(name, String::new(), at, value));
+            return Ok(Setting::new(name, String::new(), at, value));
         }
         let label = match &self.word {
             Word::Text(label) => label.clone(),
@@ -135,7 +139,7 @@ impl Parser<'_> {
         self.expect("{", "an attribute is written `name = value`, a block `name \"label\" { ... }`")?;
         let body = self.nested(|parser| parser.body(Word::Sign("}")))?;
         self.advance()?;
-        Ok(Entry::new(name, label, at, Value::Map(body)))
+        Ok(Setting::new(name, label, at, Value::Map(body)))
     }
 
     fn name(&mut self, wanted: &str) -> Parsed<String> {
@@ -223,7 +227,7 @@ impl Parser<'_> {
     }
 
     /// `.field`, `["key"]` and `(arguments)` behind a value.
-    fn accesses(&mut self, at: At, mut value: Value) -> Parsed<Node> {
+    fn accesses(&mut self, at: Position, mut value: Value) -> Parsed<Node> {
         loop {
             if self.eat(".")? {
                 let field = self.name("the name of a field")?;
@@ -285,7 +289,7 @@ impl Parser<'_> {
             self.expect("=", "write { key = value, ... }")?;
             self.lines()?;
             let value = self.expression()?.value;
-            entries.push(Entry::new(key, String::new(), at, value));
+            entries.push(Setting::new(key, String::new(), at, value));
             self.lines()?;
             if !self.is("}") {
                 self.expect(",", "separate fields by commas, and close the brace")?;

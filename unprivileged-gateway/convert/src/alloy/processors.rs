@@ -4,10 +4,10 @@
 //! `process`, which everything passes that comes in, with a condition if only a part of it took that way. Where no condition tells the parts apart, the
 //! step has no place, and is reported.
 
-use super::Move;
+use super::AlloyConversion;
 use super::graph::Signal;
 use super::stages::{in_process, processed, scope, stamped};
-use crate::conversion::Part;
+use crate::conversion::SourceSection;
 use crate::process::{Action, otel, put};
 use crate::relabel;
 use crate::value::Text;
@@ -58,7 +58,7 @@ pub(crate) fn advice(kind: &str) -> &'static str {
     }
 }
 
-pub(super) fn convert(moving: &mut Move<'_>) {
+pub(super) fn convert(moving: &mut AlloyConversion<'_>) {
     let mut copies = 0;
     for at in moving.graph.downstream() {
         let kind = moving.graph.parts[at].kind.as_str();
@@ -70,7 +70,13 @@ pub(super) fn convert(moving: &mut Move<'_>) {
         moving.done.insert(at);
         if !leads {
             part.body.tick_all();
-            moving.desk.report.add(crate::report::Fate::Idle, part.at, part.id, "leads to no destination", "");
+            moving.conversion.report.add(
+                crate::report::ItemStatus::Unconnected,
+                part.at,
+                part.id,
+                "leads to no destination",
+                "",
+            );
             continue;
         }
         match kind {
@@ -79,14 +85,18 @@ pub(super) fn convert(moving: &mut Move<'_>) {
                 // Sources of logs have jobs only for plain files.
                 let has_files =
                     moving.jobs.keys().any(|source| moving.graph.reached(&[*source], Some(Signal::Logs)).contains(&at));
-                crate::log_sources::not_unwrapped(&mut moving.desk, part, part.body.0.iter().filter(|_| has_files));
+                crate::log_sources::not_unwrapped(
+                    &mut moving.conversion,
+                    part,
+                    part.body.0.iter().filter(|_| has_files),
+                );
                 processed(moving, at);
             }
             "loki.relabel" => stamped(moving, at),
             "otelcol.exporter.loki" => as_loki(moving, at),
             "otelcol.exporter.prometheus" => as_series(moving, at),
             "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
-                moving.desk.needless(part, "needs no counterpart: its data finds the way by itself")
+                moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself")
             }
             _ => processor(moving, at),
         }
@@ -94,13 +104,13 @@ pub(super) fn convert(moving: &mut Move<'_>) {
 }
 
 /// Whether everything that a destination gets must pass this step.
-fn is_gate(moving: &Move<'_>, step: usize, end: usize) -> bool {
+fn is_gate(moving: &AlloyConversion<'_>, step: usize, end: usize) -> bool {
     let before = |at: &usize| moving.graph.only_before(*at);
     // No way is longer than there are parts; one that is runs in a circle.
     std::iter::successors(Some(end), before).take(moving.graph.parts.len()).any(|at| at == step)
 }
 
-fn place(moving: &Move<'_>, at: usize) -> Place {
+fn place(moving: &AlloyConversion<'_>, at: usize) -> Place {
     let ends = moving.ends(at, None);
     if ends.iter().all(|end| is_gate(moving, at, *end) && !moving.fed_by_modules.contains(end)) {
         let places = ends.iter().flat_map(|end| &moving.places[*end]);
@@ -113,16 +123,16 @@ fn place(moving: &Move<'_>, at: usize) -> Place {
     }
 }
 
-fn at<'m>(moving: &'m mut Move<'_>, path: &[String]) -> &'m mut Map {
-    moving.desk.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
+fn at<'m>(moving: &'m mut AlloyConversion<'_>, path: &[String]) -> &'m mut Map {
+    moving.conversion.out.at(&path.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 pub(super) const PARTIAL: &str = "it changes only a part of what the destinations get";
 
-fn relabelled(moving: &mut Move<'_>, step: usize, copies: &mut usize) {
+fn relabelled(moving: &mut AlloyConversion<'_>, step: usize, copies: &mut usize) {
     let part = moving.part(step);
-    let rules: Vec<Yaml> = part.each("rule").filter_map(|rule| relabel::rule(&mut moving.desk, rule)).collect();
-    moving.desk.finish(part, &[("max_cache_size", "needs no setting")]);
+    let rules: Vec<Yaml> = part.each("rule").filter_map(|rule| relabel::rule(&mut moving.conversion, rule)).collect();
+    moving.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
     let (key, ends) = match place(moving, step) {
         Place::Destinations(ends) if ends.iter().all(|end| end[1] == "remote_write") => ("write_relabel", ends),
         Place::Jobs(jobs) if jobs.iter().all(|job| job[0] == "scrape") => ("metric_relabel", jobs),
@@ -135,13 +145,13 @@ fn relabelled(moving: &mut Move<'_>, step: usize, copies: &mut usize) {
                 _ if mixed => PARTIAL.to_owned(),
                 Ok(chosen) => {
                     let stem = moving.name(step);
-                    put(&mut moving.desk, part, &stem, "metrics", &chosen, &Action::Relabel(rules));
+                    put(&mut moving.conversion, part, &stem, "metrics", &chosen, &Action::Relabel(rules));
                     return;
                 }
                 Err(why) => why,
             };
-            let cure = "write its rules into `metricRelabelings` of the monitors or `metric_relabel` of the jobs they are meant for";
-            return moving.desk.lost(part, part.at, why, cure);
+            let fix = "write its rules into `metricRelabelings` of the monitors or `metric_relabel` of the jobs they are meant for";
+            return moving.conversion.lost(part, part.at, why, fix);
         }
     };
     if key == "write_relabel" {
@@ -149,16 +159,21 @@ fn relabelled(moving: &mut Move<'_>, step: usize, copies: &mut usize) {
     }
     *copies += rules.len() * ends.len();
     if *copies > COPIES_MAX {
-        return moving.desk.lost(part, part.at, "there are too many rules", "write them by hand");
+        return moving.conversion.lost(part, part.at, "there are too many rules", "write them by hand");
     }
     for end in &ends {
         at(moving, end).extend(key, rules.clone());
-        moving.desk.kept(part, &format!("{}.{key}", end.join(".")));
+        moving.conversion.kept(part, &format!("{}.{key}", end.join(".")));
     }
 }
 
 /// Labels with a fixed value, at an end that takes them.
-pub(super) fn fixed_labels(moving: &mut Move<'_>, step: usize, part: Part<'_>, labels: Vec<(String, Text)>) {
+pub(super) fn fixed_labels(
+    moving: &mut AlloyConversion<'_>,
+    step: usize,
+    part: SourceSection<'_>,
+    labels: Vec<(String, Text)>,
+) {
     if labels.is_empty() {
         return;
     }
@@ -166,7 +181,7 @@ pub(super) fn fixed_labels(moving: &mut Move<'_>, step: usize, part: Part<'_>, l
         Place::Destinations(ends) if ends.iter().all(|end| end[1] == "loki") => ("external_labels", ends),
         Place::Jobs(jobs) if jobs.iter().all(|job| job[0] == "logs") => ("labels", jobs),
         _ => {
-            return moving.desk.lost(
+            return moving.conversion.lost(
                 part,
                 part.at,
                 "its fixed labels are meant for a part of the logs",
@@ -183,9 +198,9 @@ pub(super) fn fixed_labels(moving: &mut Move<'_>, step: usize, part: Part<'_>, l
     }
 }
 
-fn as_loki(moving: &mut Move<'_>, step: usize) {
+fn as_loki(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
-    moving.desk.finish(part, &[]);
+    moving.conversion.finish(part, &[]);
     for end in moving.ends(step, None) {
         for place in moving.places[end].clone().into_iter().filter(|place| place[1] == "loki") {
             let out = at(moving, &place);
@@ -196,12 +211,12 @@ fn as_loki(moving: &mut Move<'_>, step: usize) {
             );
         }
     }
-    moving.desk.kept(part, "line: alloy_json");
-    let cure = "once no query needs the JSON form, remove `line: alloy_json`: the line is then what was logged, the rest is structured metadata";
-    moving.desk.changed(part, "lines keep their JSON form", cure);
+    moving.conversion.kept(part, "line: alloy_json");
+    let fix = "once no query needs the JSON form, remove `line: alloy_json`: the line is then what was logged, the rest is structured metadata";
+    moving.conversion.changed(part, "lines keep their JSON form", fix);
 }
 
-fn as_series(moving: &mut Move<'_>, step: usize) {
+fn as_series(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
     let usual = [
         ("include_target_info", true),
@@ -212,39 +227,39 @@ fn as_series(moving: &mut Move<'_>, step: usize) {
     ];
     for (name, usual) in usual {
         let entry = part.body.peek(name).map_or(part.at, |entry| entry.at);
-        if moving.desk.flag(part, name).is_some_and(|flag| flag != usual) {
-            moving.desk.lost(part, entry, format!("`{name}` is always {usual}"), "look whether queries need it");
+        if moving.conversion.flag(part, name).is_some_and(|flag| flag != usual) {
+            moving.conversion.lost(part, entry, format!("`{name}` is always {usual}"), "look whether queries need it");
         }
     }
-    moving.desk.finish(part, &[("gc_frequency", "needs no setting"), ("honor_metadata", "needs no setting")]);
-    moving.desk.needless(part, "needs no counterpart: its data finds the way by itself");
+    moving.conversion.finish(part, &[("gc_frequency", "needs no setting"), ("honor_metadata", "needs no setting")]);
+    moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself");
 }
 
-fn processor(moving: &mut Move<'_>, step: usize) {
+fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     match moving.graph.parts[step].kind.as_str() {
         "otelcol.processor.batch" => {
             part.body.tick_all();
-            desk.needless(part, "needs no counterpart: what waits is sent as one");
+            conversion.not_needed(part, "needs no counterpart: what waits is sent as one");
         }
         "otelcol.processor.memory_limiter" => {
             part.body.tick_all();
-            desk.changed(
+            conversion.changed(
                 part,
                 "memory does not grow with what waits, which lies on the disk",
                 "`memory.budget` limits what is held at once",
             );
         }
         "otelcol.processor.k8sattributes" => {
-            desk.out.at(&["kubernetes"]);
-            desk.out.note("kubernetes", part.id);
+            conversion.out.at(&["kubernetes"]);
+            conversion.out.note("kubernetes", part.id);
             if let Some(extract) = part.below("extract") {
                 let _always = extract.body.take("metadata");
                 for name in ["label", "annotation"] {
                     for block in extract.each(name) {
                         block.body.tick_all();
-                        desk.lost(
+                        conversion.lost(
                             part,
                             block.at,
                             format!("no {name} of the pod is added to records"),
@@ -252,7 +267,7 @@ fn processor(moving: &mut Move<'_>, step: usize) {
                         );
                     }
                 }
-                desk.finish(extract, &[("otel_annotations", "has no counterpart")]);
+                conversion.finish(extract, &[("otel_annotations", "has no counterpart")]);
             }
             let moot = [
                 ("pod_association", "is by pod, container or address, whichever is known"),
@@ -269,13 +284,13 @@ fn processor(moving: &mut Move<'_>, step: usize) {
                 .filter(|entry| moot.iter().any(|(name, _)| *name == entry.name))
                 .filter_map(|entry| entry.body())
                 .for_each(crate::value::Body::tick_all);
-            desk.finish(part, &moot);
-            desk.kept(part, "kubernetes");
+            conversion.finish(part, &moot);
+            conversion.kept(part, "kubernetes");
         }
         kind if kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known) => in_process(moving, step),
         kind => {
             part.body.tick_all();
-            desk.lost(part, part.at, format!("`{kind}` has no counterpart"), advice(kind));
+            conversion.lost(part, part.at, format!("`{kind}` has no counterpart"), advice(kind));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Profiles: fetched from programs, sampled by the probe, pushed by SDKs.
 
-use super::Move;
+use super::AlloyConversion;
 use super::targets::{Feed, Origin};
-use crate::conversion::{Desk, Part};
+use crate::conversion::{Conversion, SourceSection};
 use crate::pods::{Purpose, pick};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
@@ -17,18 +17,23 @@ const TYPES: [(&str, &str, bool); 6] = [
     ("profile.fgprof", "fgprof", false),
 ];
 
-pub(super) fn pull(moving: &mut Move<'_>, at: usize) {
+pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let (feeds, unclear) = moving.tracker.feeds(part, "targets");
     for (place, why) in unclear {
-        moving.desk.lost(part, place, format!("its targets come from {why}"), "list them below `profiles.pull.static`");
+        moving.conversion.lost(
+            part,
+            place,
+            format!("its targets come from {why}"),
+            "list them below `profiles.pull.static`",
+        );
     }
     let mut out = Map::default();
-    moving.desk.put_duration(part, "scrape_interval", &mut out, "interval");
-    let types = types(&mut moving.desk, part);
+    moving.conversion.put_duration(part, "scrape_interval", &mut out, "interval");
+    let types = types(&mut moving.conversion, part);
     let clustered = moving.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));
-    let pull = moving.desk.out.at(&["profiles", "pull"]);
+    let pull = moving.conversion.out.at(&["profiles", "pull"]);
     let before: Vec<Yaml> = match pull.get("types") {
         Some(Yaml::List(types)) => types.clone(),
         _ => Vec::new(),
@@ -37,7 +42,7 @@ pub(super) fn pull(moving: &mut Move<'_>, at: usize) {
     pull.extend("types", more);
     let differs = ["interval", "clustered"].iter().any(|key| pull.has(key) && pull.get(key) != out.get(key));
     if differs {
-        moving.desk.changed(
+        moving.conversion.changed(
             part,
             "`profiles.pull` exists once, with the settings of the first part",
             "look whether its interval fits",
@@ -49,15 +54,15 @@ pub(super) fn pull(moving: &mut Move<'_>, at: usize) {
         match feed.origin {
             Origin::Fixed => program(moving, at, feed),
             Origin::Part(found) if moving.graph.parts[found].kind == "discovery.kubernetes" => {
-                if !pick(&mut moving.desk, feed.part, &feed.rules, Purpose::Profiles).annotated {
-                    let cure = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
-                    moving.desk.lost(part, feed.part.at, "its pods are not those with the usual annotation", cure);
+                if !pick(&mut moving.conversion, feed.part, &feed.rules, Purpose::Profiles).annotated {
+                    let fix = "annotate them with `profiles.grafana.com/cpu.scrape: \"true\"`";
+                    moving.conversion.lost(part, feed.part.at, "its pods are not those with the usual annotation", fix);
                 }
             }
             Origin::Part(_) => {
                 feed.part.body.tick_all();
                 let what = format!("targets of `{}` are not found here", feed.part.id);
-                moving.desk.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
+                moving.conversion.lost(part, feed.part.at, what, "list them below `profiles.pull.static`");
             }
         }
     }
@@ -69,27 +74,27 @@ pub(super) fn pull(moving: &mut Move<'_>, at: usize) {
         ("follow_redirects", "is not done"),
         ("job_name", "is the type's own"),
     ];
-    moving.desk.finish(part, &moot);
-    moving.desk.out.at(&["profiles"]).note("pull", part.id);
-    moving.desk.kept(part, "profiles.pull");
+    moving.conversion.finish(part, &moot);
+    moving.conversion.out.at(&["profiles"]).note("pull", part.id);
+    moving.conversion.kept(part, "profiles.pull");
 }
 
-fn types(desk: &mut Desk, part: Part<'_>) -> Vec<&'static str> {
+fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static str> {
     let config = part.below("profiling_config");
     let mut types = Vec::new();
     for (name, ours, usual) in TYPES {
         let block = config.and_then(|config| config.below(name));
-        let wanted = block.and_then(|block| desk.flag(block, "enabled")).unwrap_or(usual || block.is_some());
+        let wanted = block.and_then(|block| conversion.flag(block, "enabled")).unwrap_or(usual || block.is_some());
         if let Some(block) = block {
             let _delta = block.body.take("delta");
             if block.body.take("path").is_some_and(|path| wanted && path.value != Value::Null) {
-                desk.changed(
+                conversion.changed(
                     part,
                     format!("`{name}` is fetched from the path of Go's `net/http/pprof`"),
                     "where it is another, say so by the annotation `.path`",
                 );
             }
-            desk.finish(block, &[]);
+            conversion.finish(block, &[]);
         }
         if wanted {
             types.push(ours);
@@ -102,41 +107,46 @@ fn types(desk: &mut Desk, part: Part<'_>) -> Vec<&'static str> {
             ("profile.godeltaprof_block", "block"),
         ] {
             if let Some(block) = config.below(name)
-                && desk.flag(block, "enabled") != Some(false)
+                && conversion.flag(block, "enabled") != Some(false)
             {
-                desk.changed(part, format!("`{name}` becomes `{instead}`: the difference is made here"), "");
+                conversion.changed(part, format!("`{name}` becomes `{instead}`: the difference is made here"), "");
                 block.body.tick_all();
                 if !types.contains(&instead) {
                     types.push(instead);
                 }
             }
         }
-        desk.finish(config, &[]);
+        conversion.finish(config, &[]);
     }
     types
 }
 
-fn program(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>) {
+fn program(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>) {
     let (part, target) = (moving.part(at), feed.part);
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     for rule in &feed.rules {
         rule.body.tick_all();
-        desk.lost(
+        conversion.lost(
             *rule,
             rule.at,
             "labels of listed programs are not changed by rules",
             "write the labels below `profiles.pull.static`",
         );
     }
-    let Some(address) = desk.text(target, "__address__") else {
+    let Some(address) = conversion.text(target, "__address__") else {
         target.body.tick_all();
-        return desk.lost(part, target.at, "a target has no `__address__`", "name it below `profiles.pull.static`");
+        return conversion.lost(
+            part,
+            target.at,
+            "a target has no `__address__`",
+            "name it below `profiles.pull.static`",
+        );
     };
     let mut labels = Map::default();
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
-        match desk.read(target, entry) {
+        match conversion.read(target, entry) {
             Some(text) if !entry.name.starts_with("__") => labels.put(&entry.name, Yaml::Text(text)),
-            Some(_) => desk.lost(part, entry.at, format!("`{}` is not set", entry.name), ""),
+            Some(_) => conversion.lost(part, entry.at, format!("`{}` is not set", entry.name), ""),
             None => {}
         }
     }
@@ -144,7 +154,7 @@ fn program(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>) {
         Some(Yaml::Text(name)) => crate::conversion::slug(name.plain().unwrap_or("programs")),
         _ => crate::conversion::slug(&moving.graph.parts[at].label),
     };
-    let programs = desk.out.at(&["profiles", "pull", "static"]);
+    let programs = conversion.out.at(&["profiles", "pull", "static"]);
     let name = programs.free(&stem);
     let out = programs.at(&[&name]);
     out.put("targets", super::list([Yaml::Text(address)]));
@@ -156,54 +166,56 @@ fn program(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>) {
 /// What runs as bytecode or is compiled while it runs.
 const INTERPRETED: [&str; 7] = ["python", "perl", "php", "hotspot", "ruby", "v8", "dotnet"];
 
-pub(super) fn ebpf(moving: &mut Move<'_>, at: usize) {
+pub(super) fn ebpf(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let (feeds, unclear) = moving.tracker.feeds(part, "targets");
     for feed in &feeds {
         feed.part.body.tick_all();
         feed.rules.iter().for_each(|rule| rule.body.tick_all());
     }
-    let desk = &mut moving.desk;
+    let conversion = &mut moving.conversion;
     let mut out = Map::default();
-    desk.put_duration(part, "collect_interval", &mut out, "window");
+    conversion.put_duration(part, "collect_interval", &mut out, "window");
     if out.has("window") && out.get("window") != Some(&Yaml::Word("15s".into())) {
-        desk.changed(
+        conversion.changed(
             part,
             "windows are cut by the probe",
             "start the probe with `--window` and the same number of seconds",
         );
     }
-    let rate = desk
+    let rate = conversion
         .text(part, "sample_rate")
         .and_then(|rate| rate.plain().map(str::to_owned))
         .unwrap_or_else(|| "19".to_owned());
     if rate != "97" {
-        desk.changed(
+        conversion.changed(
             part,
             format!("stacks are sampled 97 times a second instead of {rate}"),
             format!("start the probe with `--hz {rate}` for as many as before"),
         );
     }
     if !feeds.is_empty() || !unclear.is_empty() {
-        desk.changed(
+        conversion.changed(
             part,
             "every process of the node is profiled, not only those of its targets",
             "query by `service_name`: `ebpf/<namespace>/<container>` as before",
         );
     }
-    let named: Vec<&str> =
-        INTERPRETED.into_iter().filter(|name| desk.flag(part, &format!("{name}_enabled")) != Some(false)).collect();
+    let named: Vec<&str> = INTERPRETED
+        .into_iter()
+        .filter(|name| conversion.flag(part, &format!("{name}_enabled")) != Some(false))
+        .collect();
     if !named.is_empty() {
         let what = format!("functions of interpreted code have no names of their own ({})", named.join(", "));
-        desk.lost(
+        conversion.lost(
             part,
             part.at,
             what,
             "profile such programs by their own SDK, which can push to the OTLP port at /ingest",
         );
     }
-    if desk.text(part, "off_cpu_threshold").is_some_and(|share| !matches!(share.plain(), Some("0"))) {
-        desk.lost(
+    if conversion.text(part, "off_cpu_threshold").is_some_and(|share| !matches!(share.plain(), Some("0"))) {
+        conversion.lost(
             part,
             part.at,
             "time off the processor is not sampled",
@@ -227,22 +239,22 @@ pub(super) fn ebpf(moving: &mut Move<'_>, at: usize) {
         ("verbose_mode", "needs no setting"),
         ("debug_info", "needs no setting: names are found on the node"),
     ];
-    desk.finish(part, &moot);
-    let profiles = desk.out.at(&["profiles"]);
+    conversion.finish(part, &moot);
+    let profiles = conversion.out.at(&["profiles"]);
     profiles.put("cpu", out);
     profiles.note("cpu", part.id);
-    desk.kept(part, "profiles.cpu");
+    conversion.kept(part, "profiles.cpu");
 }
 
-pub(super) fn pushed(moving: &mut Move<'_>, at: usize) {
+pub(super) fn pushed(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     part.body.tick_all();
-    let cure = "let SDKs push to the port of OTLP over HTTP (4318), and see that `receive.otlp.http` is open";
-    moving.desk.changed(part, "`/ingest` is served on the port of OTLP over HTTP", cure);
+    let fix = "let SDKs push to the port of OTLP over HTTP (4318), and see that `receive.otlp.http` is open";
+    moving.conversion.changed(part, "`/ingest` is served on the port of OTLP over HTTP", fix);
     if !moving.graph.parts.iter().any(|part| part.kind == "otelcol.receiver.otlp") {
-        let receive = moving.desk.out.at(&["receive", "otlp"]);
+        let receive = moving.conversion.out.at(&["receive", "otlp"]);
         receive.put("http", Yaml::text("0.0.0.0:4318"));
         receive.put("auth", Yaml::word("none"));
     }
-    moving.desk.kept(part, "receive.otlp.http");
+    moving.conversion.kept(part, "receive.otlp.http");
 }

@@ -1,8 +1,8 @@
 //! Metrics that are fetched.
 
-use super::Move;
+use super::AlloyConversion;
 use super::targets::{Feed, Origin};
-use crate::conversion::{Desk, Part};
+use crate::conversion::{Conversion, SourceSection};
 use crate::pods::{Purpose, pick};
 use crate::process::{Action, put};
 use crate::relabel::{self, Rule};
@@ -14,11 +14,11 @@ use std::collections::BTreeMap;
 /// Alloy's interval where none is given; ours is shorter.
 const INTERVAL: &str = "1m";
 
-pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
+pub(super) fn scrape(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let (feeds, unclear) = moving.tracker.feeds(part, "targets");
     for (place, why) in unclear {
-        moving.desk.lost(
+        moving.conversion.lost(
             part,
             place,
             format!("its targets come from {why}"),
@@ -27,8 +27,8 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
     }
     let mut common = Map::default();
     common.put("interval", Yaml::word(INTERVAL));
-    common = scrape_job::settings(&mut moving.desk, part, &common);
-    let job = moving.desk.text(part, "job_name").unwrap_or_else(|| Text::from(part.id));
+    common = scrape_job::settings(&mut moving.conversion, part, &common);
+    let job = moving.conversion.text(part, "job_name").unwrap_or_else(|| Text::from(part.id));
     if !moving.note_clustering(part) {
         common.put("clustered", Yaml::word(false));
     }
@@ -36,7 +36,7 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
     for feed in &feeds {
         let kind = match feed.origin {
             Origin::Fixed => {
-                fixed(&mut moving.desk, feed, &mut groups);
+                fixed(&mut moving.conversion, feed, &mut groups);
                 continue;
             }
             Origin::Part(found) => moving.graph.parts[found].kind.as_str(),
@@ -55,19 +55,24 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
                 "metrics of this host under the same names, with `job=\"host\"`",
             ),
             "discovery.file" => in_files(moving, at, feed, &common, &job),
-            "discovery.dns" => by_name(&mut moving.desk, feed, &mut groups),
+            "discovery.dns" => by_name(&mut moving.conversion, feed, &mut groups),
             _ => {
                 feed.part.body.tick_all();
-                let cure = if kind.starts_with("prometheus.exporter.") {
+                let fix = if kind.starts_with("prometheus.exporter.") {
                     super::processors::advice(kind)
                 } else {
                     "list its targets below `scrape.static`, write them to a file for `scrape.files`, or write a ServiceMonitor"
                 };
-                moving.desk.lost(part, feed.part.at, format!("targets of `{}` are not found here", feed.part.id), cure);
+                moving.conversion.lost(
+                    part,
+                    feed.part.at,
+                    format!("targets of `{}` are not found here", feed.part.id),
+                    fix,
+                );
             }
         }
     }
-    moving.desk.finish(part, &scrape_job::MOOT);
+    moving.conversion.finish(part, &scrape_job::MOOT);
     let stem = moving.name(at);
     for group in groups.into_values() {
         let mut out = Map::default();
@@ -78,19 +83,19 @@ pub(super) fn scrape(moving: &mut Move<'_>, at: usize) {
         labels.put("job", Yaml::Text(job.clone()));
         labels.add(&group.labels);
         out.put("labels", labels);
-        scrape_job::rules(&mut moving.desk, &group.rules, &mut out, "relabel");
+        scrape_job::rules(&mut moving.conversion, &group.rules, &mut out, "relabel");
         listed(moving, at, "static", &stem, out);
     }
 }
 
 /// Writes a job down, and remembers where.
-fn listed(moving: &mut Move<'_>, at: usize, kind: &str, stem: &str, out: Map) {
+fn listed(moving: &mut AlloyConversion<'_>, at: usize, kind: &str, stem: &str, out: Map) {
     let part = moving.part(at);
-    let jobs = moving.desk.out.at(&["scrape", kind]);
+    let jobs = moving.conversion.out.at(&["scrape", kind]);
     let name = jobs.free(stem);
     jobs.put(&name, out);
     jobs.note(&name, part.id);
-    moving.desk.kept(part, &format!("scrape.{kind}.{name}"));
+    moving.conversion.kept(part, &format!("scrape.{kind}.{name}"));
     moving.jobs.entry(at).or_default().push(["scrape", kind, &name].map(str::to_owned).to_vec());
 }
 
@@ -100,21 +105,21 @@ struct Group<'a> {
     addresses: Vec<Text>,
     labels: Map,
     settings: Map,
-    rules: Vec<Part<'a>>,
+    rules: Vec<SourceSection<'a>>,
 }
 
-fn fixed<'a>(desk: &mut Desk, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
+fn fixed<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
     let target = feed.part;
-    let Some(address) = desk.text(target, "__address__") else {
+    let Some(address) = conversion.text(target, "__address__") else {
         target.body.tick_all();
-        return desk.lost(target, target.at, "a target has no `__address__`", "name it below `scrape.static`");
+        return conversion.lost(target, target.at, "a target has no `__address__`", "name it below `scrape.static`");
     };
     let mut group = Group { rules: feed.rules.clone(), ..Group::default() };
     for entry in target.body.0.iter().filter(|entry| entry.name != "__address__") {
-        let Some(text) = desk.read(target, entry) else { continue };
+        let Some(text) = conversion.read(target, entry) else { continue };
         scrape_job::target_label(
-            desk,
-            Part { at: entry.at, ..target },
+            conversion,
+            SourceSection { at: entry.at, ..target },
             (&entry.name, Yaml::Text(text)),
             !feed.rules.is_empty(),
             (&mut group.settings, &mut group.labels),
@@ -127,93 +132,104 @@ fn fixed<'a>(desk: &mut Desk, feed: &Feed<'a>, groups: &mut BTreeMap<String, Gro
     groups.entry(key).or_insert(group).addresses.push(address);
 }
 
-fn by_name<'a>(desk: &mut Desk, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
-    let addresses = crate::prometheus::by_name(desk, feed.part);
+fn by_name<'a>(conversion: &mut Conversion, feed: &Feed<'a>, groups: &mut BTreeMap<String, Group<'a>>) {
+    let addresses = crate::prometheus::by_name(conversion, feed.part);
     if !addresses.is_empty() {
         let group = Group { addresses, rules: feed.rules.clone(), ..Group::default() };
         groups.insert(format!("dns {:?}", feed.part.at), group);
     }
 }
 
-fn in_files(moving: &mut Move<'_>, at: usize, feed: &Feed<'_>, common: &Map, job: &Text) {
-    let paths = moving.desk.texts(feed.part, "files");
-    moving.desk.finish(feed.part, &[("refresh_interval", "is 5 s")]);
+fn in_files(moving: &mut AlloyConversion<'_>, at: usize, feed: &Feed<'_>, common: &Map, job: &Text) {
+    let paths = moving.conversion.texts(feed.part, "files");
+    moving.conversion.finish(feed.part, &[("refresh_interval", "is 5 s")]);
     let mut out = Map::default();
     out.put("paths", super::list(paths.into_iter().map(Yaml::Text)));
     out.add(common);
     out.at(&["labels"]).put("job", Yaml::Text(job.clone()));
-    scrape_job::rules(&mut moving.desk, &feed.rules, &mut out, "relabel");
+    scrape_job::rules(&mut moving.conversion, &feed.rules, &mut out, "relabel");
     let stem = moving.name(at);
     listed(moving, at, "files", &stem, out);
 }
 
 /// The gateway's own metrics, or those of the host: a section, not a target.
-fn own(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Map, section: &str, what: &str) {
-    let desk = &mut moving.desk;
+fn own(
+    moving: &mut AlloyConversion<'_>,
+    part: SourceSection<'_>,
+    feed: &Feed<'_>,
+    common: &Map,
+    section: &str,
+    what: &str,
+) {
+    let conversion = &mut moving.conversion;
     let mut rules = Vec::new();
     for rule in &feed.rules {
         match Rule::read(rule.body).is_some_and(|rule| {
             rule.action != "replace" || rule.sources.iter().chain([&rule.target]).any(|name| name.starts_with("__"))
         }) {
-            true => desk.lost(
+            true => conversion.lost(
                 *rule,
                 rule.at,
                 format!("a rule for the target of `scrape.{section}` is not applied"),
                 "write a stage of `process`",
             ),
-            false => rules.extend(relabel::rule(desk, *rule)),
+            false => rules.extend(relabel::rule(conversion, *rule)),
         }
         rule.body.tick_all();
     }
     if !rules.is_empty() {
         let job = if section == "self" { "bulkhead" } else { section };
-        put(desk, part, section, "metrics", &vec![("job".to_owned(), job.to_owned())], &Action::Relabel(rules));
+        put(conversion, part, section, "metrics", &vec![("job".to_owned(), job.to_owned())], &Action::Relabel(rules));
     }
-    desk.finish(feed.part, &[]);
+    conversion.finish(feed.part, &[]);
     let mut out = Map::default();
-    out.put_some("interval", common.get("interval").cloned());
-    let scrape = moving.desk.out.at(&["scrape"]);
+    out.put_if_set("interval", common.get("interval").cloned());
+    let scrape = moving.conversion.out.at(&["scrape"]);
     scrape.put(section, out);
     scrape.note(section, feed.part.id);
-    moving.desk.kept(part, &format!("scrape.{section}"));
-    moving.desk.changed(feed.part, what, "look whether queries and dashboards name another `job`");
+    moving.conversion.kept(part, &format!("scrape.{section}"));
+    moving.conversion.changed(feed.part, what, "look whether queries and dashboards name another `job`");
 }
 
-fn annotated(moving: &mut Move<'_>, part: Part<'_>, feed: &Feed<'_>, common: &Map) {
-    let picked = pick(&mut moving.desk, feed.part, &feed.rules, Purpose::Scrape);
+fn annotated(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>, feed: &Feed<'_>, common: &Map) {
+    let picked = pick(&mut moving.conversion, feed.part, &feed.rules, Purpose::Scrape);
     if !picked.annotated {
-        let cure = "annotate them with `prometheus.io/scrape: \"true\"`, or write a PodMonitor or ServiceMonitor";
-        return moving.desk.lost(
+        let fix = "annotate them with `prometheus.io/scrape: \"true\"`, or write a PodMonitor or ServiceMonitor";
+        return moving.conversion.lost(
             part,
             feed.part.at,
             "its pods or services are not those with the usual annotation",
-            cure,
+            fix,
         );
     }
     let mut out = Map::default();
     for key in ["interval", "clustered"] {
-        out.put_some(key, common.get(key).cloned());
+        out.put_if_set(key, common.get(key).cloned());
     }
     out.put("exclude_apps", super::list(picked.excluded.into_iter().map(Yaml::text)));
-    scrape_job::not_for_annotated(&mut moving.desk, part, common);
+    scrape_job::not_for_annotated(&mut moving.conversion, part, common);
     if part.id != "prometheus.scrape.annotated_pods" {
-        moving.desk.changed(
+        moving.conversion.changed(
             part,
             "its series have `job=\"prometheus.scrape.annotated_pods\"`",
             "look whether queries name the old `job`",
         );
     }
-    section(&mut moving.desk, part, "annotated_pods", out);
+    section(&mut moving.conversion, part, "annotated_pods", out);
 }
 
-pub(super) fn monitors(moving: &mut Move<'_>, at: usize) {
+pub(super) fn monitors(moving: &mut AlloyConversion<'_>, at: usize) {
     let part = moving.part(at);
     let mut out = Map::default();
     out.put("interval", Yaml::word(INTERVAL));
     if let Some(scrape) = part.below("scrape") {
-        moving.desk.put_duration(scrape, "default_scrape_interval", &mut out, "interval");
-        if moving.desk.text(scrape, "default_scrape_timeout").is_some_and(|timeout| timeout.plain() != Some("10s")) {
-            moving.desk.changed(
+        moving.conversion.put_duration(scrape, "default_scrape_interval", &mut out, "interval");
+        if moving
+            .conversion
+            .text(scrape, "default_scrape_timeout")
+            .is_some_and(|timeout| timeout.plain() != Some("10s"))
+        {
+            moving.conversion.changed(
                 part,
                 "a monitor without a timeout has 10 s",
                 "write `scrapeTimeout` into the monitors that need more",
@@ -221,25 +237,25 @@ pub(super) fn monitors(moving: &mut Move<'_>, at: usize) {
         }
         for name in ["enable_protobuf_negotiation", "scrape_native_histograms"] {
             if scrape.body.peek(name).is_some() {
-                moving.desk.put_flag(scrape, name, &mut out, "native_histograms");
+                moving.conversion.put_flag(scrape, name, &mut out, "native_histograms");
             }
         }
-        moving.desk.finish(scrape, &scrape_job::MOOT);
+        moving.conversion.finish(scrape, &scrape_job::MOOT);
     }
     let clustered = moving.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));
-    let cure = "monitors of all namespaces are served; limit them by the gateway's rights (docs/kubernetes.md) or remove those that are not wanted";
-    let limited = |entry: &&crate::value::Entry| !matches!(&entry.value, Value::List(items) if items.is_empty());
+    let fix = "monitors of all namespaces are served; limit them by the gateway's rights (docs/kubernetes.md) or remove those that are not wanted";
+    let limited = |entry: &&crate::value::Setting| !matches!(&entry.value, Value::List(items) if items.is_empty());
     if let Some(entry) = part.body.take("namespaces").filter(limited) {
-        moving.desk.lost(part, entry.at, "it was limited to some namespaces", cure);
+        moving.conversion.lost(part, entry.at, "it was limited to some namespaces", fix);
     }
     if let Some(selector) = part.below("selector") {
         selector.body.tick_all();
-        moving.desk.lost(part, selector.at, "it was limited by a selector", cure);
+        moving.conversion.lost(part, selector.at, "it was limited by a selector", fix);
     }
     for rule in part.each("rule") {
         rule.body.tick_all();
-        moving.desk.lost(
+        moving.conversion.lost(
             part,
             rule.at,
             "a rule for targets of all monitors is not applied",
@@ -250,15 +266,15 @@ pub(super) fn monitors(moving: &mut Move<'_>, at: usize) {
         ("informer_sync_timeout", "needs no setting"),
         ("kubernetes_role", "needs no setting: endpoint slices are read"),
     ];
-    moving.desk.finish(part, &moot);
+    moving.conversion.finish(part, &moot);
     let both = "ServiceMonitors and PodMonitors are served together";
     let other = if part.id.contains("podmonitors") { "servicemonitors" } else { "podmonitors" };
     if !moving.graph.parts.iter().any(|part| part.kind.ends_with(other)) {
-        moving.desk.changed(
+        moving.conversion.changed(
             part,
             both,
             "remove monitors of the other kind that nobody served before and that are not wanted",
         );
     }
-    section(&mut moving.desk, part, "servicemonitors", out);
+    section(&mut moving.conversion, part, "servicemonitors", out);
 }

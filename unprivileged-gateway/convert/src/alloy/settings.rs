@@ -2,142 +2,142 @@
 
 use super::graph::Graph;
 use crate::access;
-use crate::conversion::{Desk, Kept, Part};
-use crate::report::Fate;
-use crate::value::{Body, Entry, Value};
+use crate::conversion::{Conversion, ExportedSecret, SourceSection};
+use crate::report::ItemStatus;
+use crate::value::{Body, Setting, Value};
 use crate::yaml_output::{Map, Yaml};
 
 /// A block that is no component.
-pub(super) fn top(desk: &mut Desk, entry: &Entry) {
+pub(super) fn top(conversion: &mut Conversion, entry: &Setting) {
     let empty = Body::default();
     let name = if entry.label.is_empty() { entry.name.clone() } else { format!("{} \"{}\"", entry.name, entry.label) };
-    let part = Part { id: &name, at: entry.at, body: entry.body().unwrap_or(&empty) };
+    let part = SourceSection { id: &name, at: entry.at, body: entry.body().unwrap_or(&empty) };
     match entry.name.as_str() {
         "logging" => {
             part.body.tick_all();
-            desk.changed(
+            conversion.changed(
                 part,
                 "the gateway logs to standard error: text on a terminal, JSON lines otherwise",
                 "for another form start it with `--log-format`, for another level with the variable RUST_LOG",
             );
         }
         "livedebugging" => {
-            if desk.flag(part, "enabled") == Some(true) {
-                desk.out.put("local_view", Map::default());
-                desk.out.note("local_view", "livedebugging: the last minutes on the page");
-                desk.kept(part, "local_view");
+            if conversion.flag(part, "enabled") == Some(true) {
+                conversion.out.put("local_view", Map::default());
+                conversion.out.note("local_view", "livedebugging: the last minutes on the page");
+                conversion.kept(part, "local_view");
             }
-            desk.finish(part, &[]);
+            conversion.finish(part, &[]);
         }
-        "http" => http(desk, part),
+        "http" => http(conversion, part),
         "tracing" => {
             part.body.tick_all();
-            desk.changed(part, "spans of the gateway itself are on its page and are not sent", "");
+            conversion.changed(part, "spans of the gateway itself are on its page and are not sent", "");
         }
         "remotecfg" => lost(
-            desk,
+            conversion,
             part,
             "the configuration is never fetched from a server",
             "keep gateway.yaml in Git, a ConfigMap or NixOS",
         ),
         "declare" | "argument" | "export" => {
-            lost(desk, part, "there are no modules", "write out what the module contains, and convert again")
+            lost(conversion, part, "there are no modules", "write out what the module contains, and convert again")
         }
-        "foreach" => lost(desk, part, "there are no loops", "write out what the loop makes, and convert again"),
+        "foreach" => lost(conversion, part, "there are no loops", "write out what the loop makes, and convert again"),
         name if name.starts_with("import.") => {
-            lost(desk, part, "there are no imports", "convert what is imported together with this file")
+            lost(conversion, part, "there are no imports", "convert what is imported together with this file")
         }
-        _ => lost(desk, part, "this setting is not known", "look whether it is still needed"),
+        _ => lost(conversion, part, "this setting is not known", "look whether it is still needed"),
     }
 }
 
-fn lost(desk: &mut Desk, part: Part<'_>, what: &str, cure: &str) {
+fn lost(conversion: &mut Conversion, part: SourceSection<'_>, what: &str, fix: &str) {
     part.body.tick_all();
-    desk.lost(part, part.at, what, cure);
+    conversion.lost(part, part.at, what, fix);
 }
 
-fn http(desk: &mut Desk, part: Part<'_>) {
+fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
     let mut out = Map::default();
     if let Some(certificates) = part.below("tls") {
-        access::put_server_tls(desk, certificates, &mut out);
+        access::put_server_tls(conversion, certificates, &mut out);
     }
     if let Some(auth) = part.below("auth") {
         if let Some(basic) = auth.below("basic") {
-            desk.put_text(basic, "username", out.at(&["auth", "basic"]), "user");
-            desk.put_secret(basic, "password", out.at(&["auth", "basic"]), "password");
+            conversion.put_text(basic, "username", out.at(&["auth", "basic"]), "user");
+            conversion.put_secret(basic, "password", out.at(&["auth", "basic"]), "password");
         }
         if auth.body.take("filter").is_some() {
-            desk.changed(part, "health and `/metrics` are open, everything else asks for the password", "");
+            conversion.changed(part, "health and `/metrics` are open, everything else asks for the password", "");
             auth.below("filter").iter().for_each(|filter| filter.body.tick_all());
         }
     }
-    desk.finish(part, &[]);
+    conversion.finish(part, &[]);
     if !out.is_empty() {
-        desk.out.put("http", out);
-        desk.kept(part, "http");
+        conversion.out.put("http", out);
+        conversion.kept(part, "http");
     }
 }
 
 /// Parts whose export may hold a secret: their place is remembered, their content is not looked at.
-pub(super) fn secrets(desk: &mut Desk, graph: &Graph, at: usize) {
+pub(super) fn secrets(conversion: &mut Conversion, graph: &Graph, at: usize) {
     let part = graph.part(at);
     let kept = match graph.parts[at].kind.as_str() {
-        "local.file" => Kept::File(desk.text(part, "filename").unwrap_or_default()),
+        "local.file" => ExportedSecret::File(conversion.text(part, "filename").unwrap_or_default()),
         "remote.kubernetes.secret" | "remote.kubernetes.configmap" => {
             let name = |name: &str| match part.body.take(name).map(|entry| &entry.value) {
                 Some(Value::Text(text)) => text.plain().unwrap_or("?").to_owned(),
                 _ => "?".to_owned(),
             };
             let what = if part.id.contains(".secret") { "the Secret" } else { "the ConfigMap" };
-            Kept::Elsewhere(format!("{what} {}/{}", name("namespace"), name("name")))
+            ExportedSecret::Elsewhere(format!("{what} {}/{}", name("namespace"), name("name")))
         }
-        "remote.vault" => Kept::Elsewhere("Vault".to_owned()),
-        "remote.http" | "remote.s3" => Kept::Elsewhere("what it fetched".to_owned()),
-        kind if kind.starts_with("otelcol.auth.") => return auth(desk, part, kind),
+        "remote.vault" => ExportedSecret::Elsewhere("Vault".to_owned()),
+        "remote.http" | "remote.s3" => ExportedSecret::Elsewhere("what it fetched".to_owned()),
+        kind if kind.starts_with("otelcol.auth.") => return auth(conversion, part, kind),
         _ => return,
     };
     part.body.tick_all();
-    desk.report.add(Fate::Kept, part.at, part.id, "is a file that the settings name which used it", "");
-    desk.kept.insert(part.id.to_owned(), kept);
+    conversion.report.add(ItemStatus::Kept, part.at, part.id, "is a file that the settings name which used it", "");
+    conversion.kept.insert(part.id.to_owned(), kept);
 }
 
 /// `otelcol.auth.*` is read by the exporter that refers to it.
-fn auth(desk: &mut Desk, part: Part<'_>, kind: &str) {
+fn auth(conversion: &mut Conversion, part: SourceSection<'_>, kind: &str) {
     if ["otelcol.auth.basic", "otelcol.auth.bearer", "otelcol.auth.headers", "otelcol.auth.oauth2"].contains(&kind) {
-        desk.kept.insert(part.id.to_owned(), Kept::Elsewhere("it".to_owned()));
+        conversion.kept.insert(part.id.to_owned(), ExportedSecret::Elsewhere("it".to_owned()));
     }
 }
 
 /// The credentials of `auth = otelcol.auth.basic.x.handler`.
-pub(super) fn handler(desk: &mut Desk, graph: &Graph, at: usize, out: &mut Map) {
+pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out: &mut Map) {
     let part = graph.part(at);
     match graph.parts[at].kind.as_str() {
         "otelcol.auth.basic" => {
             let basic = part.below("client_auth").unwrap_or(part);
             let inner = out.at(&["basic"]);
-            desk.put_text(basic, "username", inner, "user");
-            desk.put_secret(basic, "password", inner, "password");
+            conversion.put_text(basic, "username", inner, "user");
+            conversion.put_secret(basic, "password", inner, "password");
         }
-        "otelcol.auth.bearer" => access::put_bearer(desk, part, out),
-        "otelcol.auth.oauth2" => out.put("oauth2", access::oauth2(desk, part)),
+        "otelcol.auth.bearer" => access::put_bearer(conversion, part, out),
+        "otelcol.auth.oauth2" => out.put("oauth2", access::oauth2(conversion, part)),
         "otelcol.auth.headers" => {
             for header in part.each("header") {
-                let Some(key) = desk.plain(header, "key") else { continue };
+                let Some(key) = conversion.plain(header, "key") else { continue };
                 if let Some(value) = header.body.take("value") {
-                    let named = Entry::new(key, String::new(), value.at, value.value.clone());
-                    let one = Body(vec![Entry::new(
+                    let named = Setting::new(key, String::new(), value.at, value.value.clone());
+                    let one = Body(vec![Setting::new(
                         "headers".into(),
                         String::new(),
                         value.at,
                         Value::Map(Body(vec![named])),
                     )]);
-                    access::put_headers(desk, Part { body: &one, ..part }, "headers", out);
+                    access::put_headers(conversion, SourceSection { body: &one, ..part }, "headers", out);
                 }
-                desk.finish(header, &[("action", "is to set it")]);
+                conversion.finish(header, &[("action", "is to set it")]);
             }
         }
         kind => {
-            return desk.lost(
+            return conversion.lost(
                 part,
                 part.at,
                 format!("`{kind}` has no counterpart"),
@@ -145,25 +145,25 @@ pub(super) fn handler(desk: &mut Desk, graph: &Graph, at: usize, out: &mut Map) 
             );
         }
     }
-    desk.finish(part, &[]);
-    desk.needless(part, "stands in the destination that used it");
+    conversion.finish(part, &[]);
+    conversion.not_needed(part, "stands in the destination that used it");
 }
 
 /// Targets that were shared out, and by whom this must be said from now on.
-pub(super) fn cluster(desk: &mut Desk, part: Part<'_>) {
+pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
     let key = "/etc/bulkhead/secrets/cluster-key";
-    desk.report.add(
-        Fate::Secret,
+    conversion.report.add(
+        ItemStatus::Secret,
         part.at,
         part.id,
         format!("`{key}`"),
         "write one secret there on every member: `openssl rand -hex 32`",
     );
-    let cure = "write the names of `--cluster.join-addresses` below `cluster.join`, and `enabled: true`; or keep Alloy's flags, which `gateway run` takes";
-    desk.changed(part, "Alloy was told on its command line who belongs to the cluster; until it is said here, every gateway asks every target", cure);
-    let cluster = desk.out.at(&["cluster"]);
+    let fix = "write the names of `--cluster.join-addresses` below `cluster.join`, and `enabled: true`; or keep Alloy's flags, which `gateway run` takes";
+    conversion.changed(part, "Alloy was told on its command line who belongs to the cluster; until it is said here, every gateway asks every target", fix);
+    let cluster = conversion.out.at(&["cluster"]);
     cluster.put("enabled", Yaml::word(false));
     cluster.put("join", Yaml::List(Vec::new()));
     cluster.put("key_file", Yaml::text(key));
-    desk.out.note("cluster", "until it is enabled and `join` names the others, every gateway asks every target");
+    conversion.out.note("cluster", "until it is enabled and `join` names the others, every gateway asks every target");
 }

@@ -3,11 +3,11 @@
 //! All records pass `process`, so a step for one branch needs a condition ([`scope`]): the stream of containers' lines, or the job of
 //! series. Without one the step is reported as lost.
 
-use super::Move;
+use super::AlloyConversion;
 use super::graph::Signal;
 use super::processors::{PARTIAL, fixed_labels};
-use crate::conversion::Part;
-use crate::process::lines::{Belt, KNOWN, stage, stages};
+use crate::conversion::SourceSection;
+use crate::process::lines::{KNOWN, StageContext, stage, stages};
 use crate::process::{Action, Tests, exactly, otel, put};
 use crate::relabel::{self, Rule};
 use crate::value::{Body, Value};
@@ -15,7 +15,7 @@ use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
 /// Whom a step means, as conditions of a stage; none: all records of a signal. Errors: they cannot be told from the others, or it would be too early.
-pub(super) fn scope(moving: &Move<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
+pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
     let graph = moving.graph;
     if moving.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
         return Err("what comes before it is done at the destination".to_owned());
@@ -62,7 +62,7 @@ pub(super) fn scope(moving: &Move<'_>, step: usize, signal: Signal) -> Result<Te
     }
 }
 
-impl Move<'_> {
+impl AlloyConversion<'_> {
     /// What only the records of one source have: a field and an expression.
     fn mark(&self, source: usize) -> Option<(String, String)> {
         let part = &self.graph.parts[source];
@@ -70,7 +70,7 @@ impl Move<'_> {
         match part.kind.as_str() {
             "prometheus.scrape" => {
                 let [job] = &jobs?[..] else { return None };
-                let Yaml::Map(job) = self.desk.out.find(job)? else { return None };
+                let Yaml::Map(job) = self.conversion.out.find(job)? else { return None };
                 let Some(Yaml::Map(labels)) = job.get("labels") else { return None };
                 let Some(Yaml::Text(name)) = labels.get("job") else { return None };
                 // Labels of a target's series may win over the job's, and rules may change them.
@@ -101,55 +101,55 @@ fn renames(rules: Option<&Yaml>) -> bool {
 }
 
 /// What a stage of logs needs to know here.
-fn belt(moving: &Move<'_>, step: usize, chosen: Tests) -> Belt {
+fn pipeline(moving: &AlloyConversion<'_>, step: usize, chosen: Tests) -> StageContext {
     let wraps = |at: &usize| moving.graph.parts[*at].kind == "otelcol.exporter.loki";
     let mut wrappers = (0..moving.graph.parts.len()).filter(wraps);
     let wrapped = wrappers.any(|at| moving.graph.is_fed(at) && moving.graph.reached(&[at], None).contains(&step));
-    Belt { stem: moving.name(step), chosen, fixed: moving.fixed.clone(), wrapped, ..Belt::default() }
+    StageContext { stem: moving.name(step), chosen, fixed: moving.fixed.clone(), wrapped, ..StageContext::default() }
 }
 
-pub(super) fn processed(moving: &mut Move<'_>, step: usize) {
+pub(super) fn processed(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
-    let (before, scope) = (moving.desk.stage_count(), scope(moving, step, Signal::Logs));
-    let mut belt = belt(moving, step, scope.clone().unwrap_or_default());
+    let (before, scope) = (moving.conversion.stage_count(), scope(moving, step, Signal::Logs));
+    let mut pipeline = pipeline(moving, step, scope.clone().unwrap_or_default());
     for (kind, entry) in stages(part) {
         match (&scope, entry.body()) {
             (_, Some(body)) if kind == "static_labels" => {
-                entry.tick();
+                entry.mark_used();
                 let mut labels = Vec::new();
-                let inner = Part { at: entry.at, body, ..part };
+                let inner = SourceSection { at: entry.at, body, ..part };
                 if let Some(values) = inner.below("values") {
                     for label in &values.body.0 {
-                        labels.extend(moving.desk.read(values, label).map(|text| (label.name.clone(), text)));
+                        labels.extend(moving.conversion.read(values, label).map(|text| (label.name.clone(), text)));
                     }
                 }
                 fixed_labels(moving, step, inner, labels);
-                belt.fixed.clone_from(&moving.fixed);
+                pipeline.fixed.clone_from(&moving.fixed);
             }
             (Err(why), Some(body)) if !matches!(kind, "cri" | "docker") => {
-                entry.tick();
+                entry.mark_used();
                 body.tick_all();
                 let what = format!("the stage `{kind}`: {why}");
-                moving.desk.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
+                moving.conversion.lost(part, entry.at, what, crate::log_sources::instead_of(kind));
             }
-            _ => stage(&mut moving.desk, part, kind, entry, &mut belt),
+            _ => stage(&mut moving.conversion, part, kind, entry, &mut pipeline),
         }
     }
-    moving.desk.finish(part, &[]);
+    moving.conversion.finish(part, &[]);
     finish(moving, part, before);
 }
 
 /// Says where a step went that left no stage.
-fn finish(moving: &mut Move<'_>, part: Part<'_>, before: usize) {
-    if moving.desk.stage_count() == before {
-        moving.desk.needless(part, "needs no counterpart: its data finds the way by itself");
+fn finish(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
+    if moving.conversion.stage_count() == before {
+        moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself");
     }
 }
 
-pub(super) fn stamped(moving: &mut Move<'_>, step: usize) {
+pub(super) fn stamped(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
     let (mut labels, mut rules, mut written) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let (before, scope) = (moving.desk.stage_count(), scope(moving, step, Signal::Logs));
+    let (before, scope) = (moving.conversion.stage_count(), scope(moving, step, Signal::Logs));
     for rule in part.each("rule") {
         let value = rule.body.peek("replacement").map(|entry| &entry.value);
         let read = Rule::read(rule.body);
@@ -173,22 +173,22 @@ pub(super) fn stamped(moving: &mut Move<'_>, step: usize) {
                 Some(name) => format!("a rule looks at `{name}`, which no line has here"),
                 None => {
                     written.insert(read.target);
-                    rules.extend(relabel::rule(&mut moving.desk, rule));
+                    rules.extend(relabel::rule(&mut moving.conversion, rule));
                     continue;
                 }
             },
         };
         rule.body.tick_all();
-        moving.desk.lost(part, rule.at, why, "name the labels where the logs come from");
+        moving.conversion.lost(part, rule.at, why, "name the labels where the logs come from");
     }
     if let Ok(chosen) = scope
         && !rules.is_empty()
     {
         let stem = moving.name(step);
-        put(&mut moving.desk, part, &stem, "logs", &chosen, &Action::Relabel(rules));
+        put(&mut moving.conversion, part, &stem, "logs", &chosen, &Action::Relabel(rules));
     }
     fixed_labels(moving, step, part, labels);
-    moving.desk.finish(part, &[("max_cache_size", "needs no setting")]);
+    moving.conversion.finish(part, &[("max_cache_size", "needs no setting")]);
     finish(moving, part, before);
 }
 
@@ -205,28 +205,28 @@ const LABELLED: [&str; 8] = [
 ];
 
 /// Processors that become stages, for each signal that comes to them.
-pub(super) fn in_process(moving: &mut Move<'_>, step: usize) {
+pub(super) fn in_process(moving: &mut AlloyConversion<'_>, step: usize) {
     let part = moving.part(step);
     let kind = moving.graph.parts[step].kind.trim_start_matches("otelcol.processor.");
     if let Some(hints) = hints(moving, part) {
         // What is left of the part without them.
-        let rest = Part { body: &hints, ..part };
+        let rest = SourceSection { body: &hints, ..part };
         return for_each_signal(moving, step, rest, kind);
     }
     for_each_signal(moving, step, part, kind);
 }
 
-fn for_each_signal(moving: &mut Move<'_>, step: usize, part: Part<'_>, kind: &str) {
+fn for_each_signal(moving: &mut AlloyConversion<'_>, step: usize, part: SourceSection<'_>, kind: &str) {
     let stem = moving.name(step);
     let signals: Vec<Signal> =
         moving.graph.arriving(step).filter(|signal| !moving.ends(step, Some(*signal)).is_empty()).collect();
     let acts = part.body.0.iter().any(|entry| entry.name != "output" && entry.name != "error_mode");
     for signal in signals.into_iter().filter(|signal| acts && otel::is_for(part, kind, signal.word())) {
         match scope(moving, step, signal) {
-            Ok(chosen) => otel::processor(&mut moving.desk, part, kind, &stem, signal.word(), &chosen),
+            Ok(chosen) => otel::processor(&mut moving.conversion, part, kind, &stem, signal.word(), &chosen),
             Err(why) => {
                 let what = format!("as far as {} go, {why}", signal.word());
-                moving.desk.lost(
+                moving.conversion.lost(
                     part,
                     part.at,
                     what,
@@ -239,7 +239,7 @@ fn for_each_signal(moving: &mut Move<'_>, step: usize, part: Part<'_>, kind: &st
 }
 
 /// Attributes by which Alloy was told what becomes a label of streams. Gives the part's settings without them, if there are any.
-fn hints(moving: &mut Move<'_>, part: Part<'_>) -> Option<Body> {
+fn hints(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
     let (mut rest, mut found) = (Vec::new(), false);
     for entry in &part.body.0 {
         let text = |name: &str| match entry.body().and_then(|action| action.peek(name)).map(|entry| &entry.value) {
@@ -253,18 +253,18 @@ fn hints(moving: &mut Move<'_>, part: Part<'_>) -> Option<Body> {
         }
         found = true;
         if key == "loki.resource.labels" && value.split(',').all(|name| LABELLED.contains(&name.trim())) {
-            moving.desk.changed(
+            moving.conversion.changed(
                 part,
                 "streams have the labels `service_name`, `namespace`, `pod`, `container` and `job` by themselves",
                 "look whether queries name a label such as `k8s_pod_name`",
             );
         } else {
-            let cure = "query them as structured metadata: `{...} | name=\"value\"`";
-            moving.desk.lost(
+            let fix = "query them as structured metadata: `{...} | name=\"value\"`";
+            moving.conversion.lost(
                 part,
                 entry.at,
                 format!("`{key}`: other attributes do not become labels of streams"),
-                cure,
+                fix,
             );
         }
     }

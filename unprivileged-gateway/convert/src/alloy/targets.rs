@@ -1,8 +1,8 @@
 //! What `targets` stands for, followed back to where the targets come from.
 
 use super::graph::Graph;
-use crate::conversion::Part;
-use crate::source::At;
+use crate::conversion::SourceSection;
+use crate::source::Position;
 use crate::value::{Node, Value};
 use std::collections::BTreeSet;
 
@@ -24,8 +24,8 @@ pub(super) enum Origin {
 pub(super) struct Feed<'a> {
     pub(super) origin: Origin,
     /// The target itself, or the part that finds it.
-    pub(super) part: Part<'a>,
-    pub(super) rules: Vec<Part<'a>>,
+    pub(super) part: SourceSection<'a>,
+    pub(super) rules: Vec<SourceSection<'a>>,
 }
 
 /// Follows references; what it passes counts as used.
@@ -36,7 +36,7 @@ pub(super) struct Tracker<'a> {
 }
 
 /// Targets that cannot be followed: where, and why.
-pub(super) type Unclear = (At, String);
+pub(super) type Unclear = (Position, String);
 
 impl<'a> Tracker<'a> {
     pub(super) fn new(graph: &'a Graph) -> Tracker<'a> {
@@ -44,7 +44,7 @@ impl<'a> Tracker<'a> {
     }
 
     /// The feeds behind `name` of a part.
-    pub(super) fn feeds(&mut self, part: Part<'a>, name: &str) -> (Vec<Feed<'a>>, Vec<Unclear>) {
+    pub(super) fn feeds(&mut self, part: SourceSection<'a>, name: &str) -> (Vec<Feed<'a>>, Vec<Unclear>) {
         let (mut feeds, mut unclear) = (Vec::new(), Vec::new());
         if let Some(entry) = part.body.take(name) {
             self.follow(part, entry.at, &entry.value, 0, &mut feeds, &mut unclear);
@@ -54,8 +54,8 @@ impl<'a> Tracker<'a> {
 
     fn follow(
         &mut self,
-        owner: Part<'a>,
-        at: At,
+        owner: SourceSection<'a>,
+        at: Position,
         value: &'a Value,
         depth: usize,
         feeds: &mut Vec<Feed<'a>>,
@@ -75,7 +75,11 @@ impl<'a> Tracker<'a> {
                 }
             }
             Value::Map(body) => {
-                feeds.push(Feed { origin: Origin::Fixed, part: Part { at, body, ..owner }, rules: Vec::new() });
+                feeds.push(Feed {
+                    origin: Origin::Fixed,
+                    part: SourceSection { at, body, ..owner },
+                    rules: Vec::new(),
+                });
             }
             Value::Reference(path) => match self.graph.resolve(path) {
                 Some(found) => self.part(found, depth, feeds, unclear),
@@ -97,7 +101,7 @@ impl<'a> Tracker<'a> {
         let Some(entry) = part.body.take(inner) else { return };
         let first = feeds.len();
         self.follow(part, entry.at, &entry.value, depth + 1, feeds, unclear);
-        let rules: Vec<Part<'a>> = part.each("rule").collect();
+        let rules: Vec<SourceSection<'a>> = part.each("rule").collect();
         self.steps += rules.len().saturating_mul(feeds.len() - first);
         if self.steps <= STEPS_MAX {
             feeds[first..].iter_mut().for_each(|feed| feed.rules.extend(&rules));

@@ -3,15 +3,15 @@
 //! Dropping, redaction and removal of labels are converted. Extraction of fields has no counterpart and is reported.
 
 use super::{Action, Tests, exactly, percent, put, selector, within};
-use crate::conversion::{Desk, Part};
+use crate::conversion::{Conversion, SourceSection};
 use crate::log_sources::instead_of;
-use crate::value::{Entry, Text, Value};
+use crate::value::{Setting, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 use std::collections::BTreeSet;
 
-/// What is known at one place of the belt.
+/// What is known at one place of the pipeline.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Belt {
+pub(crate) struct StageContext {
     /// For the names of stages.
     pub(crate) stem: String,
     /// Which lines come here.
@@ -43,7 +43,7 @@ const RENAMED: [(&str, &str); 5] = [
 const STREAM: &str = "the label `stream` stays unless `logs.pods.labels` names others";
 
 /// Stages below a block of Alloy (`stage.drop { }`) or in a list of Promtail (`- drop: { }`).
-pub(crate) fn stages(part: Part<'_>) -> Vec<(&str, &Entry)> {
+pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     let mut found = Vec::new();
     for entry in &part.body.0 {
         match (&entry.value, entry.name.strip_prefix("stage.")) {
@@ -59,39 +59,46 @@ pub(crate) fn stages(part: Part<'_>) -> Vec<(&str, &Entry)> {
 }
 
 /// Writes one stage down, or says why it cannot be. `part`: whose stage it is.
-pub(crate) fn stage(desk: &mut Desk, part: Part<'_>, kind: &str, entry: &Entry, belt: &mut Belt) {
-    entry.tick();
+pub(crate) fn stage(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: &str,
+    entry: &Setting,
+    pipeline: &mut StageContext,
+) {
+    entry.mark_used();
     let empty = crate::value::Body::default();
-    let inner = Part { at: entry.at, body: entry.body().unwrap_or(&empty), ..part };
+    let inner = SourceSection { at: entry.at, body: entry.body().unwrap_or(&empty), ..part };
     let done = match kind {
         "cri" | "docker" => Ok(()),
-        "drop" => drop(desk, inner, belt),
-        "match" => chosen(desk, inner, belt),
-        "replace" => replace(desk, inner, belt),
-        "static_labels" => set(desk, inner, belt),
-        "labeldrop" | "label_drop" => names(desk, inner, entry, belt).and_then(|names| {
+        "drop" => drop(conversion, inner, pipeline),
+        "match" => chosen(conversion, inner, pipeline),
+        "replace" => replace(conversion, inner, pipeline),
+        "static_labels" => set(conversion, inner, pipeline),
+        "labeldrop" | "label_drop" => names(conversion, inner, entry, pipeline).and_then(|names| {
             if names.iter().any(|name| name == "stream") {
                 return Err(STREAM.to_owned());
             }
             // A label that no line has is gone already.
-            let fields: Vec<String> = names.iter().filter_map(|name| field(desk, inner, belt, name).ok()).collect();
-            if fields.is_empty() { Ok(()) } else { heading(desk, inner, belt, &Action::Delete(fields)) }
+            let fields: Vec<String> =
+                names.iter().filter_map(|name| field(conversion, inner, pipeline, name).ok()).collect();
+            if fields.is_empty() { Ok(()) } else { heading(conversion, inner, pipeline, &Action::Delete(fields)) }
         }),
-        "labelallow" | "label_keep" => names(desk, inner, entry, belt).and_then(|names| {
+        "labelallow" | "label_keep" => names(conversion, inner, entry, pipeline).and_then(|names| {
             if !names.iter().any(|name| name == "stream") {
-                desk.changed(inner, STREAM, "name all others there");
+                conversion.changed(inner, STREAM, "name all others there");
             }
             let mut rule = Map::default();
             rule.put("action", Yaml::word("labelkeep"));
             rule.put("regex", Yaml::text(names.iter().map(|name| exactly(name)).collect::<Vec<_>>().join("|")));
-            heading(desk, inner, belt, &Action::Relabel(vec![rule.into()]))
+            heading(conversion, inner, pipeline, &Action::Relabel(vec![rule.into()]))
         }),
-        "sampling" => sample(desk, inner, belt),
+        "sampling" => sample(conversion, inner, pipeline),
         _ => {
             match kind {
-                "json" | "logfmt" | "regex" | "pattern" | "labels" | "eventlogmessage" => belt.taken_out = true,
+                "json" | "logfmt" | "regex" | "pattern" | "labels" | "eventlogmessage" => pipeline.taken_out = true,
                 "output" | "template" | "pack" | "multiline" | "luhn" | "decolorize" | "truncate" => {
-                    belt.altered = Some(kind.to_owned())
+                    pipeline.altered = Some(kind.to_owned())
                 }
                 _ => {}
             }
@@ -100,20 +107,29 @@ pub(crate) fn stage(desk: &mut Desk, part: Part<'_>, kind: &str, entry: &Entry, 
     };
     inner.body.tick_all();
     if let Err(why) = done {
-        desk.lost(part, entry.at, format!("the stage `{kind}`: {why}"), instead_of(kind));
+        conversion.lost(part, entry.at, format!("the stage `{kind}`: {why}"), instead_of(kind));
     }
 }
 
 /// The name of a label as stages here know it.
-fn field(desk: &mut Desk, part: Part<'_>, belt: &Belt, label: &str) -> Result<String, String> {
-    if belt.fixed.contains(label) {
+fn field(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    pipeline: &StageContext,
+    label: &str,
+) -> Result<String, String> {
+    if pipeline.fixed.contains(label) {
         return Err(format!("`{label}` gets its value at the destination, after every stage"));
     }
     if label == "level" {
-        desk.changed(part, "the level is the one that the gateway finds in a line", "look whether it finds the same");
+        conversion.changed(
+            part,
+            "the level is the one that the gateway finds in a line",
+            "look whether it finds the same",
+        );
         return Ok("level".to_owned());
     }
-    let files = match desk.out.get("logs") {
+    let files = match conversion.out.get("logs") {
         Some(Yaml::Map(logs)) => logs.get("files").is_some_and(|files| has_label(files, label)),
         _ => false,
     };
@@ -123,7 +139,7 @@ fn field(desk: &mut Desk, part: Part<'_>, belt: &Belt, label: &str) -> Result<St
     if let Some((_, ours)) = RENAMED.iter().find(|(theirs, _)| *theirs == label) {
         return Ok((*ours).to_owned());
     }
-    Err(if belt.taken_out {
+    Err(if pipeline.taken_out {
         format!("`{label}` was taken out of the line, and nothing here does that")
     } else {
         format!("no line has the label `{label}` here")
@@ -140,109 +156,119 @@ fn has_label(files: &Yaml, label: &str) -> bool {
 }
 
 /// Says where a line is not what the old stage saw.
-fn about_lines(desk: &mut Desk, part: Part<'_>, belt: &Belt) {
-    if belt.wrapped {
-        let cure = "look whether the expression means a part of the JSON around the text";
-        desk.changed(part, "its expression looks at what was logged, without the JSON around it", cure);
+fn about_lines(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) {
+    if pipeline.wrapped {
+        let fix = "look whether the expression means a part of the JSON around the text";
+        conversion.changed(part, "its expression looks at what was logged, without the JSON around it", fix);
     }
-    if let Some(stage) = &belt.altered {
+    if let Some(stage) = &pipeline.altered {
         let what = format!("its expression looks at the line as it was written, not as the stage `{stage}` left it");
-        desk.changed(part, what, "look whether it still matches");
+        conversion.changed(part, what, "look whether it still matches");
     }
 }
 
-fn write(desk: &mut Desk, part: Part<'_>, belt: &Belt, action: &Action) -> Result<(), String> {
-    match put(desk, part, &belt.stem, "logs", &belt.chosen, action) {
+fn write(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    pipeline: &StageContext,
+    action: &Action,
+) -> Result<(), String> {
+    match put(conversion, part, &pipeline.stem, "logs", &pipeline.chosen, action) {
         true => Ok(()),
         false => Err("it has more conditions on one label than can be said here".to_owned()),
     }
 }
 
 /// Writes on labels, which all lines of a file share.
-fn heading(desk: &mut Desk, part: Part<'_>, belt: &Belt, action: &Action) -> Result<(), String> {
-    match belt.chosen.iter().find(|(field, _)| ["line", "level", "stream"].contains(&field.as_str())) {
+fn heading(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    pipeline: &StageContext,
+    action: &Action,
+) -> Result<(), String> {
+    match pipeline.chosen.iter().find(|(field, _)| ["line", "level", "stream"].contains(&field.as_str())) {
         Some((field, _)) => Err(format!("labels cannot be changed for some lines of a file, chosen by `{field}`")),
-        None => write(desk, part, belt, action),
+        None => write(conversion, part, pipeline, action),
     }
 }
 
-fn drop(desk: &mut Desk, part: Part<'_>, belt: &Belt) -> Result<(), String> {
+fn drop(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
     for (name, what) in [("older_than", "age"), ("longer_than", "length")] {
-        let given = desk.plain(part, name).filter(|value| !value.is_empty() && !value.starts_with('0'));
+        let given = conversion.plain(part, name).filter(|value| !value.is_empty() && !value.starts_with('0'));
         if given.is_some() {
             return Err(format!("lines are not chosen by their {what}"));
         }
     }
-    let sources: Vec<String> = desk
+    let sources: Vec<String> = conversion
         .texts(part, "source")
         .iter()
         .filter_map(Text::plain)
         .flat_map(|names| names.split(',').map(str::trim).map(str::to_owned).collect::<Vec<_>>())
         .filter(|name| !name.is_empty())
         .collect();
-    let expression = desk.plain(part, "expression").filter(|text| !text.is_empty());
-    let value = desk.plain(part, "value").filter(|text| !text.is_empty());
+    let expression = conversion.plain(part, "expression").filter(|text| !text.is_empty());
+    let value = conversion.plain(part, "value").filter(|text| !text.is_empty());
     let regex = expression.as_deref().map(within).or(value.as_deref().map(exactly));
     let tests = match (&sources[..], regex) {
         ([], _) => {
-            about_lines(desk, part, belt);
+            about_lines(conversion, part, pipeline);
             vec![("line".to_owned(), expression.ok_or("it names no expression")?)]
         }
         (sources, None) => {
-            let there = |name: &String| Ok((field(desk, part, belt, name)?, ".+".to_owned()));
+            let there = |name: &String| Ok((field(conversion, part, pipeline, name)?, ".+".to_owned()));
             sources.iter().map(there).collect::<Result<_, String>>()?
         }
-        ([only], Some(regex)) => vec![(field(desk, part, belt, only)?, regex)],
+        ([only], Some(regex)) => vec![(field(conversion, part, pipeline, only)?, regex)],
         _ => return Err("it joins several values before it looks at them".to_owned()),
     };
-    write(desk, part, belt, &Action::Drop(tests))
+    write(conversion, part, pipeline, &Action::Drop(tests))
 }
 
-fn chosen(desk: &mut Desk, part: Part<'_>, belt: &mut Belt) -> Result<(), String> {
-    let selector = desk.plain(part, "selector").ok_or("it has no selector")?;
+fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &mut StageContext) -> Result<(), String> {
+    let selector = conversion.plain(part, "selector").ok_or("it has no selector")?;
     let mut tests = Tests::new();
     for (label, regex) in selector::read(&selector).map_err(|why| format!("its selector {why}"))? {
         let is_line = label == "line";
-        tests.push((if is_line { label } else { field(desk, part, belt, &label)? }, regex));
+        tests.push((if is_line { label } else { field(conversion, part, pipeline, &label)? }, regex));
         if is_line {
-            about_lines(desk, part, belt);
+            about_lines(conversion, part, pipeline);
         }
     }
-    if desk.plain(part, "action").as_deref() == Some("drop") {
-        return write(desk, part, belt, &Action::Drop(tests));
+    if conversion.plain(part, "action").as_deref() == Some("drop") {
+        return write(conversion, part, pipeline, &Action::Drop(tests));
     }
-    let mut inner = Belt { chosen: [belt.chosen.clone(), tests].concat(), ..belt.clone() };
+    let mut inner = StageContext { chosen: [pipeline.chosen.clone(), tests].concat(), ..pipeline.clone() };
     let all = stages(part);
     let replaced = all.iter().rev().skip(1).any(|(kind, _)| *kind == "replace");
     if replaced && inner.chosen.iter().any(|(field, _)| field == "line") {
         let what = "stages behind `replace` are chosen by the line without what it replaced";
-        desk.changed(part, what, "look whether the selector still fits");
+        conversion.changed(part, what, "look whether the selector still fits");
     }
     for (kind, entry) in all {
-        stage(desk, part, kind, entry, &mut inner);
+        stage(conversion, part, kind, entry, &mut inner);
     }
     // What was changed for some lines may have been changed for any that comes later.
-    (belt.altered, belt.taken_out) = (inner.altered, inner.taken_out);
+    (pipeline.altered, pipeline.taken_out) = (inner.altered, inner.taken_out);
     Ok(())
 }
 
-fn replace(desk: &mut Desk, part: Part<'_>, belt: &Belt) -> Result<(), String> {
-    if desk.plain(part, "source").is_some_and(|source| !source.is_empty()) {
+fn replace(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+    if conversion.plain(part, "source").is_some_and(|source| !source.is_empty()) {
         return Err("it changes what was taken out of the line, not the line".to_owned());
     }
-    let regex = desk.plain(part, "expression").ok_or("it names no expression")?;
-    let text = desk.plain(part, "replace").unwrap_or_default();
+    let regex = conversion.plain(part, "expression").ok_or("it names no expression")?;
+    let text = conversion.plain(part, "replace").unwrap_or_default();
     let (before, after) = around(&regex).ok_or("more than one group, or no plain text around it, is replaced")?;
     let hash = text.contains("Hash") && before.is_empty() && after.is_empty();
     if text.contains("{{") && !hash {
         return Err("what it writes is computed".to_owned());
     }
-    about_lines(desk, part, belt);
+    about_lines(conversion, part, pipeline);
     if hash {
-        desk.changed(part, "equal values have the same hash still, and another one than before", "");
+        conversion.changed(part, "equal values have the same hash still, and another one than before", "");
     }
     let with = (!hash).then(|| format!("{before}{text}{after}"));
-    write(desk, part, belt, &Action::Redact { field: "line".to_owned(), regex, with, hash })
+    write(conversion, part, pipeline, &Action::Redact { field: "line".to_owned(), regex, with, hash })
 }
 
 /// There only the group is replaced, here everything that matched: the plain text before and behind the only group has to be written again.
@@ -287,37 +313,42 @@ fn around(regex: &str) -> Option<(String, String)> {
 }
 
 /// Labels with a fixed value for the lines of a selector.
-fn set(desk: &mut Desk, part: Part<'_>, belt: &Belt) -> Result<(), String> {
+fn set(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
     let values = part.below("values").unwrap_or(part);
     for label in &values.body.0 {
-        let Some(text) = desk.read(values, label) else { continue };
-        if crate::value::secretish(&label.name) {
+        let Some(text) = conversion.read(values, label) else { continue };
+        if crate::value::looks_secret(&label.name) {
             return Err(format!("`{}` may be a secret and was not copied", label.name));
         }
-        heading(desk, part, belt, &Action::Set(label.name.clone(), text))?;
+        heading(conversion, part, pipeline, &Action::Set(label.name.clone(), text))?;
     }
     Ok(())
 }
 
 /// `values` of Alloy, or the list itself of Promtail.
-fn names(desk: &mut Desk, part: Part<'_>, entry: &Entry, belt: &Belt) -> Result<Vec<String>, String> {
+fn names(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    entry: &Setting,
+    pipeline: &StageContext,
+) -> Result<Vec<String>, String> {
     let texts = match &entry.value {
         Value::List(items) => items.iter().filter_map(|item| crate::conversion::as_text(&item.value)).collect(),
-        _ => desk.texts(part, "values"),
+        _ => conversion.texts(part, "values"),
     };
     let names: Vec<String> = texts.iter().filter_map(Text::plain).map(str::to_owned).collect();
-    match names.iter().find(|name| belt.fixed.contains(*name)) {
+    match names.iter().find(|name| pipeline.fixed.contains(*name)) {
         Some(name) => Err(format!("`{name}` gets its value at the destination, after every stage")),
         None if names.is_empty() => Err("it names no label".to_owned()),
         None => Ok(names),
     }
 }
 
-fn sample(desk: &mut Desk, part: Part<'_>, belt: &Belt) -> Result<(), String> {
-    let rate: f64 = desk.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it names no rate")?;
+fn sample(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) -> Result<(), String> {
+    let rate: f64 = conversion.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it names no rate")?;
     let share = percent(rate * 100.0).ok_or("its rate is no share")?;
-    write(desk, part, belt, &Action::Sample(share))?;
-    desk.changed(part, "which lines stay follows from what they say, not from chance", "");
+    write(conversion, part, pipeline, &Action::Sample(share))?;
+    conversion.changed(part, "which lines stay follows from what they say, not from chance", "");
     Ok(())
 }
 

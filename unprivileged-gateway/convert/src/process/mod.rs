@@ -1,6 +1,6 @@
 //! `process`: what other collectors do to records on their way, as stages of ours.
 //!
-//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`but`]); a step
+//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`all_except`]); a step
 //! without an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be said of a line.
 
 pub(crate) mod lines;
@@ -8,7 +8,7 @@ pub(crate) mod otel;
 mod ottl;
 mod selector;
 
-use crate::conversion::{Desk, Part, slug};
+use crate::conversion::{Conversion, SourceSection, slug};
 use crate::value::Text;
 use crate::yaml_output::{Map, Yaml};
 
@@ -39,7 +39,14 @@ pub(crate) enum Action {
 }
 
 /// Writes a stage behind those that are there. False: two conditions on one field are too many.
-pub(crate) fn put(desk: &mut Desk, part: Part<'_>, stem: &str, signal: &str, chosen: &Tests, action: &Action) -> bool {
+pub(crate) fn put(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    stem: &str,
+    signal: &str,
+    chosen: &Tests,
+    action: &Action,
+) -> bool {
     let (mut here, mut inner) = (Map::default(), Map::default());
     let own: &[(String, String)] = if let Action::Drop(tests) = action { tests } else { &[] };
     for (is_own, (field, regex)) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
@@ -57,8 +64,8 @@ pub(crate) fn put(desk: &mut Desk, part: Part<'_>, stem: &str, signal: &str, cho
         Action::Drop(_) => ("drop", inner.into()),
         Action::Redact { field, regex, with, hash } => {
             inner.put(field, Yaml::text(regex.as_str()));
-            inner.put_some("with", with.as_deref().map(Yaml::text).or(hash.then(|| Yaml::word("hash"))));
-            inner.put_some("key_file", hash.then(|| Yaml::text(desk.hash_key(part))));
+            inner.put_if_set("with", with.as_deref().map(Yaml::text).or(hash.then(|| Yaml::word("hash"))));
+            inner.put_if_set("key_file", hash.then(|| Yaml::text(conversion.hash_key(part))));
             ("redact", inner.into())
         }
         Action::Set(name, value) => {
@@ -73,13 +80,13 @@ pub(crate) fn put(desk: &mut Desk, part: Part<'_>, stem: &str, signal: &str, cho
         Action::Sample(share) => ("sample", Yaml::word(share)),
         Action::Relabel(rules) => ("relabel", Yaml::List(rules.clone())),
     };
-    if matches!(action, Action::Sample(_)) && !desk.sampled.insert(signal.to_owned()) {
+    if matches!(action, Action::Sample(_)) && !conversion.sampled.insert(signal.to_owned()) {
         let what = format!(
             "stages that sample {signal} choose the same records, so what passes two of them keeps the smaller share"
         );
-        desk.changed(part, what, "write the product of both shares into the second");
+        conversion.changed(part, what, "write the product of both shares into the second");
     }
-    let name = desk.stage_name(&slug(stem));
+    let name = conversion.stage_name(&slug(stem));
     let mut out = Map::default();
     out.put("name", Yaml::text(name.as_str()));
     out.note("name", part.id);
@@ -88,8 +95,8 @@ pub(crate) fn put(desk: &mut Desk, part: Part<'_>, stem: &str, signal: &str, cho
         out.put("where", here);
     }
     out.put(key, value);
-    desk.out.extend("process", vec![out.into()]);
-    desk.kept(part, &format!("process ({name})"));
+    conversion.out.extend("process", vec![out.into()]);
+    conversion.kept(part, &format!("process ({name})"));
     true
 }
 
@@ -162,11 +169,11 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// Most letters of words that [`but`] takes; the expression grows with them.
+/// Most letters of words that [`all_except`] takes; the expression grows with them.
 const BUT_MAX: usize = 200;
 
 /// An expression that matches every text but these; RE2 cannot say "not". None: too many letters.
-pub(crate) fn but(words: &[String]) -> Option<String> {
+pub(crate) fn all_except(words: &[String]) -> Option<String> {
     if words == [""] {
         return Some(".+".to_owned());
     }
@@ -222,10 +229,10 @@ mod tests {
     #[test]
     fn every_other_text_is_what_is_left() {
         let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        assert_eq!(but(&owned(&[""])).as_deref(), Some(".+"));
-        assert_eq!(but(&owned(&["ab"])).as_deref(), Some("(?:|[^a].*|a(?:|[^b].*|b.+))"));
-        assert_eq!(but(&owned(&["a", "ab"])).as_deref(), Some("(?:|[^a].*|a(?:[^b].*|b.+))"));
-        assert_eq!(but(&owned(&["x".repeat(300).as_str()])), None);
+        assert_eq!(all_except(&owned(&[""])).as_deref(), Some(".+"));
+        assert_eq!(all_except(&owned(&["ab"])).as_deref(), Some("(?:|[^a].*|a(?:|[^b].*|b.+))"));
+        assert_eq!(all_except(&owned(&["a", "ab"])).as_deref(), Some("(?:|[^a].*|a(?:[^b].*|b.+))"));
+        assert_eq!(all_except(&owned(&["x".repeat(300).as_str()])), None);
     }
 
     #[test]

@@ -2,9 +2,9 @@
 //!
 //! They write attributes of records, ours write those of the resource and override the record's; the report notes this.
 
-use super::{Action, Tests, UNHIDDEN, but, exactly, ottl, percent, put, within};
-use crate::conversion::{Desk, Part};
-use crate::source::At;
+use super::{Action, Tests, UNHIDDEN, all_except, exactly, ottl, percent, put, within};
+use crate::conversion::{Conversion, SourceSection};
+use crate::source::Position;
 use crate::value::{Body, Node, Text, Value};
 
 /// Processors that become stages.
@@ -13,7 +13,7 @@ pub(crate) fn is_known(kind: &str) -> bool {
 }
 
 /// Whether a processor does anything to records of this signal.
-pub(crate) fn is_for(part: Part<'_>, kind: &str, signal: &str) -> bool {
+pub(crate) fn is_for(part: SourceSection<'_>, kind: &str, signal: &str) -> bool {
     let has = |name: &str| part.body.peek(name).is_some();
     match kind {
         "filter" => has(signal) || part.body.0.iter().any(|entry| !FILTER.contains(&entry.name.as_str())),
@@ -32,27 +32,35 @@ fn one_of(signal: &str) -> &str {
 }
 
 /// One processor for the records of one signal that fulfil `chosen`.
-pub(crate) fn processor(desk: &mut Desk, part: Part<'_>, kind: &str, stem: &str, signal: &str, chosen: &Tests) {
+pub(crate) fn processor(
+    conversion: &mut Conversion,
+    part: SourceSection<'_>,
+    kind: &str,
+    stem: &str,
+    signal: &str,
+    chosen: &Tests,
+) {
     let order = Order { stem, signal, at: part.at, chosen };
     match kind {
-        "filter" => order.filter(desk, part),
-        "transform" => order.transform(desk, part),
+        "filter" => order.filter(conversion, part),
+        "transform" => order.transform(conversion, part),
         "probabilistic_sampler" => {
-            let share = desk.plain(part, "sampling_percentage").and_then(|share| share.parse().ok()).and_then(percent);
+            let share =
+                conversion.plain(part, "sampling_percentage").and_then(|share| share.parse().ok()).and_then(percent);
             match share {
                 Some(share) => {
-                    order.write(desk, part, &Tests::new(), &Action::Sample(share));
-                    desk.changed(
+                    order.write(conversion, part, &Tests::new(), &Action::Sample(share));
+                    conversion.changed(
                         part,
                         "which traces stay follows from their ids in another way",
                         "sample at one place only",
                     );
                 }
-                None => desk.lost(part, part.at, "it names no share that can be read", "write `sample: 10%`"),
+                None => conversion.lost(part, part.at, "it names no share that can be read", "write `sample: 10%`"),
             }
         }
         _ => {
-            let mut actions: Vec<Part<'_>> =
+            let mut actions: Vec<SourceSection<'_>> =
                 ["action", "actions", "attributes"].into_iter().flat_map(|name| part.each(name)).collect();
             actions.reverse();
             while let Some(action) = actions.pop() {
@@ -61,7 +69,7 @@ pub(crate) fn processor(desk: &mut Desk, part: Part<'_>, kind: &str, stem: &str,
                     .filter(|_| matches!(word(action, "action"), Some("insert" | "upsert")));
                 let next = actions.iter().rposition(|later| from.is_some() && word(*later, "key") == from);
                 let delete = next.filter(|at| word(actions[*at], "action") == Some("delete"));
-                order.action(desk, part, action, delete.and(from));
+                order.action(conversion, part, action, delete.and(from));
             }
         }
     }
@@ -69,7 +77,7 @@ pub(crate) fn processor(desk: &mut Desk, part: Part<'_>, kind: &str, stem: &str,
 }
 
 /// A setting's text, without ticking it off.
-fn word<'a>(part: Part<'a>, name: &str) -> Option<&'a str> {
+fn word<'a>(part: SourceSection<'a>, name: &str) -> Option<&'a str> {
     if let Value::Text(text) = &part.body.peek(name)?.value { text.plain() } else { None }
 }
 
@@ -78,61 +86,73 @@ struct Order<'a> {
     stem: &'a str,
     signal: &'a str,
     /// Of the processor.
-    at: At,
+    at: Position,
     /// Who comes here at all.
     chosen: &'a Tests,
 }
 
 impl Order<'_> {
-    fn write(self, desk: &mut Desk, part: Part<'_>, chosen: &Tests, action: &Action) {
+    fn write(self, conversion: &mut Conversion, part: SourceSection<'_>, chosen: &Tests, action: &Action) {
         let writes = matches!(action, Action::Set(..) | Action::Delete(_));
         let by_line = self.signal == "logs" && chosen.iter().any(|(field, _)| field == "line");
         if writes && by_line {
-            let cure = "do it where the data is made";
-            return desk.lost(
+            let fix = "do it where the data is made";
+            return conversion.lost(
                 part,
                 part.at,
                 "attributes cannot be changed for lines that are chosen by their text",
-                cure,
+                fix,
             );
         }
         let chosen = [self.chosen.clone(), chosen.clone()].concat();
-        if !put(desk, part, self.stem, self.signal, &chosen, action) {
-            let cure = "write several stages of `process` by hand";
-            return desk.lost(part, part.at, "it has more conditions on one attribute than can be said here", cure);
+        if !put(conversion, part, self.stem, self.signal, &chosen, action) {
+            let fix = "write several stages of `process` by hand";
+            return conversion.lost(
+                part,
+                part.at,
+                "it has more conditions on one attribute than can be said here",
+                fix,
+            );
         }
         if writes {
             let what = "attributes are written on the resource, and records that have one of the same name lose it";
-            desk.changed(Part { at: self.at, ..part }, what, "look whether a query tells the two apart");
+            conversion.changed(SourceSection { at: self.at, ..part }, what, "look whether a query tells the two apart");
         }
     }
 
-    fn action(self, desk: &mut Desk, part: Part<'_>, action: Part<'_>, renamed: Option<&str>) {
-        let text = |desk: &mut Desk, name: &str| desk.plain(action, name).filter(|text| !text.is_empty());
-        let (key, verb) = (text(desk, "key").unwrap_or_default(), text(desk, "action").unwrap_or_default());
-        let here = Part { at: action.at, ..part };
-        let lost = |desk: &mut Desk, why: &str| {
-            let cure = match verb.as_str() {
+    fn action(
+        self,
+        conversion: &mut Conversion,
+        part: SourceSection<'_>,
+        action: SourceSection<'_>,
+        renamed: Option<&str>,
+    ) {
+        let text =
+            |conversion: &mut Conversion, name: &str| conversion.plain(action, name).filter(|text| !text.is_empty());
+        let (key, verb) = (text(conversion, "key").unwrap_or_default(), text(conversion, "action").unwrap_or_default());
+        let here = SourceSection { at: action.at, ..part };
+        let lost = |conversion: &mut Conversion, why: &str| {
+            let fix = match verb.as_str() {
                 "delete" | "hash" => UNHIDDEN,
                 _ => "set it where the data is made (OTEL_RESOURCE_ATTRIBUTES), or write a stage of `process`",
             };
-            desk.lost(here, here.at, format!("the attribute `{key}` is not changed: {why}"), cure);
+            conversion.lost(here, here.at, format!("the attribute `{key}` is not changed: {why}"), fix);
         };
-        let mut chosen = match chosen(desk, part, self.signal) {
+        let mut chosen = match chosen(conversion, part, self.signal) {
             Ok(chosen) => chosen,
-            Err(why) => return lost(desk, &why),
+            Err(why) => return lost(conversion, &why),
         };
         if key.is_empty() || ["line", "name", "level", "with", "key_file"].contains(&key.as_str()) {
-            return lost(desk, "it is chosen by a pattern, or its name means something else here");
+            return lost(conversion, "it is chosen by a pattern, or its name means something else here");
         }
         if let Some(from) = renamed {
             chosen.extend((verb == "insert").then(|| (key.clone(), String::new())));
-            return self.write(desk, here, &chosen, &Action::Rename(from.to_owned(), key.clone()));
+            return self.write(conversion, here, &chosen, &Action::Rename(from.to_owned(), key.clone()));
         }
         let action = match verb.as_str() {
             "insert" | "update" | "upsert" => {
-                let Some(value) = desk.text(action, "value").filter(|_| !crate::value::secretish(&key)) else {
-                    return lost(desk, "its value is taken from elsewhere, or may be a secret");
+                let Some(value) = conversion.text(action, "value").filter(|_| !crate::value::looks_secret(&key)) else {
+                    return lost(conversion, "its value is taken from elsewhere, or may be a secret");
                 };
                 // There only what is missing is inserted, and only what is there is updated.
                 let there = [("insert", ""), ("update", ".+")].into_iter().find(|(name, _)| verb == *name);
@@ -141,43 +161,43 @@ impl Order<'_> {
             }
             "delete" => Action::Delete(vec![key.clone()]),
             "hash" => {
-                desk.changed(here, "equal values have the same hash still, and another one than before", "");
+                conversion.changed(here, "equal values have the same hash still, and another one than before", "");
                 Action::Redact { field: key.clone(), regex: ".+".to_owned(), with: None, hash: true }
             }
-            _ => return lost(desk, &format!("`{verb}` has no counterpart")),
+            _ => return lost(conversion, &format!("`{verb}` has no counterpart")),
         };
-        self.write(desk, here, &chosen, &action);
+        self.write(conversion, here, &chosen, &action);
     }
 
-    fn filter(self, desk: &mut Desk, part: Part<'_>) {
+    fn filter(self, conversion: &mut Conversion, part: SourceSection<'_>) {
         for other in part.body.0.iter().filter(|entry| !FILTER.contains(&entry.name.as_str())) {
             let what = format!("conditions below `{}` are not understood", other.name);
-            desk.lost(part, other.at, what, "write them as stages of `process`");
+            conversion.lost(part, other.at, what, "write them as stages of `process`");
         }
         let Some(own) = part.below(self.signal) else { return };
         for entry in &own.body.0 {
-            let texts = desk.texts(own, &entry.name);
-            let here = Part { at: entry.at, ..part };
+            let texts = conversion.texts(own, &entry.name);
+            let here = SourceSection { at: entry.at, ..part };
             let known = ["span", "log_record", "metric", "datapoint"].contains(&entry.name.as_str());
             let all = texts.iter().map(|text| text.plain().and_then(ottl::conditions).filter(|_| known));
             let failed = all.clone().filter(Option::is_none).count() + usize::from(texts.is_empty());
             for tests in all.flatten().flatten() {
-                self.write(desk, here, &Tests::new(), &Action::Drop(tests));
+                self.write(conversion, here, &Tests::new(), &Action::Drop(tests));
             }
             if failed > 0 {
-                let cure = "write them as stages of `process`, or leave such records out where they are made";
-                desk.lost(
+                let fix = "write them as stages of `process`, or leave such records out where they are made";
+                conversion.lost(
                     here,
                     here.at,
                     format!("{failed} conditions of `{}` say more than can be said here", entry.name),
-                    cure,
+                    fix,
                 );
             }
         }
     }
 
     /// Statements are counted, never quoted: they may hold anything.
-    fn transform(self, desk: &mut Desk, part: Part<'_>) {
+    fn transform(self, conversion: &mut Conversion, part: SourceSection<'_>) {
         let one = one_of(self.signal);
         let (mut failed, mut at, mut copies) = (0, part.at, false);
         let name = format!("{one}_statements");
@@ -186,7 +206,7 @@ impl Order<'_> {
             part.below("statements").into_iter().flat_map(|block| &block.body.0).filter(|entry| entry.name == one);
         for entry in part.body.0.iter().filter(|entry| entry.name == name).chain(later) {
             for (place, text) in statements(entry.at, &entry.value) {
-                let here = Part { at: place, ..part };
+                let here = SourceSection { at: place, ..part };
                 let plain = text.plain();
                 if plain.is_some_and(copies_a_name) {
                     copies = true;
@@ -197,7 +217,7 @@ impl Order<'_> {
                         .iter()
                         .any(|hides| text.opening().contains(hides))
                     {
-                        desk.lost(
+                        conversion.lost(
                             here,
                             place,
                             "a statement that replaces or removes text is not carried out",
@@ -209,8 +229,8 @@ impl Order<'_> {
                     continue;
                 };
                 let action = match done {
-                    ottl::Statement::Set(name, _) if crate::value::secretish(&name) => {
-                        desk.lost(
+                    ottl::Statement::Set(name, _) if crate::value::looks_secret(&name) => {
+                        conversion.lost(
                             here,
                             place,
                             format!("`{name}` may be a secret and was not copied"),
@@ -225,7 +245,7 @@ impl Order<'_> {
                         let with = Some(with).filter(|with| !with.contains('$') && with != "hash");
                         if with.is_none() || field != "line" {
                             let whole = if field == "line" { "match" } else { "value" };
-                            desk.lost(
+                            conversion.lost(
                                 here,
                                 place,
                                 format!("of `{field}` the whole {whole} is replaced"),
@@ -236,21 +256,21 @@ impl Order<'_> {
                         Action::Redact { field, regex, with, hash: false }
                     }
                 };
-                self.write(desk, here, &tests, &action);
+                self.write(conversion, here, &tests, &action);
             }
         }
         if copies {
-            desk.changed(part, "log streams have `namespace`, `pod` and `container` by themselves", "");
+            conversion.changed(part, "log streams have `namespace`, `pod` and `container` by themselves", "");
         }
         if failed > 0 {
-            let cure = "do it where the data is made; names of pods are there by themselves";
-            desk.lost(part, at, format!("{failed} statements for {} are not carried out", self.signal), cure);
+            let fix = "do it where the data is made; names of pods are there by themselves";
+            conversion.lost(part, at, format!("{failed} statements for {} are not carried out", self.signal), fix);
         }
     }
 }
 
 /// Texts of `statements`, or of the list itself, with their places.
-fn statements(at: At, value: &Value) -> Vec<(At, Text)> {
+fn statements(at: Position, value: &Value) -> Vec<(Position, Text)> {
     let inner =
         |body: &Body| body.take("statements").map(|entry| statements(entry.at, &entry.value)).unwrap_or_default();
     match value {
@@ -273,11 +293,11 @@ fn copies_a_name(statement: &str) -> bool {
 }
 
 /// Whom `include` and `exclude` mean. Errors: what has no counterpart.
-fn chosen(desk: &mut Desk, part: Part<'_>, signal: &str) -> Result<Tests, String> {
+fn chosen(conversion: &mut Conversion, part: SourceSection<'_>, signal: &str) -> Result<Tests, String> {
     let mut tests = Tests::new();
     for name in ["include", "exclude"] {
         let Some(block) = part.below(name) else { continue };
-        let is_strict = desk.plain(block, "match_type").as_deref() != Some("regexp");
+        let is_strict = conversion.plain(block, "match_type").as_deref() != Some("regexp");
         let mut found = Vec::new();
         for entry in block.body.0.iter().filter(|entry| entry.name != "match_type") {
             let field = match entry.name.as_str() {
@@ -286,17 +306,17 @@ fn chosen(desk: &mut Desk, part: Part<'_>, signal: &str) -> Result<Tests, String
                 "log_bodies" => "line",
                 "attribute" | "attributes" | "resource" | "resources" => {
                     for pair in block.each(if entry.name.starts_with('a') { "attribute" } else { "resource" }) {
-                        found.push(pair_of(desk, pair)?);
+                        found.push(pair_of(conversion, pair)?);
                     }
                     for pair in block.each(if entry.name.starts_with('a') { "attributes" } else { "resources" }) {
-                        found.push(pair_of(desk, pair)?);
+                        found.push(pair_of(conversion, pair)?);
                     }
                     continue;
                 }
                 other => return Err(format!("`{name}` chooses by `{other}`")),
             };
             let values: Option<Vec<String>> =
-                desk.texts(block, &entry.name).iter().map(|text| text.plain().map(str::to_owned)).collect();
+                conversion.texts(block, &entry.name).iter().map(|text| text.plain().map(str::to_owned)).collect();
             found.push((field.to_owned(), values.ok_or("its conditions hold variables")?));
         }
         found.dedup();
@@ -307,7 +327,7 @@ fn chosen(desk: &mut Desk, part: Part<'_>, signal: &str) -> Result<Tests, String
             let regex = match (name, is_strict) {
                 _ if values.is_empty() && name == "include" => ".+".to_owned(),
                 _ if values.is_empty() => String::new(),
-                ("exclude", true) if field != "line" => but(&values).ok_or("`exclude` names long texts")?,
+                ("exclude", true) if field != "line" => all_except(&values).ok_or("`exclude` names long texts")?,
                 ("exclude", _) => return Err("`exclude` chooses by an expression".to_owned()),
                 _ => any_of(&field, &values, is_strict),
             };
@@ -331,10 +351,10 @@ fn any_of(field: &str, values: &[String], is_strict: bool) -> String {
 }
 
 /// A key with the value that it must have; none: it must be there.
-fn pair_of(desk: &mut Desk, pair: Part<'_>) -> Result<(String, Vec<String>), String> {
-    let key = desk.plain(pair, "key").ok_or("a condition has no key")?;
+fn pair_of(conversion: &mut Conversion, pair: SourceSection<'_>) -> Result<(String, Vec<String>), String> {
+    let key = conversion.plain(pair, "key").ok_or("a condition has no key")?;
     if ["line", "name", "level"].contains(&key.as_str()) {
         return Err(format!("the name `{key}` means something else here"));
     }
-    Ok((key, desk.plain(pair, "value").into_iter().collect()))
+    Ok((key, conversion.plain(pair, "value").into_iter().collect()))
 }

@@ -3,7 +3,7 @@
 //! `attributes["a"] == "b"`, `IsMatch(name, "c")`, `and`, `or`; `set`, `delete_key` and `replace_pattern`. A statement is converted
 //! whole or reported.
 
-use super::{Tests, but, exactly, within};
+use super::{Tests, all_except, exactly, within};
 
 /// What a statement does.
 #[derive(Debug, PartialEq)]
@@ -134,7 +134,7 @@ fn test(tokens: &[Token]) -> Option<(String, String)> {
         (true, "line") => format!("^{}$", exactly(value)),
         (false, "line") => return None,
         (true, _) => exactly(value),
-        (false, _) => but(&[value.to_owned()])?,
+        (false, _) => all_except(&[value.to_owned()])?,
     };
     Some((name, regex))
 }

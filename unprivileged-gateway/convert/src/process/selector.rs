@@ -2,7 +2,7 @@
 //!
 //! A negated label condition becomes the complementary expression. That is impossible for a line, so such a selector is refused whole.
 
-use super::{Tests, but, exactly, words};
+use super::{Tests, all_except, exactly, words};
 
 /// The conditions as fields and expressions. Errors: what has no counterpart, as a sentence without its subject.
 pub(super) fn read(selector: &str) -> Result<Tests, String> {
@@ -19,8 +19,8 @@ pub(super) fn read(selector: &str) -> Result<Tests, String> {
         let regex = match operator {
             "=" => exactly(&value),
             "=~" => value,
-            "!=" => but(&[value]).ok_or("says \"not\" to a long text")?,
-            _ => words(&value).and_then(|words| but(&words)).ok_or("says \"not\" to an expression")?,
+            "!=" => all_except(&[value]).ok_or("says \"not\" to a long text")?,
+            _ => words(&value).and_then(|words| all_except(&words)).ok_or("says \"not\" to an expression")?,
         };
         tests.push((name, regex));
         rest.take(",");

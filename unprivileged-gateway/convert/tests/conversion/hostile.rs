@@ -1,7 +1,7 @@
 //! Texts that nobody in their right mind writes, and secrets in every place that one could stand in.
 
 use super::{alloy, folder};
-use convert::{Input, Whose, convert};
+use convert::{Input, SourceFormat, convert};
 use proptest::prelude::*;
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const MARKER: &str = "hunter2";
 
 fn any(text: String) -> String {
-    match convert(Whose::Alloy, vec![Input { name: "a.alloy".into(), text }]) {
+    match convert(SourceFormat::Alloy, vec![Input { name: "a.alloy".into(), text }]) {
         Ok(done) => format!("{}{}{}", done.yaml, done.report, done.losses.join("\n")),
         Err(unreadable) => unreadable.to_string(),
     }
@@ -108,10 +108,10 @@ fn what_grows_when_it_is_followed_has_an_end() {
 }
 
 /// Every kind of file that is no Alloy.
-const OTHERS: [(Whose, &str); 3] = [
-    (Whose::Prometheus, "others/prometheus.yml"),
-    (Whose::Promtail, "others/promtail.yml"),
-    (Whose::Otelcol, "others/otelcol.yml"),
+const OTHERS: [(SourceFormat, &str); 3] = [
+    (SourceFormat::Prometheus, "others/prometheus.yml"),
+    (SourceFormat::Promtail, "others/promtail.yml"),
+    (SourceFormat::Otelcol, "others/otelcol.yml"),
 ];
 
 #[test]

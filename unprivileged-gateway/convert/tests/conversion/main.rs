@@ -7,7 +7,7 @@ mod hostile;
 mod meaning;
 mod parts;
 
-use convert::{Converted, Input, Whose, convert};
+use convert::{Converted, Input, SourceFormat, convert};
 use std::path::{Path, PathBuf};
 
 fn folder() -> PathBuf {
@@ -16,7 +16,7 @@ fn folder() -> PathBuf {
 
 fn alloy(text: &str) -> Converted {
     let input = Input { name: "config.alloy".into(), text: text.into() };
-    convert(Whose::Alloy, vec![input]).unwrap_or_else(|unreadable| panic!("{unreadable}"))
+    convert(SourceFormat::Alloy, vec![input]).unwrap_or_else(|unreadable| panic!("{unreadable}"))
 }
 
 /// Compares with what lies in the file, or writes it.
@@ -31,14 +31,14 @@ fn assert_same(path: &Path, text: &str) {
 #[test]
 fn whole_deployments_become_what_lies_beside_them() {
     let all = [
-        (Whose::Alloy, "alloy/gateway.alloy", 0),
-        (Whose::Alloy, "alloy/collector.alloy", 1),
-        (Whose::Alloy, "alloy/stages.alloy", 6),
-        (Whose::AlloyChart, "alloy/gateway-values.yml", 0),
-        (Whose::Alloy, "alloy/collector-values.yml", 1),
-        (Whose::Prometheus, "others/prometheus.yml", 3),
-        (Whose::Promtail, "others/promtail.yml", 1),
-        (Whose::Otelcol, "others/otelcol.yml", 1),
+        (SourceFormat::Alloy, "alloy/gateway.alloy", 0),
+        (SourceFormat::Alloy, "alloy/collector.alloy", 1),
+        (SourceFormat::Alloy, "alloy/stages.alloy", 6),
+        (SourceFormat::AlloyChart, "alloy/gateway-values.yml", 0),
+        (SourceFormat::Alloy, "alloy/collector-values.yml", 1),
+        (SourceFormat::Prometheus, "others/prometheus.yml", 3),
+        (SourceFormat::Promtail, "others/promtail.yml", 1),
+        (SourceFormat::Otelcol, "others/otelcol.yml", 1),
     ];
     for (from, file, losses) in all {
         let path = folder().join(file);

@@ -1,13 +1,13 @@
 //! Nothing is opened and no meaning changes in silence: each setting is carried over, or is a loss that says what follows.
 
 use super::parts::assert_in;
-use convert::{Input, Whose, convert_in};
+use convert::{Input, SourceFormat, convert_in};
 
 /// Converts a file of any kind. `yaml` must be in the result, which is read without line ends; each of `losses` is one loss.
 #[track_caller]
 fn check(text: &str, yaml: &[&str], losses: &[&str]) -> String {
     let input = Input { name: "old/file".into(), text: text.into() };
-    let done = convert_in("/etc".as_ref(), Whose::Alloy, vec![input]).unwrap_or_else(|e| panic!("{e}"));
+    let done = convert_in("/etc".as_ref(), SourceFormat::Alloy, vec![input]).unwrap_or_else(|e| panic!("{e}"));
     let lines = done.yaml.lines().map(str::trim).filter(|line| !line.starts_with('#'));
     let result = lines.collect::<Vec<_>>().join(" ").replace('"', "");
     assert_in(&result, yaml);
@@ -116,7 +116,7 @@ fn a_file_of_prometheus_is_read_as_prometheus_reads_it() {
     check(text, &[job, "x_file: y", "paths: [ /etc/old/t/*.yml ]", "a: ${A:-} b: x-${B:-} c: $C"], &[]);
     let copied = Input { name: "p.yml".into(), text: "global:\n  scrape_interval:\u{a0}5s\n".into() };
     assert_in(
-        &convert::convert(Whose::Prometheus, vec![copied]).expect_err("it is no blank").to_string(),
+        &convert::convert(SourceFormat::Prometheus, vec![copied]).expect_err("it is no blank").to_string(),
         &["no-break space", "p.yml:2:19"],
     );
 }
@@ -180,6 +180,17 @@ fn a_file_that_only_contains_a_configuration_is_refused_with_the_way_to_it() {
         ("logs: { configs: [] }", "--source-format=static"),
     ] {
         let input = Input { name: "old.yaml".into(), text: text.into() };
-        assert_in(&convert::convert(Whose::Prometheus, vec![input]).expect_err(text).to_string(), &[remedy]);
+        assert_in(&convert::convert(SourceFormat::Prometheus, vec![input]).expect_err(text).to_string(), &[remedy]);
     }
+}
+
+#[test]
+fn other_line_ends_are_read_and_broken_yaml_is_reported_as_yaml() {
+    let text = format!("// journal\nloki.source.journal \"j\" {{ forward_to = [loki.write.l.receiver] }}\n{LOKI}");
+    assert_in(&super::alloy(&text.replace('\n', "\r")).yaml, &["journal:", "http://l/push"]);
+    let input = Input { name: "p.yml".into(), text: "global:\n\tscrape_interval: 5s\n".into() };
+    assert_in(
+        &convert::convert(SourceFormat::Alloy, vec![input]).expect_err("a tab").to_string(),
+        &["YAML", "p.yml:2"],
+    );
 }

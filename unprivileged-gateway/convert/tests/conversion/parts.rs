@@ -246,8 +246,8 @@ fn promtails_stages_are_those_of_alloy_in_other_words() {
         \x20     - match: { selector: '{app=~\"a|b\"}', stages: [ { static_labels: { team: x } } ] }\n\
         \x20     - match: { selector: '{app=\"c\"} != \"d\"', action: drop }\n      - drop: { longer_than: 8kb }\n";
     let input = convert::Input { name: "promtail.yml".to_owned(), text: text.to_owned() };
-    let done =
-        convert::convert(convert::Whose::Promtail, vec![input]).unwrap_or_else(|unreadable| panic!("{unreadable}"));
+    let done = convert::convert(convert::SourceFormat::Promtail, vec![input])
+        .unwrap_or_else(|unreadable| panic!("{unreadable}"));
     let stages = [
         "    delete: [ pod ]\n",
         "    relabel:\n      - action: labelkeep\n        regex: \"namespace|app|stream\"\n",

@@ -10,13 +10,13 @@ use std::time::Duration;
 const QUEUE: std::ops::Range<f64> = 1.5..4.0;
 /// What one answer changes.
 const STEP: f64 = 0.25;
-/// Answers after which the best times are measured anew, with half as many on the bridge: a receiver may have moved, and a time that was
+/// Answers after which the best times are measured again, with half as many on the bridge: a receiver may have moved, and a time that was
 /// measured in a queue would pass for the best.
 const MEASURE_AGAIN: u32 = 256;
 /// Sizes that are kept apart: powers of two.
 const SIZES: usize = 24;
 
-pub(super) struct Throttle {
+pub(super) struct ConcurrencyLimit {
     wanted: f64,
     max: f64,
     /// Seconds, by size.
@@ -24,10 +24,10 @@ pub(super) struct Throttle {
     answers: u32,
 }
 
-impl Throttle {
-    pub(super) fn new(max: u32) -> Throttle {
+impl ConcurrencyLimit {
+    pub(super) fn new(max: u32) -> ConcurrencyLimit {
         let max = f64::from(max.max(1));
-        Throttle { wanted: max.min(2.0), max, best: [f64::INFINITY; SIZES], answers: 0 }
+        ConcurrencyLimit { wanted: max.min(2.0), max, best: [f64::INFINITY; SIZES], answers: 0 }
     }
 
     /// Requests at once, at least one.
@@ -70,7 +70,7 @@ mod tests {
 
     /// A receiver that works on `workers` requests at a time, `ms` each; gives where the number settles.
     fn settled(workers: f64, ms: f64, max: u32) -> f64 {
-        let mut throttle = Throttle::new(max);
+        let mut throttle = ConcurrencyLimit::new(max);
         for _ in 0..2_000 {
             let rounds = (throttle.limit() as f64 / workers).max(1.0);
             throttle.answered(Duration::from_secs_f64(ms * rounds / 1e3), 2_000, true);
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn without_need_it_does_not_grow_and_errors_halve_it() {
-        let mut throttle = Throttle::new(16);
+        let mut throttle = ConcurrencyLimit::new(16);
         (0..100).for_each(|_| throttle.answered(Duration::from_millis(5), 10, false));
         assert_eq!(throttle.limit(), 2);
         (0..200).for_each(|_| throttle.answered(Duration::from_millis(5), 10, true));

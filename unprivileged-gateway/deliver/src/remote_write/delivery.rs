@@ -13,12 +13,12 @@
 use super::circuit_breaker::{CircuitBreaker, Permit};
 use super::rejected::{REJECTED_AGAIN, RejectedSeries};
 use super::response::{Failed, Rejection, Response, TOO_LARGE, classify};
-use super::target_queues::{Load, Parcel};
+use super::target_queues::{QueuedPart, RequestParts};
 use crate::evidence::{Failure, Failures, Step};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue};
-use model::remote_write::{Doubt, Part, Protocol, Tally, body, identity};
+use model::remote_write::{Doubt, ItemCounts, Part, Protocol, body, identity};
 use net::http::{HttpClient, Reply};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::reader::cursor_tracker::Counts;
 use store::reader::retry::Backoff;
-use store::reader::{keep, unless_stopped};
-use store::{AT_MOST, Ledger, QuarantineItem, Quarantined};
+use store::reader::{quarantine_until_synced, unless_stopped};
+use store::{AT_MOST, Ledger, QuarantineItem, QuarantineLog};
 use telemetry::{RemoteStorage, Request, Suspects, now_ns};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
@@ -49,7 +49,7 @@ pub(super) struct Sender {
     pub(super) client: HttpClient,
     pub(super) protocol: Protocol,
     pub(super) ledger: Arc<Ledger>,
-    pub(super) quarantine: Quarantined,
+    pub(super) quarantine: QuarantineLog,
     pub(super) stop: watch::Receiver<bool>,
     /// How long a single series is tried that gets answers as if the receiver were not available.
     pub(super) patience: Duration,
@@ -74,13 +74,13 @@ pub(super) struct Sender {
 /// What became of a load.
 pub(super) struct Delivered {
     pub(super) lanes: Vec<u64>,
-    /// Records on the belt, and what to book for their parts. None: the process ends, and nothing may be booked.
+    /// Records in the cursor tracker, and what to book for their parts. None: the process ends, and nothing may be booked.
     pub(super) settled: Option<Vec<(u64, Counts)>>,
     /// If it was accepted at once: how long it took, and samples in it.
     pub(super) took: Option<(Duration, u32)>,
 }
 
-/// A part that is not settled: which parcel it belongs to, and whether it is still all of it.
+/// A part that is not settled: which item it belongs to, and whether it is still all of it.
 struct Piece {
     of: usize,
     part: Part,
@@ -109,8 +109,8 @@ impl Group {
         Group { pieces, failures, text: None, is_suspect, backoff, retry_at: None, is_outlasting: false }
     }
 
-    fn tally(&self) -> Tally {
-        self.pieces.iter().fold(Tally::default(), |mut tally, piece| {
+    fn tally(&self) -> ItemCounts {
+        self.pieces.iter().fold(ItemCounts::default(), |mut tally, piece| {
             tally += piece.part.tally;
             tally
         })
@@ -142,7 +142,7 @@ struct Case<'a> {
     /// The last piece that was accepted, as [`Sender::good`].
     good: Option<Part>,
     counts: Vec<Counts>,
-    /// On their way to quarantine, with the parcel they belong to.
+    /// On their way to quarantine, with the item they belong to.
     refused: Vec<(usize, QuarantineItem)>,
     rejections: u32,
     accepted: u32,
@@ -156,9 +156,9 @@ struct Case<'a> {
     took: Option<(Duration, u32)>,
 }
 
-/// What is known of a parcel.
+/// What is known of an item.
 struct Head {
-    /// Its record on the belt.
+    /// Its record in the cursor tracker.
     batch: u64,
     seq: u64,
     lane: u64,
@@ -187,8 +187,8 @@ enum Outcome {
 
 impl Sender {
     /// Runs until everything in the load is settled, or the process ends.
-    pub(super) async fn deliver(&self, load: Load) -> Delivered {
-        let lanes: Vec<u64> = load.iter().map(|parcel| parcel.lane).collect();
+    pub(super) async fn deliver(&self, load: RequestParts) -> Delivered {
+        let lanes: Vec<u64> = load.iter().map(|item| item.lane).collect();
         let Some((mut case, pieces)) = Case::new(self, load) else {
             return Delivered { lanes, settled: Some(Vec::new()), took: None };
         };
@@ -253,14 +253,14 @@ impl Sender {
 }
 
 impl<'a> Case<'a> {
-    fn new(sender: &'a Sender, load: Load) -> Option<(Case<'a>, Vec<Piece>)> {
-        let times = || load.iter().map(|parcel| parcel.received_at);
-        let head = |parcel: &Parcel| {
-            let Parcel { batch, seq, lane, again, .. } = *parcel;
+    fn new(sender: &'a Sender, load: RequestParts) -> Option<(Case<'a>, Vec<Piece>)> {
+        let times = || load.iter().map(|item| item.received_at);
+        let head = |item: &QueuedPart| {
+            let QueuedPart { batch, seq, lane, possibly_sent: again, .. } = *item;
             Head { batch, seq, lane, again }
         };
         // Doubtful parts hold other series than those of the same record, or older samples.
-        let is_newer = |lane| load.iter().any(|parcel| parcel.lane == lane && parcel.part.doubt.is_none());
+        let is_newer = |lane| load.iter().any(|item| item.lane == lane && item.part.doubt.is_none());
         sender.good.borrow_mut().take_if(|(lane, _)| is_newer(*lane));
         let case = Case {
             sender,
@@ -280,7 +280,7 @@ impl<'a> Case<'a> {
             is_released: false,
             took: None,
         };
-        let piece = |(of, parcel): (usize, Parcel)| Piece { of, part: parcel.part, is_whole: true };
+        let piece = |(of, item): (usize, QueuedPart)| Piece { of, part: item.part, is_whole: true };
         Some((case, load.into_iter().enumerate().map(piece).collect()))
     }
 
@@ -334,7 +334,7 @@ impl<'a> Case<'a> {
             self.counts[of] += Counts::sent(part.bytes() as u64);
             if part.doubt == Some(Doubt::Refused) {
                 for single in part.clone().singles(*protocol) {
-                    identity(&single.shown(*protocol).0).into_iter().for_each(|series| rejected.accepted(series));
+                    identity(&single.as_text(*protocol).0).into_iter().for_each(|series| rejected.accepted(series));
                 }
             }
             last = Some((self.heads[of].lane, part));
@@ -358,7 +358,7 @@ impl<'a> Case<'a> {
         let protocol = self.sender.protocol;
         let piece = |part| Piece { of, part, is_whole: false };
         if is_whole && self.heads[of].again && rejection.reason != TOO_LARGE {
-            let halves = part.halves(protocol).map(|halves| halves.map(piece));
+            let halves = part.bisect(protocol).map(|halves| halves.map(piece));
             return match self.rejected_of(halves, groups).await {
                 true => {}
                 false => self.sender.remote().sent(part.tally, 0, self.newest),
@@ -372,7 +372,7 @@ impl<'a> Case<'a> {
         // Of series that are likely to be rejected each is: a search among them would cost more.
         let parts: Vec<Part> = match part.doubt {
             Some(_) => part.singles(protocol),
-            None => part.halves(protocol).into_iter().flatten().collect(),
+            None => part.bisect(protocol).into_iter().flatten().collect(),
         };
         parts.into_iter().rev().for_each(|part| groups.push_front(Group::new(vec![piece(part)])));
     }
@@ -409,7 +409,7 @@ impl<'a> Case<'a> {
         let pieces: Vec<Vec<Piece>> = match group.pieces.len() {
             1 => {
                 let Some(Piece { of, part, .. }) = group.pieces.pop() else { return };
-                let halves = part.halves(self.sender.protocol).map_or_else(|| vec![part], Vec::from);
+                let halves = part.bisect(self.sender.protocol).map_or_else(|| vec![part], Vec::from);
                 halves.into_iter().map(|part| vec![Piece { of, part, is_whole: false }]).collect()
             }
             all => {
@@ -427,7 +427,7 @@ impl<'a> Case<'a> {
     /// A piece that will not be accepted. `is_single`: it is one series.
     fn refuse(&mut self, of: usize, part: &Part, Rejection { reason, text, .. }: &Rejection, is_single: bool) {
         let Sender { ledger, protocol, rejected, .. } = self.sender;
-        let (series, labels) = part.shown(*protocol);
+        let (series, labels) = part.as_text(*protocol);
         let items = u64::from(part.tally.items());
         ledger.rejected(reason, items, text, &labels);
         self.sender.remote().failed(part.tally);
@@ -450,7 +450,8 @@ impl<'a> Case<'a> {
             let (destination, reason, error) = (&ledger.id, first.reason, first.text());
             tracing::warn!(%destination, records, reason, error, "samples rejected, now in quarantine");
         }
-        let kept = join_all(refused.iter().map(|(_, item)| keep(quarantine, ledger, stop, item))).await;
+        let kept =
+            join_all(refused.iter().map(|(_, item)| quarantine_until_synced(quarantine, ledger, stop, item))).await;
         for ((of, item), _) in refused.iter().zip(&kept).filter(|(_, is_kept)| **is_kept) {
             self.counts[*of] += Counts::quarantined(item.reason, item.items, item.bytes());
         }
@@ -577,7 +578,7 @@ impl<'a> Case<'a> {
         self.sender.ledger.failed(failed.text.clone(), pause);
     }
 
-    async fn post(&mut self, body: &Bytes, tally: Tally) -> Response {
+    async fn post(&mut self, body: &Bytes, tally: ItemCounts) -> Response {
         let mut headers = HeaderMap::new();
         if self.tries > 0 {
             // For the receiver's own counters.
@@ -615,7 +616,7 @@ impl<'a> Case<'a> {
         let Sender { breaker, protocol, rejected, ledger, patience, .. } = self.sender;
         let accepted = breaker.accepted();
         let is_alone = group.text.is_some() && group.failures.tries() > 0 && group.failures.can_tell(accepted);
-        let single = group.single(*protocol).map(|part| identity(&part.shown(*protocol).0));
+        let single = group.single(*protocol).map(|part| identity(&part.as_text(*protocol).0));
         let step = group.failures.add(failed.failure, accepted, single.is_some(), Instant::now().into_std());
         self.note(group, &failed, is_alone);
         self.sender.remote().retried(group.tally());
@@ -658,12 +659,12 @@ impl<'a> Case<'a> {
         if self.set_aside.is_none() {
             tracing::warn!(destination = %ledger.id, error = failed.text, "push failed, will retry");
             if failing.borrow().is_empty() {
-                // A wish from before was not about this failure.
+                // A request from before was not about this failure.
                 ledger.takes_set_aside();
             }
             self.set_aside = Some(set_aside.get());
         }
-        let from = group.pieces.first().map(|piece| piece.part.shown(*protocol).1).unwrap_or_default();
+        let from = group.pieces.first().map(|piece| piece.part.as_text(*protocol).1).unwrap_or_default();
         let since_ms = failing.borrow().get(&self.who).map_or(now_ns() / 1_000_000, |before| before.since_ms);
         let (records, text) = (group.tally().items().into(), failed.text.clone());
         failing.borrow_mut().insert(self.who, Suspects { records, from, text, since_ms, others_accepted });

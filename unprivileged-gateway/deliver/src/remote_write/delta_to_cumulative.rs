@@ -1,12 +1,12 @@
 //! Running sums of metrics that come as deltas, kept over restarts.
 //!
-//! [`Sums`] holds the translator of one destination. Invariants: each record once and in order, a checkpoint on the disk before the
+//! [`DeltaToCumulative`] holds the translator of one destination. Invariants: each record once and in order, a checkpoint on the disk before the
 //! cursor enters a segment, and after a start everything from the newest checkpoint to the cursor once more, without sending it.
 //! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile; it is some MiB at most.
 
 use model::Malformed;
-use model::envelope::Sidecar;
-use model::translate::{self, Place, Translator};
+use model::envelope::IntakeMetadata;
+use model::translate::{self, ResumePoint, Translator};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -15,11 +15,11 @@ use wal::Log;
 /// Bytes of a checkpoint in which nothing is remembered, at most.
 const EMPTY_BYTES: usize = 16;
 
-pub(super) struct Sums {
+pub(super) struct DeltaToCumulative {
     folder: PathBuf,
     translator: Translator,
     /// The first record of the segment that is being read.
-    page: u64,
+    segment: u64,
     /// Numbers of the checkpoints on the disk, ascending.
     written: Vec<u64>,
 }
@@ -27,21 +27,21 @@ pub(super) struct Sums {
 /// What became of the points of one request.
 #[derive(Default)]
 pub(super) struct Points {
-    /// There before, or deltas that are no newer than the last one of their series.
+    /// There before, or deltas of a request that came again.
     pub(super) repeated: u32,
     /// More than ten minutes after their receipt.
     pub(super) too_far_ahead: u32,
     /// No series can express them.
     pub(super) unfit: u32,
     pub(super) why: Option<&'static str>,
-    /// Counters that had to begin anew.
+    /// Counters that had to begin again.
     pub(super) restarted: u32,
 }
 
-impl Sums {
+impl DeltaToCumulative {
     /// Opens what `folder` holds for a reader whose cursor is `cursor`. Returns the record from which everything up to the cursor is to be
-    /// read again ([`Sums::request`], and nothing is sent).
-    pub(super) fn open(folder: PathBuf, log: &Log, cursor: u64) -> (Sums, u64) {
+    /// read again ([`DeltaToCumulative::request`], and nothing is sent).
+    pub(super) fn open(folder: PathBuf, log: &Log, cursor: u64) -> (DeltaToCumulative, u64) {
         let mut written: Vec<u64> = fs::read_dir(&folder)
             .into_iter()
             .flatten()
@@ -49,14 +49,15 @@ impl Sums {
             .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
             .collect();
         written.sort_unstable();
-        let page = log.segment_of(cursor);
-        let mut sums = Sums { folder, translator: Translator::default(), page, written };
+        // A segment's checkpoint is written when its first record is read, which a cursor at that record has not done.
+        let page = log.segment_of(cursor.saturating_sub(1));
+        let mut sums = DeltaToCumulative { folder, translator: Translator::default(), segment: page, written };
         for seq in sums.written.iter().rev().copied().filter(|seq| *seq <= cursor) {
             let path = sums.path(seq);
             let read = fs::read(&path).map_err(|e| e.to_string());
             match read.and_then(|bytes| Translator::restore(&bytes).map_err(|e| e.to_string())) {
                 Ok(translator) => {
-                    (sums.translator, sums.page) = (translator, seq);
+                    (sums.translator, sums.segment) = (translator, seq);
                     break;
                 }
                 Err(e) => {
@@ -64,23 +65,28 @@ impl Sums {
                 }
             }
         }
-        let from = sums.page;
+        let from = sums.segment;
         (sums, from)
     }
 
     /// Record `seq` comes next: if it begins a segment, the sums so far are written down.
-    pub(super) fn turn(&mut self, log: &Log, seq: u64) {
+    pub(super) fn begin_segment(&mut self, log: &Log, seq: u64) {
         let page = log.segment_of(seq);
-        if page <= self.page {
+        if page <= self.segment {
             return;
         }
-        self.page = page;
+        self.segment = page;
         let checkpoint = self.translator.checkpoint();
         if checkpoint.len() <= EMPTY_BYTES && self.written.is_empty() {
             return;
         }
         match self.write(page, &checkpoint) {
-            Ok(()) => self.written.push(page),
+            Ok(()) => {
+                // An earlier start may have read further, and written the same.
+                if let Err(at) = self.written.binary_search(&page) {
+                    self.written.insert(at, page);
+                }
+            }
             Err(e) => {
                 tracing::error!(folder = %self.folder.display(), error = %e, "running sums cannot be written; after a crash counters that come as deltas begin anew")
             }
@@ -88,7 +94,7 @@ impl Sums {
     }
 
     /// Checkpoints that no start will ask for any more go.
-    pub(super) fn passed(&mut self, cursor: u64) {
+    pub(super) fn remove_old_checkpoints(&mut self, cursor: u64) {
         if self.written.len() < 2 {
             return;
         }
@@ -102,14 +108,14 @@ impl Sums {
     pub(super) fn request(
         &mut self,
         raw: &[u8],
-        sidecar: &Sidecar,
+        intake_meta: &IntakeMetadata,
         mut take: impl FnMut(&[u8], bool) -> Result<(), Malformed>,
     ) -> Result<Points, Malformed> {
-        let (mut points, mut place, mut out) = (Points::default(), Place::default(), Vec::new());
+        let (mut points, mut place, mut out) = (Points::default(), ResumePoint::default(), Vec::new());
         loop {
             out.clear();
-            let translate::Sums { repeated, too_far_ahead, late_bytes, unfit, why, restarted, next, .. } =
-                self.translator.request(raw, sidecar, place, &mut out)?;
+            let translate::TranslateCounts { repeated, too_far_ahead, late_bytes, unfit, why, restarted, next, .. } =
+                self.translator.request(raw, intake_meta, place, &mut out)?;
             points.repeated += repeated;
             points.too_far_ahead += too_far_ahead;
             points.unfit += unfit;
@@ -144,4 +150,60 @@ impl Sums {
 
 fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use opentelemetry_proto::tonic::metrics::v1 as m;
+    use prost::Message;
+    use std::sync::Arc;
+    use wal::simulated_disk::SimulatedDisk;
+    use wal::{Destination, Epoch, LogOptions, NewFrame, NodeId, Space};
+
+    /// A WAL of two segments, and the first sequence number of each.
+    fn two_segments() -> (Log, u64, u64) {
+        let disk = Arc::new(SimulatedDisk::new(1));
+        let start = |counter| {
+            let (epoch, space) = (Epoch { counter, random: 1 }, Space::new(256 << 20, &["metrics"]));
+            let mut nonces = fastrand::Rng::with_seed(counter);
+            let options = LogOptions::new("metrics", NodeId([1; 16]), epoch, space, Box::new(move || nonces.u64(..)));
+            let (log, _) = Log::open(disk.clone(), options, 1).unwrap();
+            log.register(&[Destination { kind: "sink".into(), name: "a".into(), ..Default::default() }], 1).unwrap();
+            for _ in 0..3 {
+                assert!(log.append(NewFrame { parts: &[b"x"], items: 1, ..Default::default() }).is_ok());
+                let _ = log.commit(1).unwrap();
+            }
+            log
+        };
+        let first = start(1).segment_of(u64::MAX);
+        let log = start(2);
+        let second = log.segment_of(u64::MAX);
+        assert!(first < second);
+        (log, first, second)
+    }
+
+    #[test]
+    fn a_checkpoint_that_two_starts_have_written_is_kept() {
+        let point = m::NumberDataPoint { value: Some(m::number_data_point::Value::AsInt(1)), ..Default::default() };
+        let sum = m::Sum { data_points: vec![point], aggregation_temporality: 1, is_monotonic: true };
+        let metrics = vec![m::Metric { name: "a".into(), data: Some(m::metric::Data::Sum(sum)), ..Default::default() }];
+        let scope_metrics = vec![m::ScopeMetrics { metrics, ..Default::default() }];
+        let request =
+            m::MetricsData { resource_metrics: vec![m::ResourceMetrics { scope_metrics, ..Default::default() }] };
+        let ((log, first, second), folder) = (two_segments(), tempfile::tempdir().unwrap());
+        for synced_cursor in [first, second] {
+            let (mut sums, _) = DeltaToCumulative::open(folder.path().into(), &log, first);
+            sums.request(&request.encode_to_vec(), &IntakeMetadata::default(), |_, _| Ok(())).unwrap();
+            sums.begin_segment(&log, second);
+            sums.remove_old_checkpoints(synced_cursor);
+            assert!(sums.path(second).exists());
+        }
+    }
+
+    #[test]
+    fn a_cursor_at_the_beginning_of_a_segment_without_a_checkpoint_reads_the_segment_before() {
+        let ((log, first, second), folder) = (two_segments(), tempfile::tempdir().unwrap());
+        assert_eq!(DeltaToCumulative::open(folder.path().into(), &log, second).1, first);
+    }
 }

@@ -3,7 +3,7 @@
 use crate::evidence::Failure;
 use crate::response::retry_after;
 use http::HeaderMap;
-use model::remote_write::{Protocol, Tally};
+use model::remote_write::{ItemCounts, Protocol};
 use net::http::{Reply, one_line};
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) struct Failed {
 }
 
 /// `tally`: of the request.
-pub(super) fn classify(reply: Result<Reply, String>, protocol: Protocol, tally: Tally) -> Response {
+pub(super) fn classify(reply: Result<Reply, String>, protocol: Protocol, tally: ItemCounts) -> Response {
     let failed = |failure, after, text| Response::Failed(Failed { failure, after, text });
     let Reply { status, headers, body } = match reply {
         Ok(reply) => reply,
@@ -59,7 +59,7 @@ pub(super) fn classify(reply: Result<Reply, String>, protocol: Protocol, tally: 
         _ if about_sample.is_some() => rejected(about_sample.unwrap_or("refused"), text, written == Some(0)),
         429 => failed(Failure::Limited, retry_after(&headers), text),
         408 | 425 | 502..=504 => failed(Failure::Unavailable, retry_after(&headers), text),
-        // A wrong setting, not wrong data: it waits until somebody mends the setting.
+        // A wrong setting, not wrong data: it waits until somebody fixs the setting.
         401 | 403..=407 | 415 | 421 => failed(Failure::Unclear, retry_after(&headers), text),
         400..=499 => rejected(reason(&text), text, written == Some(0)),
         _ => failed(Failure::Unclear, retry_after(&headers), text),
@@ -109,7 +109,7 @@ mod tests {
     fn answer(status: u16, headers: &[(&'static str, &str)], body: &str, protocol: Protocol) -> String {
         let headers =
             headers.iter().map(|(n, v)| ((*n).parse().expect("a name"), v.parse().expect("a value"))).collect();
-        let tally = Tally { samples: 5, ..Tally::default() };
+        let tally = ItemCounts { samples: 5, ..ItemCounts::default() };
         match classify(Ok(Reply { status, headers, body: body.into() }), protocol, tally) {
             Response::Accepted => "accepted".into(),
             Response::Rejected(Rejection { reason, is_whole, .. }) => format!("{reason} {is_whole}"),

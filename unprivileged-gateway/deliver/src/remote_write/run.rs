@@ -1,13 +1,13 @@
 //! The loop: read, cut, claim, send, and move the cursor over what is finished.
 
 use super::circuit_breaker::CircuitBreaker;
-use super::concurrency_limit::Throttle;
+use super::concurrency_limit::ConcurrencyLimit;
 use super::delivery::{Delivered, Sender};
-use super::delta_to_cumulative::Sums;
+use super::delta_to_cumulative::DeltaToCumulative;
 use super::rejected::RejectedSeries;
-use super::send_intent::Claim;
-use super::series::{Sorted, Sorter, Unfit};
-use super::target_queues::{Lanes, Parcel};
+use super::send_intent::SendIntent;
+use super::series::{RecordSplitter, SplitResult, UnsupportedPoints};
+use super::target_queues::{QueuedPart, TargetQueues};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::{HeaderMap, HeaderValue};
@@ -21,21 +21,21 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use store::reader::cursor_tracker::{Belt, Counts};
-use store::reader::keep;
-use store::{AT_MOST, Ledger, QuarantineItem, Quarantined, frame_codec};
+use store::reader::cursor_tracker::{Counts, CursorTracker};
+use store::reader::quarantine_until_synced;
+use store::{AT_MOST, Ledger, QuarantineItem, QuarantineLog, frame_codec};
 use tokio::sync::{Notify, watch};
 use wal::{DestinationId, Frame, Log, Reader};
 
 /// Compressed parts that are read ahead. Unit: bytes.
 pub(super) const AHEAD_BYTES: usize = 4 << 20;
-/// Bytes of the log that may have been sent behind an unfinished record: what a start after a crash sends again at most (DESIGN 5).
+/// Bytes of the log that may have been sent behind an unfinished record: what a start after a crash sends again at most.
 const SENT_AHEAD_BYTES: usize = 64 << 20;
 /// Stored bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
 /// How long a small load waits for company.
 const LINGER: Duration = Duration::from_millis(250);
-/// Requests that have failed and are on the road beside the others.
+/// Requests that have failed and are in flight beside the others.
 const FAILING_MAX: usize = 16;
 /// From the first description of a family to the first request with them, and from then on.
 const DESCRIBE_FIRST: Duration = Duration::from_secs(2);
@@ -51,10 +51,10 @@ pub struct Setup {
     id: DestinationId,
     log: Log,
     rounds: watch::Receiver<u64>,
-    sorter: Sorter,
+    sorter: RecordSplitter,
     client: HttpClient,
     ledger: Arc<Ledger>,
-    quarantine: Quarantined,
+    quarantine: QuarantineLog,
     stop: watch::Receiver<bool>,
     limits: config::RemoteWriteLimits,
     /// Where running sums stand: records from here to the cursor are read for them once more.
@@ -62,11 +62,11 @@ pub struct Setup {
 }
 
 /// Where the records are, and who is told what.
-pub struct Office {
+pub struct SenderContext {
     pub log: Log,
     pub rounds: watch::Receiver<u64>,
     pub ledger: Arc<Ledger>,
-    pub quarantine: Quarantined,
+    pub quarantine: QuarantineLog,
     pub stop: watch::Receiver<bool>,
     /// For running sums of metrics that come as deltas; made when there are any.
     pub sums: PathBuf,
@@ -74,11 +74,11 @@ pub struct Office {
 
 impl Setup {
     /// Errors: certificates, headers or rules that cannot be used.
-    pub fn new(name: &str, to: &config::RemoteWrite, office: Office) -> Result<Setup, SetupError> {
-        let Office { log, rounds, ledger, quarantine, stop, sums } = office;
+    pub fn new(name: &str, to: &config::RemoteWrite, office: SenderContext) -> Result<Setup, SetupError> {
+        let SenderContext { log, rounds, ledger, quarantine, stop, sums } = office;
         let id = ledger.id.clone();
-        let (sums, sums_from) = Sums::open(sums, &log, log.cursor(&id).unwrap_or_default().seq);
-        let sorter = Sorter::new(name, to, sums)?;
+        let (sums, sums_from) = DeltaToCumulative::open(sums, &log, log.cursor(&id).unwrap_or_default().seq);
+        let sorter = RecordSplitter::new(name, to, sums)?;
         let client = HttpClient::new(id.as_str(), &to.url, headers(&id, to, sorter.protocol())?, &to.common)?;
         ledger.account().remote.limits(to.limits.samples, to.limits.requests);
         Ok(Setup { id, log, rounds, sorter, client, ledger, quarantine, stop, limits: to.limits, sums_from })
@@ -106,22 +106,22 @@ pub(super) fn headers(
     Ok(headers)
 }
 
-type OnTheRoad<'a> = FuturesUnordered<Pin<Box<dyn Future<Output = Delivered> + 'a>>>;
+type InFlight<'a> = FuturesUnordered<Pin<Box<dyn Future<Output = Delivered> + 'a>>>;
 
 struct Runner {
     id: DestinationId,
     log: Log,
     ledger: Arc<Ledger>,
-    sorter: Sorter,
+    sorter: RecordSplitter,
     limits: config::RemoteWriteLimits,
     reader: Reader,
-    belt: Belt,
-    /// Stored bytes of each record on the belt, with the number behind it.
+    tracker: CursorTracker,
+    /// Stored bytes of each record in the cursor tracker, with the number behind it.
     held: VecDeque<(u64, usize)>,
     held_bytes: usize,
-    lanes: Lanes,
-    claim: Claim,
-    throttle: Throttle,
+    lanes: TargetQueues,
+    claim: SendIntent,
+    throttle: ConcurrencyLimit,
     /// Records below it may have been sent by an earlier run.
     again_below: u64,
     /// When what waits goes, however little it is.
@@ -143,7 +143,7 @@ struct Runner {
 pub async fn run(setup: Setup) {
     let Setup { id, log, mut rounds, mut sorter, client, ledger, quarantine, mut stop, limits, sums_from } = setup;
     let cursor = log.cursor(&id).unwrap_or_default();
-    add_up(&mut sorter, &log, sums_from..cursor.seq, &stop);
+    rebuild_sums(&mut sorter, &log, sums_from..cursor.seq, &stop);
     let rejected = sorter.rejected();
     let sender = Sender {
         client,
@@ -167,12 +167,12 @@ pub async fn run(setup: Setup) {
         // What was appended since this start has never been sent, however far ahead the last note was written.
         again_below: cursor.sent_upto.min(log.stats().next_seq),
         reader: log.reader(cursor.seq),
-        belt: Belt::default(),
+        tracker: CursorTracker::default(),
         held: VecDeque::new(),
         held_bytes: 0,
-        lanes: Lanes::default(),
-        claim: Claim::default(),
-        throttle: Throttle::new(limits.requests),
+        lanes: TargetQueues::default(),
+        claim: SendIntent::default(),
+        throttle: ConcurrencyLimit::new(limits.requests),
         due: None,
         active: HashMap::new(),
         counted: Instant::now(),
@@ -187,7 +187,7 @@ pub async fn run(setup: Setup) {
         sorter,
         limits,
     };
-    let mut road: OnTheRoad<'_> = FuturesUnordered::new();
+    let mut in_flight: InFlight<'_> = FuturesUnordered::new();
     while !*stop.borrow() {
         let more = match runner.read() {
             Ok(more) => more,
@@ -198,14 +198,14 @@ pub async fn run(setup: Setup) {
             }
         };
         for (batch, item) in std::mem::take(&mut runner.bad) {
-            road.push(Box::pin(lay_aside(&sender, batch, item)));
+            in_flight.push(Box::pin(quarantine_item(&sender, batch, item)));
         }
-        runner.lanes.free(&sender.released.take());
+        runner.lanes.release(&sender.released.take());
         runner.drop_old();
-        runner.describe(&sender, &mut road);
-        let waits = runner.send(&sender, &mut road);
+        runner.describe(&sender, &mut in_flight);
+        let waits = runner.send(&sender, &mut in_flight);
         runner.step();
-        if road.is_empty() && runner.lanes.is_empty() {
+        if in_flight.is_empty() && runner.lanes.is_empty() {
             runner.ledger.idle();
         }
         if more && !waits && runner.has_room() {
@@ -222,7 +222,7 @@ pub async fn run(setup: Setup) {
         };
         tokio::select! {
             _ = stop.changed() => {}
-            Some(done) = road.next(), if !road.is_empty() => runner.back(&sender, done),
+            Some(done) = in_flight.next(), if !in_flight.is_empty() => runner.on_finished(&sender, done),
             // New records, or a claim that is on the disk now.
             _ = rounds.changed() => {}
             () = sender.is_released.notified() => {}
@@ -230,29 +230,29 @@ pub async fn run(setup: Setup) {
         }
     }
     // Each of them ends within its grace; its answer still moves the cursor.
-    while let Some(done) = road.next().await {
-        runner.back(&sender, done);
+    while let Some(done) = in_flight.next().await {
+        runner.on_finished(&sender, done);
     }
     runner.step();
 }
 
 /// Reads what was sent by earlier runs for its running sums.
-fn add_up(sorter: &mut Sorter, log: &Log, seqs: Range<u64>, stop: &watch::Receiver<bool>) {
+fn rebuild_sums(sorter: &mut RecordSplitter, log: &Log, seqs: Range<u64>, stop: &watch::Receiver<bool>) {
     let mut reader = log.reader(seqs.start);
     while reader.position() < seqs.end && !*stop.borrow() {
         let Ok(batch) = reader.read(READ_BYTES) else { return };
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             return;
         }
-        batch.frames.iter().filter(|frame| seqs.contains(&frame.seq)).for_each(|frame| sorter.skim(log, frame));
+        batch.frames.iter().filter(|frame| seqs.contains(&frame.seq)).for_each(|frame| sorter.update_sums(log, frame));
     }
 }
 
 /// Keeps a record that cannot be sent.
-async fn lay_aside(sender: &Sender, batch: u64, item: QuarantineItem) -> Delivered {
+async fn quarantine_item(sender: &Sender, batch: u64, item: QuarantineItem) -> Delivered {
     let counts = Counts::quarantined(item.reason, item.items, item.bytes());
     sender.ledger.rejected(item.reason, item.items, item.text(), "");
-    let kept = keep(&sender.quarantine, &sender.ledger, &sender.stop, &item).await;
+    let kept = quarantine_until_synced(&sender.quarantine, &sender.ledger, &sender.stop, &item).await;
     Delivered { lanes: Vec::new(), settled: kept.then(|| vec![(batch, counts)]), took: None }
 }
 
@@ -270,8 +270,8 @@ impl Runner {
             })?;
             for gap in &batch.skipped {
                 tracing::error!(destination = %self.id, from = gap.from, to = gap.to, "unreadable records skipped");
-                let id = self.belt.place(gap.to, gap.items);
-                self.belt.finish(id, Counts::damaged(gap.items));
+                let id = self.tracker.add_batch(gap.to, gap.items);
+                self.tracker.finish(id, Counts::damaged(gap.items));
             }
             if batch.frames.is_empty() {
                 if batch.skipped.is_empty() {
@@ -284,63 +284,71 @@ impl Runner {
         Ok(true)
     }
 
-    /// Puts one record on the belt and its parts into their lane.
+    /// Puts one record in the cursor tracker and its parts into their lane.
     fn take(&mut self, frame: &Frame) {
-        let batch = self.belt.place(frame.seq + 1, frame.items.into());
+        let batch = self.tracker.add_batch(frame.seq + 1, frame.items.into());
         self.ledger.account().remote.read();
-        self.claim.met(frame.payload.len());
+        self.claim.add_record(frame.payload.len());
         self.held.push_back((frame.seq + 1, frame.payload.len()));
         self.held_bytes += frame.payload.len();
         if frame.seq < self.floor {
-            self.sorter.skim(&self.log, frame);
-            return self.belt.finish(batch, Counts::dropped(AT_MOST, frame.items.into()));
+            self.sorter.update_sums(&self.log, frame);
+            return self.tracker.finish(batch, Counts::dropped(AT_MOST, frame.items.into()));
         }
         if frame.is_done(&self.id) {
-            self.sorter.skim(&self.log, frame);
+            self.sorter.update_sums(&self.log, frame);
             // What another gateway has sent before it left counts as sent.
             let left_out = if frame.was_delivered(&self.id) { 0 } else { frame.items.into() };
-            return self.belt.finish(batch, Counts::dropped("intake_off", left_out));
+            return self.tracker.finish(batch, Counts::dropped("intake_off", left_out));
         }
         let (id, signal) = (&self.id, self.ledger.signal);
         let aside = |reason, why: &str, format, payload, items| {
             QuarantineItem::new(id, signal, frame.seq, reason, why, format).with_payload(payload, items)
         };
         match self.sorter.sort(&self.log, frame) {
-            Ok(Sorted { lane, received_at, cuts, unfit, restarted }) => {
+            Ok(SplitResult { lane, received_at, cuts, unfit, restarted }) => {
                 self.ledger.account().remote.restarted(restarted);
                 // A large scrape is several frames with one time.
                 let before =
                     self.active.get(&lane).filter(|(_, at)| *at == received_at).map_or(0, |(series, _)| *series);
                 let series = cuts.parts.iter().map(|part| part.tally.items()).fold(before, u32::saturating_add);
                 self.active.insert(lane, (series, received_at));
-                if let Some(Unfit { why, points, request }) = unfit {
-                    self.belt.hold(batch);
+                if let Some(UnsupportedPoints { why, points, request }) = unfit {
+                    self.tracker.hold(batch);
                     self.bad.push((batch, aside("no_series", why, "otlp", request, points.into())));
                 }
                 for (rule, count) in cuts.dropped {
                     self.ledger.account().remote.dropped(rule, count);
-                    self.belt.count(batch, Counts::dropped(rule, count.into()));
+                    self.tracker.count(batch, Counts::dropped(rule, count.into()));
                 }
                 let again = frame.seq < self.again_below;
                 cuts.parts.iter().for_each(|part| self.ledger.account().remote.entered(part.tally));
                 for part in cuts.parts {
-                    self.belt.hold(batch);
+                    self.tracker.hold(batch);
                     // A late sample that was refused before is refused again, and one that was taken is taken again.
                     let again = again && part.doubt.is_none();
-                    self.lanes.push(Parcel { batch, seq: frame.seq, lane, part, received_at, again });
+                    self.lanes.push(QueuedPart {
+                        batch,
+                        seq: frame.seq,
+                        lane,
+                        part,
+                        received_at,
+                        possibly_sent: again,
+                    });
                 }
-                self.belt.finish(batch, Counts::default());
+                self.tracker.finish(batch, Counts::default());
             }
             Err(e) => {
-                let item = aside("malformed", &e.to_string(), "frame", frame_codec::whole(frame), frame.items.into());
+                let item =
+                    aside("malformed", &e.to_string(), "frame", frame_codec::raw_payload(frame), frame.items.into());
                 self.bad.push((batch, item));
             }
         }
     }
 
     /// Sends what may go. True: nothing more can be done before something happens.
-    fn send<'a>(&mut self, sender: &'a Sender, road: &mut OnTheRoad<'a>) -> bool {
-        let below = self.claim.renew(&self.log, &self.id, self.reader.position());
+    fn send<'a>(&mut self, sender: &'a Sender, in_flight: &mut InFlight<'a>) -> bool {
+        let below = self.claim.extend(&self.log, &self.id, self.reader.position());
         if self.lanes.is_empty() {
             self.due = None;
             return false;
@@ -350,10 +358,10 @@ impl Runner {
             return true;
         }
         // What has failed takes no place from the others, or a few that alone get errors could keep all out.
-        while road.len() < self.throttle.limit() + sender.failing.borrow().len().min(FAILING_MAX) {
+        while in_flight.len() < self.throttle.limit() + sender.failing.borrow().len().min(FAILING_MAX) {
             let joined = sender.protocol == Protocol::One;
             let Some(load) = self.lanes.next(below, self.limits.samples, joined) else { return true };
-            road.push(Box::pin(sender.deliver(load)));
+            in_flight.push(Box::pin(sender.deliver(load)));
             if self.lanes.is_empty() {
                 self.due = None;
                 return false;
@@ -363,10 +371,10 @@ impl Runner {
     }
 
     /// A request is at its end.
-    fn back(&mut self, sender: &Sender, done: Delivered) {
-        self.lanes.free(&done.lanes);
+    fn on_finished(&mut self, sender: &Sender, done: Delivered) {
+        self.lanes.release(&done.lanes);
         for (batch, counts) in done.settled.into_iter().flatten() {
-            self.belt.finish(batch, counts);
+            self.tracker.finish(batch, counts);
         }
         (0..sender.failures.take()).for_each(|_| self.throttle.failed());
         if let Some((took, samples)) = done.took {
@@ -382,13 +390,13 @@ impl Runner {
             return;
         }
         self.floor = floor;
-        for parcel in self.lanes.drop_below(floor) {
-            self.belt.finish(parcel.batch, Counts::dropped(AT_MOST, parcel.part.tally.items().into()));
+        for item in self.lanes.drop_below(floor) {
+            self.tracker.finish(item.batch, Counts::dropped(AT_MOST, item.part.tally.items().into()));
         }
     }
 
     /// About once a minute: what the families are whose series were read since the last time.
-    fn describe<'a>(&mut self, sender: &'a Sender, road: &mut OnTheRoad<'a>) {
+    fn describe<'a>(&mut self, sender: &'a Sender, in_flight: &mut InFlight<'a>) {
         if !self.sorter.has_families() {
             return;
         }
@@ -401,7 +409,7 @@ impl Runner {
         (self.describe_at, self.described_at) = (None, Some(now));
         for part in self.sorter.families() {
             self.ledger.account().remote.entered(part.tally);
-            road.push(Box::pin(sender.describe(part)));
+            in_flight.push(Box::pin(sender.describe(part)));
         }
     }
 
@@ -419,7 +427,7 @@ impl Runner {
 
     fn step(&mut self) {
         self.count();
-        let Some(step) = self.belt.step() else { return };
+        let Some(step) = self.tracker.step() else { return };
         while let Some((_, bytes)) = self.held.pop_front_if(|(end, _)| *end <= step.seq) {
             self.held_bytes -= bytes;
         }

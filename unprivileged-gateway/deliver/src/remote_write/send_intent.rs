@@ -1,8 +1,7 @@
 //! How far may be sent: what is written in the log before it is done.
 //!
-//! A mountaineer's note in the hut book: "today up to the ridge". Whoever looks for him after a fall knows that he may be anywhere below
-//! the ridge and nowhere above. `sent_upto` of the cursor record is that note: nothing at or beyond it is sent before the note is synced.
-//! After a crash everything between cursor and note *may* be stored at the receiver, and nothing else (DESIGN 5).
+//! Invariant: nothing at or beyond the cursor's `sent_upto` is sent before a higher one is synced. After a crash only the records
+//! between the cursor and `sent_upto` can be duplicates.
 //!
 //! The note is written well ahead, so that in ordinary times nobody waits for it. On a disk that takes no writes the rule is lifted: then
 //! something may be sent twice, which is better than not at all.
@@ -15,29 +14,29 @@ const AHEAD_BYTES: u64 = 32 << 20;
 const AHEAD_RECORDS: std::ops::RangeInclusive<u64> = 4..=4_096;
 
 #[derive(Default)]
-pub(super) struct Claim {
+pub(super) struct SendIntent {
     /// In memory; may not be on the disk yet.
-    noted: u64,
+    requested_up_to: u64,
     /// Of records so far, for their mean size.
     records: u64,
     bytes: u64,
 }
 
-impl Claim {
+impl SendIntent {
     /// A record of this many stored bytes was read.
-    pub(super) fn met(&mut self, bytes: usize) {
+    pub(super) fn add_record(&mut self, bytes: usize) {
         self.records += 1;
         self.bytes += bytes as u64;
     }
 
     /// Writes a new note when the reader, which stands at `position`, has come near the end of the last one. Returns the number below which
     /// records may be sent now.
-    pub(super) fn renew(&mut self, log: &Log, id: &DestinationId, position: u64) -> u64 {
+    pub(super) fn extend(&mut self, log: &Log, id: &DestinationId, position: u64) -> u64 {
         let mean = (self.bytes / self.records.max(1)).max(1);
         let ahead = (AHEAD_BYTES / mean).clamp(*AHEAD_RECORDS.start(), *AHEAD_RECORDS.end());
-        if position + ahead / 2 >= self.noted {
-            self.noted = position + ahead;
-            log.advance(id, 0, 0, self.noted);
+        if position + ahead / 2 >= self.requested_up_to {
+            self.requested_up_to = position + ahead;
+            log.advance(id, 0, 0, self.requested_up_to);
         }
         match log.is_closed() {
             true => u64::MAX,

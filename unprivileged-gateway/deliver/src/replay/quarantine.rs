@@ -3,7 +3,7 @@
 //! Accepted ones are marked as resolved, others stay. Progress is persisted every [`NOTE_EVERY`], which bounds duplicates after an
 //! interruption. Ledgers do not change.
 
-use crate::replay_sender::{Again, Outcome};
+use crate::replay_sender::{Outcome, ReplaySender};
 use bytes::Bytes;
 use config::Config;
 use model::signal::Signal;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use store::intake::Refusal;
 use store::quarantine::{self, Header};
-use store::{Quarantined, Store, log_json};
+use store::{QuarantineLog, Store, log_json};
 use wal::inspect::LogView;
 use wal::{DestinationId, Frame};
 
@@ -21,14 +21,14 @@ const NOTE_EVERY: Duration = Duration::from_secs(1);
 
 /// What an operator wants to be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct ReplayFilter {
     /// Only to this one.
     pub destination: Option<DestinationId>,
     /// Only this piece, by its number in the list.
     pub id: Option<u64>,
 }
 
-impl Wish {
+impl ReplayFilter {
     fn is_for(&self, seq: u64, piece: &Header) -> bool {
         self.id.is_none_or(|id| id == seq) && self.destination.as_ref().is_none_or(|d| d.as_str() == piece.destination)
     }
@@ -49,36 +49,42 @@ pub struct Row {
     pub why: Option<String>,
 }
 
-/// A destination and signal while the clerk is on his way.
-enum Counter {
-    Open(Box<Again>),
+/// A destination and signal during a replay.
+enum ReplayDestination {
+    Open(Box<ReplaySender>),
     Closed,
 }
 
 struct Round<'a> {
     store: &'a Store,
     config: &'a Config,
-    counters: BTreeMap<(String, String), Counter>,
+    counters: BTreeMap<(String, String), ReplayDestination>,
     rows: BTreeMap<String, Row>,
 }
 
 /// Tries every piece that is wished for once. Errors: pieces were sent and cannot be crossed off.
-pub async fn replay(store: &Store, config: &Config, view: &LogView, wish: &Wish) -> Result<Vec<Row>, Refusal> {
+pub async fn replay(
+    store: &Store,
+    config: &Config,
+    view: &LogView,
+    request: &ReplayFilter,
+) -> Result<Vec<Row>, Refusal> {
     let mut round = Round { store, config, counters: BTreeMap::new(), rows: BTreeMap::new() };
-    let mut book = Book { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
+    let mut book =
+        ResolvedItems { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
     for frame in log_json::quarantined(view) {
         let Some((piece, bytes)) = quarantine::open(&frame.payload) else {
             // Another version's: only that can say what it is.
             book.is_first = false;
             continue;
         };
-        let is_taken = wish.is_for(frame.seq, &piece) && round.take(&piece, &frame.payload.slice_ref(bytes)).await;
+        let is_taken = request.is_for(frame.seq, &piece) && round.take(&piece, &frame.payload.slice_ref(bytes)).await;
         book.note(&frame, is_taken).await?;
     }
     book.close().await?;
     if book.is_first {
         // Nothing stays of all that was there when this began.
-        store.quarantine().pass(view.next_seq, 0);
+        store.quarantine().release_up_to(view.next_seq, 0);
     }
     Ok(round.rows.into_values().collect())
 }
@@ -90,15 +96,15 @@ impl Round<'_> {
         row.destination.clone_from(&piece.destination);
         let counter = self.counters.entry((piece.destination.clone(), piece.signal.clone()));
         let counter = counter.or_insert_with(|| match open(self.config, self.store, piece) {
-            Ok(again) => Counter::Open(Box::new(again)),
+            Ok(again) => ReplayDestination::Open(Box::new(again)),
             Err(why) => {
                 row.why.get_or_insert(why);
-                Counter::Closed
+                ReplayDestination::Closed
             }
         });
         let outcome = match counter {
-            Counter::Open(again) => again.send(piece, bytes).await,
-            Counter::Closed => {
+            ReplayDestination::Open(again) => again.send(piece, bytes).await,
+            ReplayDestination::Closed => {
                 row.left += 1;
                 return false;
             }
@@ -114,7 +120,7 @@ impl Round<'_> {
                 row.why.get_or_insert(why);
             }
             Outcome::Closed(why) => {
-                *counter = Counter::Closed;
+                *counter = ReplayDestination::Closed;
                 row.left += 1;
                 row.why.get_or_insert(why);
             }
@@ -124,29 +130,29 @@ impl Round<'_> {
 }
 
 /// Errors: a sentence.
-fn open(config: &Config, store: &Store, piece: &Header) -> Result<Again, String> {
+fn open(config: &Config, store: &Store, piece: &Header) -> Result<ReplaySender, String> {
     let (kind, name) = piece.destination.split_once('/').unwrap_or((&piece.destination, ""));
     let id = DestinationId::new(kind, name);
     let signal = Signal::ALL.into_iter().find(|signal| signal.name() == piece.signal);
     let signal = signal.ok_or_else(|| format!("{:?} is no signal that this version knows", piece.signal))?;
-    Again::new(config, store, &id, signal).map_err(|e| e.to_string())
+    ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
 }
 
 /// What is crossed off.
-struct Book<'a> {
-    quarantine: &'a Quarantined,
+struct ResolvedItems<'a> {
+    quarantine: &'a QuarantineLog,
     /// Everything up to here is dealt with: then the pieces themselves go, and need no note.
     is_first: bool,
     sent: Vec<u128>,
     since: Instant,
 }
 
-impl Book<'_> {
+impl ResolvedItems<'_> {
     async fn note(&mut self, frame: &Frame, is_taken: bool) -> Result<(), Refusal> {
         match (self.is_first, is_taken) {
-            (true, true) => self.quarantine.pass(frame.seq + 1, frame.items.into()),
+            (true, true) => self.quarantine.release_up_to(frame.seq + 1, frame.items.into()),
             // It stays; what lay before it had been crossed off.
-            (true, false) => self.quarantine.pass(frame.seq, 0),
+            (true, false) => self.quarantine.release_up_to(frame.seq, 0),
             (false, true) => self.sent.push(frame.hash),
             (false, false) => {}
         }
@@ -156,7 +162,7 @@ impl Book<'_> {
 
     async fn close(&mut self) -> Result<(), Refusal> {
         if !self.sent.is_empty() {
-            self.quarantine.cross_off(&self.sent).await?;
+            self.quarantine.mark_resolved(&self.sent).await?;
             self.sent.clear();
         }
         self.since = Instant::now();

@@ -1,9 +1,9 @@
-//! `gateway wal replay`: sends retained records of a time range ([`Span`]) to one destination again, in WAL order.
+//! `gateway wal replay`: sends retained records of a time range ([`TimeRange`]) to one destination again, in WAL order.
 //!
 //! If the backend stays unavailable, the result names the time to continue from. `storage.retain` decides how far back it reaches. Loki
 //! discards duplicates; Tempo and Pyroscope store them.
 
-use crate::replay_sender::{Again, Given};
+use crate::replay_sender::{ReplayCounts, ReplaySender};
 use config::Config;
 use model::signal::Signal;
 use serde::Serialize;
@@ -19,12 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// When records came in. Unit: unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span {
+pub struct TimeRange {
     pub from: u64,
     pub to: u64,
 }
 
-impl Span {
+impl TimeRange {
     fn holds(self, at: u64) -> bool {
         (self.from..self.to).contains(&at)
     }
@@ -67,9 +67,9 @@ pub async fn replay(
     (store, config): (&Store, &Config),
     id: &DestinationId,
     (signal, log): (Signal, &Log),
-    span: Span,
+    span: TimeRange,
 ) -> Result<Row, String> {
-    let mut to = Again::new(config, store, id, signal).map_err(|e| e.to_string())?;
+    let mut to = ReplaySender::new(config, store, id, signal).map_err(|e| e.to_string())?;
     let view = LogView::live(log).map_err(|e| format!("reading the log: {e}"))?;
     let (first, held_since) = begins(&view, span.from);
     let mut row = Row { signal: signal.name().to_owned(), held_since_ms: held_since / 1_000_000, ..Row::default() };
@@ -83,7 +83,7 @@ pub async fn replay(
             return Ok(row);
         }
         let frames: Vec<_> = batch.frames.into_iter().filter(|frame| span.holds(frame.appended_at)).collect();
-        let Given { taken, refused, why, closed } = to.batch(&frames, PATIENCE).await;
+        let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, PATIENCE).await;
         row.sent += taken;
         row.refused += refused;
         row.why = row.why.or(why);

@@ -1,8 +1,8 @@
 //! Where the API server is, and how to talk to it.
 //!
-//! An address book with three ways to be filled: the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for
-//! tests. Nothing is dialled here; the watches do that, and try again for ever. [`Paced`] stands between them and a server that
-//! ends every watch at once: `kube` would open the next one without a pause, hundreds a second.
+//! It uses the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the
+//! watches do that, and try again for ever. [`WatchRateLimit`] stands between them and a server that ends every watch at once: `kube`
+//! would open the next one without a pause, hundreds a second.
 
 use config::Api;
 use futures_util::future::BoxFuture;
@@ -23,17 +23,17 @@ const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// What the configuration and the machine say about the API.
-pub(super) enum Found {
+pub(super) enum ApiLocation {
     /// There is none, or none is wanted; why, for people.
     Off(String),
     At(Box<Config>),
 }
 
 /// Errors: there should be one, and its description cannot be read; for people.
-pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<Found, String> {
+pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, String> {
     let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
     let mut config = match (api, &kubernetes.kubeconfig) {
-        (Api::Off, _) => return Ok(Found::Off("`kubernetes.api` is off".to_owned())),
+        (Api::Off, _) => return Ok(ApiLocation::Off("`kubernetes.api` is off".to_owned())),
         (Api::Url(url), _) => Config::new(url),
         (Api::Auto, Some(path)) => {
             let failed = |e: &dyn std::fmt::Display| format!("the kubeconfig {} cannot be used: {e}", path.display());
@@ -41,7 +41,7 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<Found, Strin
             Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.map_err(|e| failed(&e))?
         }
         (Api::Auto, None) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_none() && !Path::new(TOKEN).exists() => {
-            return Ok(Found::Off("this is no pod, and there is no `kubernetes.kubeconfig`".to_owned()));
+            return Ok(ApiLocation::Off("this is no pod, and there is no `kubernetes.kubeconfig`".to_owned()));
         }
         (Api::Auto, None) => Config::incluster()
             .map_err(|e| format!("the pod's service account cannot be used: {e}; is its token mounted?"))?,
@@ -49,7 +49,7 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<Found, Strin
     config.connect_timeout = Some(CONNECT_MAX);
     // The watches have a pause of their own, and their errors are to be seen.
     config.default_retry = false;
-    Ok(Found::At(Box::new(config)))
+    Ok(ApiLocation::At(Box::new(config)))
 }
 
 /// Hears of every watch that was opened, by the plural name of its kind.
@@ -67,15 +67,15 @@ struct PacedLayer {
 }
 
 impl<S> Layer<S> for PacedLayer {
-    type Service = Paced<S>;
-    fn layer(&self, inner: S) -> Paced<S> {
-        Paced { inner, between: self.between, opened: self.opened.clone(), begun: HashMap::new() }
+    type Service = WatchRateLimit<S>;
+    fn layer(&self, inner: S) -> WatchRateLimit<S> {
+        WatchRateLimit { inner, between: self.between, opened: self.opened.clone(), begun: HashMap::new() }
     }
 }
 
 /// Holds back the answer to a watch that follows too closely on the one before, and tells of those that were opened: `kube` goes on
 /// with a broken watch without a word.
-struct Paced<S> {
+struct WatchRateLimit<S> {
     inner: S,
     between: Duration,
     opened: Opened,
@@ -83,7 +83,7 @@ struct Paced<S> {
     begun: HashMap<String, Instant>,
 }
 
-impl<S, B> Service<Request<Body>> for Paced<S>
+impl<S, B> Service<Request<Body>> for WatchRateLimit<S>
 where
     S: Service<Request<Body>, Response = Response<B>>,
     S::Future: Send + 'static,

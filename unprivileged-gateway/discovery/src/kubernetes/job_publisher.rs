@@ -4,16 +4,16 @@
 //! labels. [`Monitors`] and [`AnnotatedPods`] reuse what has not changed. After a rebuild it pauses nine times as long, so it uses at
 //! most a tenth of a core.
 
-use super::secrets::{self, Vault};
-use super::status::{Status, Trouble};
-use super::watch::{Change, News, Pace};
+use super::secrets::{self, SecretCache};
+use super::status::{ListWatchError, Status};
+use super::watch::{Change, RetryDelays, WatchEvent};
 use super::wire::{EndpointSlices, Kind, Nodes, OldEndpoints};
 use crate::annotated::AnnotatedPods;
 use crate::annotated_profiles::ProfiledPods;
-use crate::monitor::{Cluster, Monitors, Named, PodMonitor, ServiceMonitor, Shelf};
-use crate::{Board, Job, Jobs, Settings};
+use crate::monitor::{Cluster, Monitors, Named, ObjectCache, PodMonitor, ServiceMonitor};
+use crate::{Job, JobRegistry, Jobs, Settings};
 use kube::Client;
-use pods::object::{Endpoints, Place, Pod, Service};
+use pods::object::{Endpoints, LabelledObject, Pod, Service};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,58 +23,61 @@ use tokio::time::Instant;
 
 /// The name under which jobs are pinned to the board.
 pub const PROVIDER: &str = "kubernetes";
-/// Reports that wait for the desk; then the watches wait.
+/// Reports that wait for the publisher; then the watches wait.
 pub(super) const REPORTS_WAITING: usize = 1_024;
 
 /// A report: which kind, by its plural name, and what.
-pub(super) struct Report {
+pub(super) struct WatchReport {
     pub(super) plural: &'static str,
-    pub(super) what: What,
+    pub(super) what: WatchChanges,
 }
 
 /// What can be reported.
-pub(super) enum What {
+pub(super) enum WatchChanges {
     Pods(Vec<Change<Pod>>),
     Services(Vec<Change<Service>>),
     Endpoints(Vec<Change<Vec<Arc<Endpoints>>>>),
-    Nodes(Vec<Change<Place>>),
+    Nodes(Vec<Change<LabelledObject>>),
     ServiceMonitors(Vec<Change<ServiceMonitor>>),
     PodMonitors(Vec<Change<PodMonitor>>),
-    Trouble(Trouble),
+    Trouble(ListWatchError),
 }
 
-impl Report {
+impl WatchReport {
     /// `wrap` says which kind the changes are of.
-    pub(super) fn new<O>(plural: &'static str, news: News<O>, wrap: impl FnOnce(Vec<Change<O>>) -> What) -> Report {
+    pub(super) fn new<O>(
+        plural: &'static str,
+        news: WatchEvent<O>,
+        wrap: impl FnOnce(Vec<Change<O>>) -> WatchChanges,
+    ) -> WatchReport {
         let what = match news {
-            News::Listed { changes, .. } => wrap(changes),
-            News::Changed(change) => wrap(vec![change]),
-            News::Interrupted(trouble) => What::Trouble(trouble),
+            WatchEvent::Listed { changes, .. } => wrap(changes),
+            WatchEvent::Changed(change) => wrap(vec![change]),
+            WatchEvent::Interrupted(trouble) => WatchChanges::Trouble(trouble),
         };
-        Report { plural, what }
+        WatchReport { plural, what }
     }
 }
 
 /// Everything that jobs are made of.
-struct Material {
+struct JobInputs {
     cluster: Cluster,
     monitors: Monitors,
     annotated: Option<AnnotatedPods>,
     profiled: Option<ProfiledPods>,
-    vault: Vault,
+    vault: SecretCache,
 }
 
-/// The desk.
-pub(super) struct Desk {
-    material: Arc<Mutex<Material>>,
+pub(super) struct JobPublisher {
+    material: Arc<Mutex<JobInputs>>,
     client: Client,
-    board: Board,
+    board: JobRegistry,
     /// Of those who fetch profiles.
-    profiles: Board,
+    profiles: JobRegistry,
     status: Status,
-    pace: Pace,
+    pace: RetryDelays,
     /// Kinds that have not called yet.
-    awaited: BTreeSet<&'static str>,
+    unlisted_kinds: BTreeSet<&'static str>,
     changed: bool,
     /// None: nothing yet; what hangs there is of an earlier configuration.
     printed: Option<Jobs>,
@@ -83,14 +86,14 @@ pub(super) struct Desk {
     nodes: watch::Sender<bool>,
 }
 
-impl Desk {
-    /// `awaited`: the plural names of all kinds that will report.
+impl JobPublisher {
+    /// `unlisted_kinds`: the plural names of all kinds that will report.
     pub(super) fn new(
         scrape: &config::Scrape,
-        awaited: BTreeSet<&'static str>,
-        (client, board, status, pace): (Client, Board, Status, Pace),
+        unlisted_kinds: BTreeSet<&'static str>,
+        (client, board, status, pace): (Client, JobRegistry, Status, RetryDelays),
         nodes: watch::Sender<bool>,
-    ) -> Desk {
+    ) -> JobPublisher {
         let monitors = scrape.servicemonitors.unwrap_or_default();
         let usual = Settings {
             native_histograms: monitors.native_histograms,
@@ -99,21 +102,21 @@ impl Desk {
         let annotated = |pods: &config::AnnotatedPods| {
             AnnotatedPods::new(settings(pods.interval, pods.clustered), pods.exclude_apps.clone())
         };
-        let material = Material {
+        let material = JobInputs {
             cluster: Cluster::default(),
             monitors: Monitors::new(usual),
             annotated: scrape.annotated_pods.as_ref().map(annotated),
             profiled: None,
-            vault: Vault::new(monitors.files),
+            vault: SecretCache::new(monitors.files),
         };
-        Desk {
+        JobPublisher {
             material: Arc::new(Mutex::new(material)),
             client,
             board,
-            profiles: Board::default(),
+            profiles: JobRegistry::default(),
             status,
             pace,
-            awaited,
+            unlisted_kinds,
             changed: true,
             printed: None,
             rest_until: Instant::now(),
@@ -122,7 +125,7 @@ impl Desk {
     }
 
     /// Pods that offer profiles get jobs on a board of their own.
-    pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, board: Board) -> Desk {
+    pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, board: JobRegistry) -> JobPublisher {
         let profiled = |pull| {
             ProfiledPods::new(crate::annotated_profiles::settings(pull), &crate::annotated_profiles::types(pull))
         };
@@ -132,7 +135,7 @@ impl Desk {
     }
 
     /// Works until nobody reports any more.
-    pub(super) async fn run(mut self, mut reports: mpsc::Receiver<Report>) {
+    pub(super) async fn run(mut self, mut reports: mpsc::Receiver<WatchReport>) {
         let mut again = tokio::time::interval(self.pace.secrets);
         again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -143,32 +146,32 @@ impl Desk {
                 },
                 _ = again.tick() => self.read_again().await,
             }
-            if self.changed && self.awaited.is_empty() {
+            if self.changed && self.unlisted_kinds.is_empty() {
                 self.settle(&mut reports).await;
-                self.print().await;
+                self.publish().await;
             }
         }
     }
 
-    fn material(&self) -> MutexGuard<'_, Material> {
+    fn material(&self) -> MutexGuard<'_, JobInputs> {
         // A panic while jobs were made is a bug in one of them; the material is what it was.
         self.material.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&mut self, report: Report) {
+    fn take(&mut self, report: WatchReport) {
         let taken = self.material().take(report.what);
         match taken {
             Ok(changed) => {
-                self.awaited.remove(report.plural);
+                self.unlisted_kinds.remove(report.plural);
                 self.changed |= changed;
                 if changed && self.material().wants_nodes() && !self.nodes.send_replace(true) {
-                    self.awaited.insert(Nodes::PLURAL);
+                    self.unlisted_kinds.insert(Nodes::PLURAL);
                 }
             }
             // Without this kind for now. Any other trouble passes, and half a picture is worse than the old one.
-            Err(Trouble::Absent | Trouble::Forbidden(_)) => {
-                if self.awaited.remove(report.plural) && report.plural == EndpointSlices::PLURAL {
-                    self.awaited.insert(OldEndpoints::PLURAL);
+            Err(ListWatchError::Absent | ListWatchError::Forbidden(_)) => {
+                if self.unlisted_kinds.remove(report.plural) && report.plural == EndpointSlices::PLURAL {
+                    self.unlisted_kinds.insert(OldEndpoints::PLURAL);
                 }
             }
             Err(_) => {}
@@ -176,7 +179,7 @@ impl Desk {
     }
 
     /// Takes reports until none has come for a moment, or the first has waited long enough.
-    async fn settle(&mut self, reports: &mut mpsc::Receiver<Report>) {
+    async fn settle(&mut self, reports: &mut mpsc::Receiver<WatchReport>) {
         let last = Instant::now() + self.pace.settle_max;
         loop {
             let due = (Instant::now() + self.pace.settle).min(last).max(self.rest_until);
@@ -191,7 +194,7 @@ impl Desk {
     }
 
     /// Makes the jobs, reading the credentials that they ask for on the way, and pins them up.
-    async fn print(&mut self) {
+    async fn publish(&mut self) {
         self.changed = false;
         let begun = Instant::now();
         let jobs = loop {
@@ -219,8 +222,8 @@ impl Desk {
         if !self.printed.as_ref().is_some_and(same) {
             let (profiles, others): (Jobs, Jobs) =
                 jobs.clone().into_iter().partition(|(id, _)| id.starts_with("profiles/"));
-            self.board.publish(PROVIDER, others);
-            self.profiles.publish(PROVIDER, profiles);
+            self.board.replace_jobs(PROVIDER, others);
+            self.profiles.replace_jobs(PROVIDER, profiles);
             self.printed = Some(jobs);
         }
     }
@@ -245,15 +248,15 @@ fn settings(interval: Duration, clustered: bool) -> Settings {
     Settings { interval, clustered, timeout: usual.timeout.min(interval), ..usual }
 }
 
-impl Material {
+impl JobInputs {
     /// Whether anything is different now.
-    fn take(&mut self, what: What) -> Result<bool, Trouble> {
+    fn take(&mut self, what: WatchChanges) -> Result<bool, ListWatchError> {
         let cluster = &mut self.cluster;
         Ok(match what {
-            What::Pods(changes) => put_all(&mut cluster.pods, changes),
-            What::Services(changes) => put_all(&mut cluster.services, changes),
-            What::Nodes(changes) => put_all(&mut cluster.nodes, changes),
-            What::Endpoints(changes) => {
+            WatchChanges::Pods(changes) => put_all(&mut cluster.pods, changes),
+            WatchChanges::Services(changes) => put_all(&mut cluster.services, changes),
+            WatchChanges::Nodes(changes) => put_all(&mut cluster.nodes, changes),
+            WatchChanges::Endpoints(changes) => {
                 let any = !changes.is_empty();
                 for change in changes {
                     change
@@ -266,9 +269,9 @@ impl Material {
                 }
                 any
             }
-            What::ServiceMonitors(changes) => put_all(&mut cluster.service_monitors, changes),
-            What::PodMonitors(changes) => put_all(&mut cluster.pod_monitors, changes),
-            What::Trouble(trouble) => return Err(trouble),
+            WatchChanges::ServiceMonitors(changes) => put_all(&mut cluster.service_monitors, changes),
+            WatchChanges::PodMonitors(changes) => put_all(&mut cluster.pod_monitors, changes),
+            WatchChanges::Trouble(trouble) => return Err(trouble),
         })
     }
 
@@ -291,12 +294,12 @@ impl Material {
     }
 }
 
-fn put_all<O: Named>(shelf: &mut Shelf<O>, changes: Vec<Change<O>>) -> bool {
+fn put_all<O: Named>(cache: &mut ObjectCache<O>, changes: Vec<Change<O>>) -> bool {
     let any = !changes.is_empty();
     for Change { key, new, .. } in changes {
         match new {
-            Some(new) => drop(shelf.put(new)),
-            None => drop(shelf.remove(&key)),
+            Some(new) => drop(cache.put(new)),
+            None => drop(cache.remove(&key)),
         }
     }
     any

@@ -1,7 +1,6 @@
 //! A cluster as `kubectl get ... -o json` prints it.
 //!
-//! A photograph for those who cannot stand at the window: the objects pass the same sieve as those of a watch ([`super::wire`]), and stay as they were in
-//! that moment.
+//! The objects are reduced like those of a watch ([`super::wire`]).
 
 use super::wire::{EndpointSlices, Kind, Nodes, OldEndpoints, PodMonitors, Pods, ServiceMonitors, Services};
 use crate::monitor::Cluster;
@@ -29,5 +28,5 @@ pub fn add(cluster: &mut Cluster, object: Value) -> Result<bool, String> {
 fn cut<K: Kind>(object: Value) -> Result<K::Object, String> {
     let wire =
         serde_json::from_value(object).map_err(|e| format!("an object of the kind {} cannot be read: {e}", K::KIND))?;
-    Ok(K::cut(wire).1)
+    Ok(K::convert(wire).1)
 }

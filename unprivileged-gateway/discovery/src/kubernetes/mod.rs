@@ -14,24 +14,24 @@ mod watch;
 mod wire;
 
 pub use job_publisher::PROVIDER;
-pub use replicas::{Lease, ordinal, replicas};
+pub use replicas::{ReplicaInfo, fetch_replica_info, ordinal};
 pub use status::Status;
-pub use watch::Pace;
+pub use watch::RetryDelays;
 
-use crate::Board;
-use client::Found;
+use crate::JobRegistry;
+use client::ApiLocation;
 use config::{Config, Scrape};
-use job_publisher::{Desk, Report, What};
+use job_publisher::{JobPublisher, WatchChanges, WatchReport};
 use kube::Client;
-use pods::Pods;
-use status::Trouble;
+use pods::PodIndex;
+use status::ListWatchError;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{self, mpsc};
 use tokio::task::JoinSet;
-use watch::{Change, News, Watch};
+use watch::{Change, Watch, WatchEvent};
 use wire::Kind;
 
 /// A description of the API that cannot be read is read again after this.
@@ -39,15 +39,15 @@ const AGAIN: Duration = Duration::from_secs(30);
 
 /// What the watches feed.
 #[derive(Clone, Default)]
-pub struct Outlets {
-    pub pods: Pods,
-    pub board: Board,
+pub struct WatchOutputs {
+    pub pods: PodIndex,
+    pub board: JobRegistry,
     /// Jobs of pods that offer profiles.
-    pub profiles: Board,
+    pub profiles: JobRegistry,
     pub status: Status,
 }
 
-impl Outlets {
+impl WatchOutputs {
     /// What follows from a watch that is open again.
     fn opened(&self) -> client::Opened {
         let outlets = self.clone();
@@ -61,7 +61,7 @@ impl Outlets {
 }
 
 /// Watches until it is dropped; returns at once if there is nothing to watch.
-pub async fn run(config: &Config, outlets: Outlets, pace: Pace) {
+pub async fn run(config: &Config, outlets: WatchOutputs, pace: RetryDelays) {
     let Some(client) = connect(config, &outlets, pace).await else { return outlets.pods.watched(false) };
     let node = config.kubernetes.as_ref().map(|kubernetes| kubernetes.node.as_str()).unwrap_or_default();
     let watch = |fields: String| Watch { client: client.clone(), fields, pace, status: outlets.status.clone() };
@@ -84,26 +84,26 @@ pub async fn run(config: &Config, outlets: Outlets, pace: Pace) {
     let (slices_absent, no_slices) = sync::watch::channel(false);
     let mut awaited = BTreeSet::from([wire::Pods::PLURAL]);
     let (all, to) = (|| watch(String::new()), || reports.clone());
-    tasks.spawn(follow::<wire::Pods>(all(), to(), What::Pods, move |news| feed(&pods, news)));
+    tasks.spawn(follow::<wire::Pods>(all(), to(), WatchChanges::Pods, move |news| feed(&pods, news)));
     if scrape.servicemonitors.is_some() {
         use wire::{EndpointSlices, OldEndpoints, PodMonitors, ServiceMonitors, Services};
         awaited.extend([Services::PLURAL, EndpointSlices::PLURAL, ServiceMonitors::PLURAL, PodMonitors::PLURAL]);
-        let or_old = move |news: &News<_>| {
-            if matches!(news, News::Interrupted(Trouble::Absent)) {
+        let or_old = move |news: &WatchEvent<_>| {
+            if matches!(news, WatchEvent::Interrupted(ListWatchError::Absent)) {
                 slices_absent.send_replace(true);
             }
         };
-        tasks.spawn(follow::<Services>(all(), to(), What::Services, |_| ()));
-        tasks.spawn(follow::<ServiceMonitors>(all(), to(), What::ServiceMonitors, |_| ()));
-        tasks.spawn(follow::<PodMonitors>(all(), to(), What::PodMonitors, |_| ()));
-        tasks.spawn(follow::<EndpointSlices>(all(), to(), What::Endpoints, or_old));
-        tasks.spawn(after(no_slices, follow::<OldEndpoints>(all(), to(), What::Endpoints, |_| ())));
-        tasks.spawn(after(nodes_wanted, follow::<wire::Nodes>(all(), to(), What::Nodes, |_| ())));
+        tasks.spawn(follow::<Services>(all(), to(), WatchChanges::Services, |_| ()));
+        tasks.spawn(follow::<ServiceMonitors>(all(), to(), WatchChanges::ServiceMonitors, |_| ()));
+        tasks.spawn(follow::<PodMonitors>(all(), to(), WatchChanges::PodMonitors, |_| ()));
+        tasks.spawn(follow::<EndpointSlices>(all(), to(), WatchChanges::Endpoints, or_old));
+        tasks.spawn(after(no_slices, follow::<OldEndpoints>(all(), to(), WatchChanges::Endpoints, |_| ())));
+        tasks.spawn(after(nodes_wanted, follow::<wire::Nodes>(all(), to(), WatchChanges::Nodes, |_| ())));
     }
     drop(reports);
-    let desk = Desk::new(scrape, awaited, (client, outlets.board, outlets.status, pace), nodes)
+    let publisher = JobPublisher::new(scrape, awaited, (client, outlets.board, outlets.status, pace), nodes)
         .with_profiles(pull, outlets.profiles);
-    tasks.spawn(desk.run(reported));
+    tasks.spawn(publisher.run(reported));
     while let Some(ended) = tasks.join_next().await {
         if let Err(e) = ended {
             tracing::error!("a part of the Kubernetes discovery ended by a bug: {e}; targets stay as they are");
@@ -111,16 +111,16 @@ pub async fn run(config: &Config, outlets: Outlets, pace: Pace) {
     }
 }
 
-/// Shows what a watch tells to `see`, then reports it to the desk.
+/// Shows what a watch tells to `see`, then reports it to the publisher.
 async fn follow<K: Kind>(
     watch: Watch,
-    reports: mpsc::Sender<Report>,
-    what: fn(Vec<Change<K::Object>>) -> What,
-    see: impl Fn(&News<K::Object>) + Send + Sync,
+    reports: mpsc::Sender<WatchReport>,
+    what: fn(Vec<Change<K::Object>>) -> WatchChanges,
+    see: impl Fn(&WatchEvent<K::Object>) + Send + Sync,
 ) {
     let tell = |news| {
         see(&news);
-        let (report, reports) = (Report::new(K::PLURAL, news, what), reports.clone());
+        let (report, reports) = (WatchReport::new(K::PLURAL, news, what), reports.clone());
         async move { drop(reports.send(report).await) }
     };
     watch.run::<K, _>(tell).await;
@@ -134,17 +134,17 @@ async fn after(mut wanted: sync::watch::Receiver<bool>, work: impl Future<Output
 }
 
 /// A client, as soon as the description of the API can be read. None: there is no API, or none is wanted.
-async fn connect(config: &Config, outlets: &Outlets, pace: Pace) -> Option<Client> {
+async fn connect(config: &Config, outlets: &WatchOutputs, pace: RetryDelays) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
     let mut said = String::new();
     loop {
         let why = match client::find(kubernetes).await {
-            Ok(Found::Off(why)) => {
+            Ok(ApiLocation::Off(why)) => {
                 tracing::info!("the Kubernetes API is not used: {why}");
                 outlets.status.unused();
                 return None;
             }
-            Ok(Found::At(found)) => {
+            Ok(ApiLocation::At(found)) => {
                 outlets.status.connecting(&found.cluster_url.to_string());
                 match client::client(*found, pace.watches, outlets.opened()) {
                     Ok(client) => return Some(client),
@@ -163,15 +163,15 @@ async fn connect(config: &Config, outlets: &Outlets, pace: Pace) -> Option<Clien
     }
 }
 
-fn feed(pods: &Pods, news: &News<pods::object::Pod>) {
+fn feed(pods: &PodIndex, news: &WatchEvent<pods::object::Pod>) {
     match news {
-        News::Listed { all, .. } => pods.replace_all(all.clone()),
-        News::Changed(change) => match (&change.new, &change.old) {
+        WatchEvent::Listed { all, .. } => pods.replace_all(all.clone()),
+        WatchEvent::Changed(change) => match (&change.new, &change.old) {
             (Some(new), _) => pods.put(new.clone()),
             (None, Some(old)) => pods.remove(&old.meta.uid),
             (None, None) => {}
         },
-        News::Interrupted(_) => pods.watched(false),
+        WatchEvent::Interrupted(_) => pods.watched(false),
     }
 }
 

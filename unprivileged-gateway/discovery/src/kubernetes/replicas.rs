@@ -1,6 +1,6 @@
 //! Whether a replica is still wanted: one question about its StatefulSet.
 
-use super::client::{self, Found};
+use super::client::{self, ApiLocation};
 use config::{Config, Kubernetes};
 use http::Request;
 use serde::Deserialize;
@@ -12,7 +12,7 @@ const NAMESPACE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/namespace
 
 /// A replica and its StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease {
+pub struct ReplicaInfo {
     /// Of this replica, from 0.
     pub ordinal: u32,
     /// `spec.replicas`, counted from `spec.ordinals.start`.
@@ -51,17 +51,19 @@ pub fn ordinal(pod: &str) -> Option<(&str, u32)> {
 }
 
 /// None: this is no replica of a StatefulSet, or there is no API. Errors: a sentence.
-pub async fn replicas(config: &Config) -> Result<Option<Lease>, String> {
+pub async fn fetch_replica_info(config: &Config) -> Result<Option<ReplicaInfo>, String> {
     let pod = std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_default();
     let namespace = std::env::var("POD_NAMESPACE").or_else(|_| std::fs::read_to_string(NAMESPACE)).unwrap_or_default();
     let (Some((set, ordinal)), false) = (ordinal(&pod), namespace.is_empty()) else { return Ok(None) };
     let auto = Kubernetes::default();
-    let Found::At(found) = client::find(config.kubernetes.as_ref().unwrap_or(&auto)).await? else { return Ok(None) };
+    let ApiLocation::At(found) = client::find(config.kubernetes.as_ref().unwrap_or(&auto)).await? else {
+        return Ok(None);
+    };
     let client = client::client(*found, Duration::ZERO, Arc::new(|_| ()))?;
     let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{set}", namespace.trim());
     let request = Request::get(&path).body(Vec::new()).map_err(|e| e.to_string())?;
     match client.request::<StatefulSet>(request).await {
-        Ok(StatefulSet { spec }) => Ok(Some(Lease { ordinal, wanted: spec.ordinals.start + spec.replicas })),
+        Ok(StatefulSet { spec }) => Ok(Some(ReplicaInfo { ordinal, wanted: spec.ordinals.start + spec.replicas })),
         // A name that only looks like that of a replica.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
         Err(e) => Err(format!("GET {path}: {e}")),

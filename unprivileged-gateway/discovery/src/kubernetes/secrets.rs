@@ -4,7 +4,7 @@
 //! for Secrets is the right to read them all; `get` can be granted by name. Limitation: a rotated key is noticed after the interval,
 //! not at once.
 
-use super::status::Trouble;
+use super::status::ListWatchError;
 use config::Secret;
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1;
@@ -27,13 +27,13 @@ enum Kind {
 
 /// An object that holds keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ObjectRef {
     kind: Kind,
     namespace: String,
     name: String,
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for ObjectRef {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let kind = if self.kind == Kind::Secret { "Secret" } else { "ConfigMap" };
         write!(f, "the {kind} {}/{}", self.namespace, self.name)
@@ -42,7 +42,7 @@ impl std::fmt::Display for Place {
 
 /// What is known of one object: the keys that were asked for.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Held {
+struct CachedObject {
     /// None: the object has no such key, or it is not text.
     keys: BTreeMap<String, Option<Secret>>,
     /// Why the object could not be read.
@@ -51,33 +51,33 @@ struct Held {
 
 /// The order book.
 #[derive(Default)]
-pub(super) struct Vault {
+pub(super) struct SecretCache {
     /// `scrape.servicemonitors.files`.
     files: bool,
-    held: BTreeMap<Place, Held>,
-    asked: Mutex<Asked>,
+    held: BTreeMap<ObjectRef, CachedObject>,
+    asked: Mutex<RequestedKeys>,
 }
 
 #[derive(Default)]
-struct Asked {
+struct RequestedKeys {
     /// Not in the drawer.
-    missing: BTreeMap<Place, BTreeSet<String>>,
-    /// Everything that was asked for since [`Vault::keep_used`].
-    used: BTreeSet<Place>,
+    missing: BTreeMap<ObjectRef, BTreeSet<String>>,
+    /// Everything that was asked for since [`SecretCache::keep_used`].
+    used: BTreeSet<ObjectRef>,
 }
 
-impl Vault {
+impl SecretCache {
     /// `files`: monitors may name files of this machine.
-    pub(super) fn new(files: bool) -> Vault {
-        Vault { files, ..Vault::default() }
+    pub(super) fn new(files: bool) -> SecretCache {
+        SecretCache { files, ..SecretCache::default() }
     }
 
-    fn asked(&self) -> MutexGuard<'_, Asked> {
+    fn asked(&self) -> MutexGuard<'_, RequestedKeys> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn key(&self, kind: Kind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
-        let place = Place { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+        let place = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
         self.asked().used.insert(place.clone());
         let held = self.held.get(&place);
         match held.and_then(|held| held.keys.get(key)) {
@@ -97,7 +97,7 @@ impl Vault {
     }
 
     /// What has to be read before jobs can be made.
-    pub(super) fn missing(&self) -> BTreeMap<Place, BTreeSet<String>> {
+    pub(super) fn missing(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
         std::mem::take(&mut self.asked().missing)
     }
 
@@ -108,23 +108,25 @@ impl Vault {
     }
 
     /// Everything in the drawer.
-    pub(super) fn held(&self) -> BTreeMap<Place, BTreeSet<String>> {
+    pub(super) fn held(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
         self.held.iter().map(|(place, held)| (place.clone(), held.keys.keys().cloned().collect())).collect()
     }
 
     /// Lays what was read into the drawer; gives the objects that are not as they were.
-    pub(super) fn put(&mut self, read: Vec<(Place, BTreeSet<String>, Read)>) -> BTreeSet<Place> {
+    pub(super) fn put(&mut self, read: Vec<(ObjectRef, BTreeSet<String>, Read)>) -> BTreeSet<ObjectRef> {
         let mut changed = BTreeSet::new();
         for (place, keys, read) in read {
             let old = self.held.get(&place);
-            let mut new = Held::default();
+            let mut new = CachedObject::default();
             match read {
                 Ok(mut all) => new.keys.extend(keys.into_iter().map(|key| (key.clone(), all.remove(&key)))),
                 // The server is away or refuses for now: what was good a minute ago is better than nothing.
-                Err(trouble) if trouble != Trouble::Absent && old.is_some_and(|old| old.problem.is_none()) => continue,
+                Err(trouble) if trouble != ListWatchError::Absent && old.is_some_and(|old| old.problem.is_none()) => {
+                    continue;
+                }
                 Err(trouble) => {
                     new.problem = Some(match trouble {
-                        Trouble::Absent => "there is none".to_owned(),
+                        ListWatchError::Absent => "there is none".to_owned(),
                         other => other.to_string(),
                     });
                     new.keys.extend(keys.into_iter().map(|key| (key, None)));
@@ -139,7 +141,7 @@ impl Vault {
     }
 }
 
-impl crate::monitor::Secrets for Vault {
+impl crate::monitor::Secrets for SecretCache {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
         self.key(Kind::Secret, namespace, name, key)
     }
@@ -155,29 +157,29 @@ impl crate::monitor::Secrets for Vault {
 }
 
 /// The texts of one object by their keys.
-pub(super) type Read = Result<BTreeMap<String, Secret>, Trouble>;
+pub(super) type Read = Result<BTreeMap<String, Secret>, ListWatchError>;
 
 /// Reads objects, some at a time.
 pub(super) async fn read(
     client: &Client,
-    places: BTreeMap<Place, BTreeSet<String>>,
-) -> Vec<(Place, BTreeSet<String>, Read)> {
-    let one = |(place, keys): (Place, BTreeSet<String>)| async move {
+    places: BTreeMap<ObjectRef, BTreeSet<String>>,
+) -> Vec<(ObjectRef, BTreeSet<String>, Read)> {
+    let one = |(place, keys): (ObjectRef, BTreeSet<String>)| async move {
         let read = match tokio::time::timeout(READ_MAX, read_one(client.clone(), &place)).await {
             Ok(read) => read,
-            Err(_) => Err(Trouble::Unreachable(format!("no answer within {} s", READ_MAX.as_secs()))),
+            Err(_) => Err(ListWatchError::Unreachable(format!("no answer within {} s", READ_MAX.as_secs()))),
         };
         (place, keys, read)
     };
     futures_util::stream::iter(places).map(one).buffer_unordered(AT_ONCE).collect().await
 }
 
-async fn read_one(client: Client, place: &Place) -> Read {
+async fn read_one(client: Client, place: &ObjectRef) -> Read {
     let (namespace, name) = (&place.namespace, &place.name);
     match place.kind {
         Kind::Secret => {
             let secret = Api::<v1::Secret>::namespaced(client, namespace).get(name).await;
-            let data = secret.map_err(|e| Trouble::of_call(&e))?.data.unwrap_or_default();
+            let data = secret.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
             let text = |(key, bytes): (String, k8s_openapi::ByteString)| {
                 Some((key, Secret::new(String::from_utf8(bytes.0).ok()?)))
             };
@@ -185,7 +187,7 @@ async fn read_one(client: Client, place: &Place) -> Read {
         }
         Kind::ConfigMap => {
             let map = Api::<v1::ConfigMap>::namespaced(client, namespace).get(name).await;
-            let data = map.map_err(|e| Trouble::of_call(&e))?.data.unwrap_or_default();
+            let data = map.map_err(|e| ListWatchError::of_call(&e))?.data.unwrap_or_default();
             Ok(data.into_iter().map(|(key, text)| (key, Secret::new(text))).collect())
         }
     }
@@ -198,7 +200,9 @@ mod tests {
 
     #[test]
     fn monitors_get_files_of_this_machine_only_if_the_configuration_says_so() {
-        assert_eq!(Vault::new(true).file("/run/token"), Ok(PathBuf::from("/run/token")));
-        assert!(Vault::new(false).file("/run/token").is_err_and(|why| why.contains("scrape.servicemonitors.files")));
+        assert_eq!(SecretCache::new(true).file("/run/token"), Ok(PathBuf::from("/run/token")));
+        assert!(
+            SecretCache::new(false).file("/run/token").is_err_and(|why| why.contains("scrape.servicemonitors.files"))
+        );
     }
 }

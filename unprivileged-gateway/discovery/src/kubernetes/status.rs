@@ -1,18 +1,18 @@
 //! The status of the Kubernetes API and of each watched kind. A change is logged once.
 
-use super::watch::News;
+use super::watch::WatchEvent;
 use kube::runtime::watcher;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use telemetry::kubernetes::{Look, Reach, Rejected};
+use telemetry::kubernetes::{ApiState, KubernetesSnapshot, Rejected};
 
-/// `/-/ready` waits so long for the first list of pods (interface, "HTTP").
+/// `/-/ready` waits so long for the first list of pods.
 const FIRST_LIST_MAX: Duration = Duration::from_secs(10);
 
 /// Why a list or a watch does not work.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum ListWatchError {
     /// 404: the server does not know the kind (yet).
     Absent,
     /// 403 and 401, in the server's words.
@@ -25,46 +25,50 @@ pub enum Trouble {
     Failed(String),
 }
 
-impl Trouble {
-    pub fn of(error: &watcher::Error) -> Trouble {
+impl ListWatchError {
+    pub fn of(error: &watcher::Error) -> ListWatchError {
         match error {
             watcher::Error::InitialListFailed(e)
             | watcher::Error::WatchStartFailed(e)
-            | watcher::Error::WatchFailed(e) => Trouble::of_call(e),
-            watcher::Error::WatchError(status) => Trouble::of_code(status.code, &status.message),
-            watcher::Error::NoResourceVersion => Trouble::Failed("an answer without a resource version".to_owned()),
+            | watcher::Error::WatchFailed(e) => ListWatchError::of_call(e),
+            watcher::Error::WatchError(status) => ListWatchError::of_code(status.code, &status.message),
+            watcher::Error::NoResourceVersion => {
+                ListWatchError::Failed("an answer without a resource version".to_owned())
+            }
         }
     }
 
-    pub fn of_call(error: &kube::Error) -> Trouble {
+    pub fn of_call(error: &kube::Error) -> ListWatchError {
         match error {
-            kube::Error::Api(status) => Trouble::of_code(status.code, &status.message),
-            kube::Error::SerdeError(e) => Trouble::Failed(format!("an answer that cannot be read: {e}")),
-            other => Trouble::Unreachable(root(other)),
+            kube::Error::Api(status) => ListWatchError::of_code(status.code, &status.message),
+            kube::Error::SerdeError(e) => ListWatchError::Failed(format!("an answer that cannot be read: {e}")),
+            other => ListWatchError::Unreachable(root(other)),
         }
     }
 
-    fn of_code(code: u16, message: &str) -> Trouble {
+    fn of_code(code: u16, message: &str) -> ListWatchError {
         match code {
-            404 => Trouble::Absent,
-            401 | 403 => Trouble::Forbidden(message.to_owned()),
-            410 => Trouble::Outdated,
-            _ => Trouble::Failed(format!("status {code}: {message}")),
+            404 => ListWatchError::Absent,
+            401 | 403 => ListWatchError::Forbidden(message.to_owned()),
+            410 => ListWatchError::Outdated,
+            _ => ListWatchError::Failed(format!("status {code}: {message}")),
         }
     }
 
     /// `kube` would ask for the same watch again, for ever.
     pub(super) fn needs_new_list(&self) -> bool {
-        matches!(self, Trouble::Absent | Trouble::Outdated | Trouble::Forbidden(_))
+        matches!(self, ListWatchError::Absent | ListWatchError::Outdated | ListWatchError::Forbidden(_))
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for ListWatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Trouble::Absent => f.write_str("not installed in this cluster"),
-            Trouble::Outdated => f.write_str("the list is read anew"),
-            Trouble::Forbidden(why) | Trouble::Unreachable(why) | Trouble::Failed(why) => f.write_str(why),
+            ListWatchError::Absent => f.write_str("not installed in this cluster"),
+            ListWatchError::Outdated => f.write_str("the list is read anew"),
+            ListWatchError::Forbidden(why) | ListWatchError::Unreachable(why) | ListWatchError::Failed(why) => {
+                f.write_str(why)
+            }
         }
     }
 }
@@ -84,16 +88,16 @@ pub struct Status(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
-    look: Look,
+    look: KubernetesSnapshot,
     connecting: Option<Instant>,
 }
 
 impl Inner {
     fn recovered(&mut self, plural: &str) {
-        if let Reach::Unreachable(_) = &self.look.reach {
+        if let ApiState::Unreachable(_) = &self.look.reach {
             tracing::info!("the Kubernetes API at {} answers again", self.look.server);
         }
-        self.look.reach = Reach::Reachable;
+        self.look.reach = ApiState::Reachable;
         if let Some(trouble) = self.look.kinds.get_mut(plural).and_then(|watched| watched.trouble.take()) {
             tracing::info!("{plural} are watched again; before: {trouble}");
         }
@@ -105,7 +109,7 @@ impl Status {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn look(&self) -> Look {
+    pub fn look(&self) -> KubernetesSnapshot {
         self.lock().look.clone()
     }
 
@@ -123,7 +127,7 @@ impl Status {
     pub fn connecting(&self, server: &str) {
         let mut inner = self.lock();
         inner.look.server = server.to_owned();
-        inner.look.reach = Reach::Connecting;
+        inner.look.reach = ApiState::Connecting;
         inner.connecting = Some(Instant::now());
     }
 
@@ -155,23 +159,23 @@ impl Status {
         self.lock().recovered(plural);
     }
 
-    pub(super) fn fails(&self, plural: &'static str, trouble: &Trouble) {
+    pub(super) fn fails(&self, plural: &'static str, trouble: &ListWatchError) {
         let mut inner = self.lock();
-        if *trouble == Trouble::Outdated {
+        if *trouble == ListWatchError::Outdated {
             return;
         }
-        if *trouble != Trouble::Absent {
+        if *trouble != ListWatchError::Absent {
             inner.look.failures += 1;
         }
         match trouble {
-            Trouble::Unreachable(why) => {
-                if !matches!(inner.look.reach, Reach::Unreachable(_)) {
+            ListWatchError::Unreachable(why) => {
+                if !matches!(inner.look.reach, ApiState::Unreachable(_)) {
                     let server = &inner.look.server;
                     tracing::warn!("the Kubernetes API at {server} cannot be reached: {why}; everything else goes on");
                 }
-                inner.look.reach = Reach::Unreachable(why.clone());
+                inner.look.reach = ApiState::Unreachable(why.clone());
             }
-            _ => inner.look.reach = Reach::Reachable,
+            _ => inner.look.reach = ApiState::Reachable,
         }
         let watched = inner.look.kinds.entry(plural).or_default();
         let text = trouble.to_string();
@@ -181,24 +185,24 @@ impl Status {
             return;
         }
         match trouble {
-            Trouble::Absent => {
+            ListWatchError::Absent => {
                 tracing::info!("{} is not installed in this cluster; it is picked up when it appears", watched.kind);
             }
-            Trouble::Forbidden(why) => {
+            ListWatchError::Forbidden(why) => {
                 tracing::warn!(
                     "{plural} cannot be watched: {why}; docs/kubernetes.md lists the rights that are needed"
                 );
             }
-            Trouble::Failed(why) => tracing::warn!("{plural} cannot be watched: {why}; tried again"),
-            Trouble::Unreachable(_) | Trouble::Outdated => {}
+            ListWatchError::Failed(why) => tracing::warn!("{plural} cannot be watched: {why}; tried again"),
+            ListWatchError::Unreachable(_) | ListWatchError::Outdated => {}
         }
     }
 
-    pub(super) fn count<O>(&self, plural: &'static str, news: &News<O>) {
+    pub(super) fn count<O>(&self, plural: &'static str, news: &WatchEvent<O>) {
         let changes = match news {
-            News::Listed { changes, .. } => changes.as_slice(),
-            News::Changed(change) => std::slice::from_ref(change),
-            News::Interrupted(_) => return,
+            WatchEvent::Listed { changes, .. } => changes.as_slice(),
+            WatchEvent::Changed(change) => std::slice::from_ref(change),
+            WatchEvent::Interrupted(_) => return,
         };
         let mut inner = self.lock();
         let events = &mut inner.look.kinds.entry(plural).or_default().events;

@@ -4,8 +4,8 @@
 //! back off while the server is away and are slow while it lacks the kind, so a kind that is installed later is found. The size of a
 //! page is not limited.
 
-use super::status::{Status, Trouble};
-use super::wire::{Arrived, Kind};
+use super::status::{ListWatchError, Status};
+use super::wire::{Kind, WatchedObject};
 use futures_util::StreamExt;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client};
@@ -21,7 +21,7 @@ const PAGE: u32 = 250;
 
 /// How long to wait after what. Tests are in a hurry.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct RetryDelays {
     /// After an error; doubles up to `error_max`.
     pub error: Duration,
     pub error_max: Duration,
@@ -39,9 +39,9 @@ pub struct Pace {
     pub settle_max: Duration,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
+impl Default for RetryDelays {
+    fn default() -> RetryDelays {
+        RetryDelays {
             error: Duration::from_millis(500),
             error_max: Duration::from_secs(30),
             absent: Duration::from_secs(5),
@@ -65,21 +65,21 @@ pub(super) struct Change<O> {
 
 /// What a watch tells.
 #[derive(Clone, Debug)]
-pub(super) enum News<O> {
-    /// A whole list is in: at the start, and whenever the watch had to begin anew.
+pub(super) enum WatchEvent<O> {
+    /// A whole list is in: at the start, and whenever the watch had to begin again.
     Listed {
         all: Vec<Arc<O>>,
         changes: Vec<Change<O>>,
     },
     Changed(Change<O>),
     /// It does not work for now; what is known stays as it is.
-    Interrupted(Trouble),
+    Interrupted(ListWatchError),
 }
 
 /// What is known of a kind.
-struct Known<O>(BTreeMap<Key, Arc<O>>);
+struct ObjectMap<O>(BTreeMap<Key, Arc<O>>);
 
-impl<O: PartialEq> Known<O> {
+impl<O: PartialEq> ObjectMap<O> {
     fn put(&mut self, key: Key, new: O) -> Option<Change<O>> {
         let old = self.0.get(&key).cloned();
         if old.as_deref() == Some(&new) {
@@ -103,11 +103,11 @@ impl<O: PartialEq> Known<O> {
 }
 
 /// A pause that grows.
-struct Pause {
+struct Backoff {
     next: Duration,
 }
 
-impl Pause {
+impl Backoff {
     /// `first` and what follows, doubled up to `max`; a random part keeps a thousand nodes from coming back at once.
     async fn sleep(&mut self, first: Duration, max: Duration) {
         let this = self.next.clamp(first, max);
@@ -121,26 +121,26 @@ pub(super) struct Watch {
     pub(super) client: Client,
     /// A field selector; empty: everything.
     pub(super) fields: String,
-    pub(super) pace: Pace,
+    pub(super) pace: RetryDelays,
     pub(super) status: Status,
 }
 
 impl Watch {
     /// Watches until it is dropped. `tell` is waited for: a slow reader slows the watch down, not the memory up.
-    pub(super) async fn run<K, F>(self, mut tell: impl FnMut(News<K::Object>) -> F + Send)
+    pub(super) async fn run<K, F>(self, mut tell: impl FnMut(WatchEvent<K::Object>) -> F + Send)
     where
         K: Kind,
         F: Future<Output = ()> + Send,
     {
         self.status.watches(K::KIND, K::PLURAL);
-        let mut known = Known(BTreeMap::new());
-        let mut pause = Pause { next: Duration::ZERO };
+        let mut known = ObjectMap(BTreeMap::new());
+        let mut pause = Backoff { next: Duration::ZERO };
         loop {
             let trouble = self.until_anew::<K, F>(&mut known, &mut pause, &mut tell).await;
-            if trouble == Trouble::Absent && !known.0.is_empty() {
+            if trouble == ListWatchError::Absent && !known.0.is_empty() {
                 // The definition was removed, and every object with it.
                 let changes = known.replace(BTreeMap::new());
-                tell(News::Listed { all: Vec::new(), changes }).await;
+                tell(WatchEvent::Listed { all: Vec::new(), changes }).await;
             }
         }
     }
@@ -148,10 +148,10 @@ impl Watch {
     /// One life of `kube`'s watcher. Ends when only a new one helps; gives the reason.
     async fn until_anew<K, F>(
         &self,
-        known: &mut Known<K::Object>,
-        pause: &mut Pause,
-        tell: &mut (impl FnMut(News<K::Object>) -> F + Send),
-    ) -> Trouble
+        known: &mut ObjectMap<K::Object>,
+        pause: &mut Backoff,
+        tell: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
+    ) -> ListWatchError
     where
         K: Kind,
         F: Future<Output = ()> + Send,
@@ -160,7 +160,7 @@ impl Watch {
         if !self.fields.is_empty() {
             config = config.fields(&self.fields);
         }
-        let api: Api<Arrived<K>> = Api::all(self.client.clone());
+        let api: Api<WatchedObject<K>> = Api::all(self.client.clone());
         let mut events = pin!(watcher::watcher(api, config));
         let mut list = None;
         loop {
@@ -169,7 +169,8 @@ impl Watch {
                 Some(_) => match tokio::time::timeout(self.pace.page, events.next()).await {
                     Ok(event) => event,
                     Err(_) => {
-                        let trouble = Trouble::Unreachable(format!("no answer within {} s", self.pace.page.as_secs()));
+                        let trouble =
+                            ListWatchError::Unreachable(format!("no answer within {} s", self.pace.page.as_secs()));
                         return self.troubled::<K, F>(trouble, pause, tell).await;
                     }
                 },
@@ -188,19 +189,19 @@ impl Watch {
                 }
                 Some(Ok(Event::InitDone)) => {
                     let changes = known.replace(list.take().unwrap_or_default());
-                    Some(News::Listed { all: known.0.values().cloned().collect(), changes })
+                    Some(WatchEvent::Listed { all: known.0.values().cloned().collect(), changes })
                 }
-                Some(Ok(Event::Apply(arrived))) => known.put(arrived.key(), arrived.object).map(News::Changed),
-                Some(Ok(Event::Delete(arrived))) => known.remove(arrived.key()).map(News::Changed),
+                Some(Ok(Event::Apply(arrived))) => known.put(arrived.key(), arrived.object).map(WatchEvent::Changed),
+                Some(Ok(Event::Delete(arrived))) => known.remove(arrived.key()).map(WatchEvent::Changed),
                 Some(Err(error)) => {
                     list = None;
-                    let trouble = self.troubled::<K, F>(Trouble::of(&error), pause, tell).await;
+                    let trouble = self.troubled::<K, F>(ListWatchError::of(&error), pause, tell).await;
                     if trouble.needs_new_list() {
                         return trouble;
                     }
                     continue;
                 }
-                None => return Trouble::Failed("the watch ended".to_owned()),
+                None => return ListWatchError::Failed("the watch ended".to_owned()),
             };
             pause.next = Duration::ZERO;
             self.status.works(K::PLURAL, known.0.len());
@@ -213,21 +214,21 @@ impl Watch {
 
     async fn troubled<K, F>(
         &self,
-        trouble: Trouble,
-        pause: &mut Pause,
-        tell: &mut (impl FnMut(News<K::Object>) -> F + Send),
-    ) -> Trouble
+        trouble: ListWatchError,
+        pause: &mut Backoff,
+        tell: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
+    ) -> ListWatchError
     where
         K: Kind,
         F: Future<Output = ()> + Send,
     {
         self.status.fails(K::PLURAL, &trouble);
-        if trouble != Trouble::Outdated {
-            tell(News::Interrupted(trouble.clone())).await;
+        if trouble != ListWatchError::Outdated {
+            tell(WatchEvent::Interrupted(trouble.clone())).await;
         }
-        let Pace { error, error_max, absent, absent_max, .. } = self.pace;
+        let RetryDelays { error, error_max, absent, absent_max, .. } = self.pace;
         match trouble {
-            Trouble::Absent => pause.sleep(absent, absent_max).await,
+            ListWatchError::Absent => pause.sleep(absent, absent_max).await,
             _ => pause.sleep(error, error_max).await,
         }
         trouble

@@ -5,8 +5,8 @@
 
 use super::Secrets;
 use super::rules::written;
-use super::spec::{Asked, KeySelector, SecretOrConfigMap, Spec, TlsConfig, filled};
-use crate::{Access, Credential, Pem, Preset, Protocol, Settings, Tls, duration};
+use super::spec::{KeySelector, ScrapeSpec, SecretOrConfigMap, Spec, TlsConfig, filled};
+use crate::{Access, Credential, Pem, Protocol, Settings, TargetDefaults, Tls, duration};
 use config::{Secret, SecretSource};
 use model::relabel::Rules;
 use net::oauth2::OAuth2;
@@ -14,13 +14,18 @@ use std::path::PathBuf;
 
 /// What an endpoint asks for; [`access`] belongs to it and is read each time.
 #[derive(Clone, Debug)]
-pub(super) struct Form {
+pub(super) struct EndpointSettings {
     pub(super) settings: Settings,
-    pub(super) preset: Preset,
+    pub(super) preset: TargetDefaults,
     pub(super) notice: Option<String>,
 }
 
-pub(super) fn form<E>(id: &str, spec: &Spec<E>, asked: &Asked, usual: &Settings) -> Result<Form, String> {
+pub(super) fn form<E>(
+    id: &str,
+    spec: &Spec<E>,
+    asked: &ScrapeSpec,
+    usual: &Settings,
+) -> Result<EndpointSettings, String> {
     let time = |text: &Option<String>, what: &str| match filled(text) {
         None => Ok(None),
         Some(text) => match duration::parse(text) {
@@ -76,11 +81,11 @@ pub(super) fn form<E>(id: &str, spec: &Spec<E>, asked: &Asked, usual: &Settings)
         "https" => true,
         other => return Err(format!("`scheme: {other}` is not known; write http or https")),
     };
-    let mut preset = Preset { https, params: asked.params.clone(), ..Preset::new(id, &settings) };
+    let mut preset = TargetDefaults { https, params: asked.params.clone(), ..TargetDefaults::new(id, &settings) };
     if let Some(path) = filled(&asked.path) {
         path.clone_into(&mut preset.path);
     }
-    Ok(Form { settings, preset, notice })
+    Ok(EndpointSettings { settings, preset, notice })
 }
 
 fn protocol(name: &str, key: &str) -> Result<Protocol, String> {
@@ -114,7 +119,7 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Reads the credentials of an endpoint in `namespace`. A secret that is missing fails the endpoint.
-pub(super) fn access(asked: &Asked, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
+pub(super) fn access(asked: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
     let read = Reader { namespace, secrets };
     let mut credentials = Vec::new();
     if let Some(basic) = &asked.basic_auth {

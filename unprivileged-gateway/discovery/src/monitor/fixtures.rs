@@ -91,7 +91,7 @@ pub(crate) fn cluster() -> Cluster {
     for pod in [one, two, db] {
         cluster.pods.put(pod.into());
     }
-    cluster.nodes.put(Place { meta: meta("", "n1", &[("zone", "z1")]) }.into());
+    cluster.nodes.put(LabelledObject { meta: meta("", "n1", &[("zone", "z1")]) }.into());
     cluster
 }
 
@@ -109,9 +109,9 @@ pub(crate) fn pod_monitor(spec: Value) -> Arc<PodMonitor> {
 
 /// Keys by `SECRET/KEY`, whatever the namespace.
 #[derive(Default)]
-pub(crate) struct Safe(pub(crate) BTreeMap<&'static str, &'static str>);
+pub(crate) struct FakeSecrets(pub(crate) BTreeMap<&'static str, &'static str>);
 
-impl Secrets for Safe {
+impl Secrets for FakeSecrets {
     fn secret(&self, _: &str, name: &str, key: &str) -> Result<Secret, String> {
         let found = self.0.get(format!("{name}/{key}").as_str());
         found.map(|text| Secret::new(*text)).ok_or(format!("there is no key `{key}` in the Secret `{name}`"))
@@ -124,7 +124,7 @@ impl Secrets for Safe {
 
 /// One round without memory.
 pub(crate) fn jobs(cluster: &Cluster) -> Jobs {
-    Monitors::new(Settings::default()).jobs(cluster, &Safe::default())
+    Monitors::new(Settings::default()).jobs(cluster, &FakeSecrets::default())
 }
 
 /// The targets of a job as `ADDRESS {LABELS}`.

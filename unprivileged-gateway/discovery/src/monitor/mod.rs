@@ -22,18 +22,18 @@ pub mod spec;
 #[cfg(test)]
 mod tests;
 
-pub use object_cache::{Cluster, Named, Pieces, Shelf};
+pub use object_cache::{Cluster, EndpointSliceCache, Named, ObjectCache};
 pub use spec::{PodMonitor, ServiceMonitor};
 
-use crate::kubernetes_labels::{Identified, Memory};
-use crate::{Access, Job, Jobs, Preset, Settings};
+use crate::kubernetes_labels::{Identified, RelabelCache};
+use crate::{Access, Job, Jobs, Settings, TargetDefaults};
 use config::Secret;
-use endpoint_settings::Form;
-use model::relabel::{BadRule, Rules};
+use endpoint_settings::EndpointSettings;
+use model::relabel::{RuleError, Rules};
 use rules::Step;
 use select_targets::Ports;
-use selector::Chosen;
-use spec::{Asked, Monitor, PodEndpoint, ServiceEndpoint};
+use selector::LabelSelector;
+use spec::{Monitor, PodEndpoint, ScrapeSpec, ServiceEndpoint};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,28 +52,28 @@ pub trait Secrets {
 #[derive(Debug)]
 pub struct Monitors {
     usual: Settings,
-    services: BTreeMap<Arc<str>, Line<ServiceEndpoint>>,
-    pods: BTreeMap<Arc<str>, Line<PodEndpoint>>,
+    services: BTreeMap<Arc<str>, EndpointState<ServiceEndpoint>>,
+    pods: BTreeMap<Arc<str>, EndpointState<PodEndpoint>>,
 }
 
 /// One endpoint of a monitor.
 #[derive(Debug)]
-struct Line<E> {
+struct EndpointState<E> {
     monitor: Arc<Monitor<E>>,
     /// The error is why the endpoint is not served.
-    plan: Result<Plan, String>,
-    memory: Memory,
+    plan: Result<CompiledEndpoint, String>,
+    memory: RelabelCache,
     job: Option<Arc<Job>>,
 }
 
 /// What follows from the monitor alone.
 #[derive(Debug)]
-struct Plan {
-    asked: Asked,
-    chosen: Chosen,
+struct CompiledEndpoint {
+    asked: ScrapeSpec,
+    chosen: LabelSelector,
     ports: Ports,
     settings: Arc<Settings>,
-    preset: Arc<Preset>,
+    preset: Arc<TargetDefaults>,
     rules: Rules,
     notice: Option<String>,
 }
@@ -82,12 +82,12 @@ struct Plan {
 trait Kind: Sized {
     const NAME: &'static str;
     type Found: Identified;
-    fn asked(&self) -> &Asked;
+    fn asked(&self) -> &ScrapeSpec;
     fn ports(&self) -> Result<Ports, String>;
     /// All generated rules, in order.
     fn steps(&self, monitor: &Monitor<Self>) -> Result<Vec<Step>, String>;
     /// Whatever passes the steps that are known from the objects.
-    fn found(monitor: &Monitor<Self>, plan: &Plan, cluster: &Cluster) -> Vec<Self::Found>;
+    fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<Self::Found>;
 }
 
 impl Monitors {
@@ -107,8 +107,8 @@ impl Monitors {
 }
 
 fn round<E: Kind>(
-    lines: &mut BTreeMap<Arc<str>, Line<E>>,
-    monitors: &Shelf<Monitor<E>>,
+    lines: &mut BTreeMap<Arc<str>, EndpointState<E>>,
+    monitors: &ObjectCache<Monitor<E>>,
     usual: &Settings,
     cluster: &Cluster,
     secrets: &dyn Secrets,
@@ -120,8 +120,11 @@ fn round<E: Kind>(
         for (index, endpoint) in monitor.spec.endpoints.iter().enumerate() {
             let id: Arc<str> = format!("{}/{}/{}/{index}", E::NAME, key.namespace, key.name).into();
             let mut line = before.remove(&id).filter(|line| Arc::ptr_eq(&line.monitor, monitor)).unwrap_or_else(|| {
-                let plan = endpoint.as_ref().map_err(String::clone).and_then(|e| Plan::new(&id, monitor, e, usual));
-                Line { monitor: monitor.clone(), plan, memory: Memory::default(), job: None }
+                let plan = endpoint
+                    .as_ref()
+                    .map_err(String::clone)
+                    .and_then(|e| CompiledEndpoint::new(&id, monitor, e, usual));
+                EndpointState { monitor: monitor.clone(), plan, memory: RelabelCache::default(), job: None }
             });
             jobs.insert(id.clone(), line.job(&id, usual, cluster, secrets));
             lines.insert(id, line);
@@ -129,7 +132,7 @@ fn round<E: Kind>(
     }
 }
 
-impl<E: Kind> Line<E> {
+impl<E: Kind> EndpointState<E> {
     /// The job of this round; the one of the last round if nothing changed.
     fn job(&mut self, id: &Arc<str>, usual: &Settings, cluster: &Cluster, secrets: &dyn Secrets) -> Arc<Job> {
         let job = self.work(id, cluster, secrets).unwrap_or_else(|why| {
@@ -142,7 +145,7 @@ impl<E: Kind> Line<E> {
     }
 
     fn work(&mut self, id: &Arc<str>, cluster: &Cluster, secrets: &dyn Secrets) -> Result<Job, String> {
-        let Line { monitor, plan, memory, .. } = self;
+        let EndpointState { monitor, plan, memory, .. } = self;
         let plan = plan.as_mut().map_err(|why| why.clone())?;
         plan.show(endpoint_settings::access(&plan.asked, &monitor.meta.key.namespace, secrets)?);
         let found = E::found(monitor, plan, cluster);
@@ -151,18 +154,24 @@ impl<E: Kind> Line<E> {
     }
 }
 
-impl Plan {
-    fn new<E: Kind>(id: &str, monitor: &Monitor<E>, endpoint: &E, usual: &Settings) -> Result<Plan, String> {
-        let Form { settings, preset, notice } = endpoint_settings::form(id, &monitor.spec, endpoint.asked(), usual)?;
-        let chosen = Chosen::new(&monitor.spec.selector)?;
-        let unknown = endpoint.steps(monitor)?.into_iter().filter(|step| !step.known).map(|step| step.rule);
+impl CompiledEndpoint {
+    fn new<E: Kind>(
+        id: &str,
+        monitor: &Monitor<E>,
+        endpoint: &E,
+        usual: &Settings,
+    ) -> Result<CompiledEndpoint, String> {
+        let EndpointSettings { settings, preset, notice } =
+            endpoint_settings::form(id, &monitor.spec, endpoint.asked(), usual)?;
+        let chosen = LabelSelector::new(&monitor.spec.selector)?;
+        let unknown = endpoint.steps(monitor)?.into_iter().filter(|step| !step.prechecked).map(|step| step.rule);
         let rules: Vec<_> = unknown.collect();
         let generated = rules.len() - endpoint.asked().relabelings.len();
-        let rules = Rules::new(&rules).map_err(|BadRule { at, why }| match at.checked_sub(generated) {
-            Some(at) => format!("`relabelings`: {}", BadRule { at, why }),
+        let rules = Rules::new(&rules).map_err(|RuleError { at, why }| match at.checked_sub(generated) {
+            Some(at) => format!("`relabelings`: {}", RuleError { at, why }),
             None => format!("`targetLabels` or `podTargetLabels`: {why}"),
         })?;
-        Ok(Plan {
+        Ok(CompiledEndpoint {
             asked: endpoint.asked().clone(),
             chosen,
             ports: endpoint.ports()?,

@@ -1,10 +1,9 @@
 //! What is known of the cluster, in the order in which monitors ask for it.
 //!
-//! A card index with one drawer a namespace: most monitors look into their own drawer only. The cards are shared, so that putting one in
-//! again that has not changed is seen at a glance (`Arc::ptr_eq`).
+//! Objects are grouped by namespace, since most monitors select within their own. An unchanged one is recognised by `Arc::ptr_eq`.
 
 use super::spec::{Monitor, PodMonitor, ServiceMonitor};
-use pods::object::{Endpoints, Key, Meta, Place, Pod, Service};
+use pods::object::{Endpoints, Key, LabelledObject, Meta, Pod, Service};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ macro_rules! named {
     };
 }
 
-named!(Pod, Service, Endpoints, Place);
+named!(Pod, Service, Endpoints, LabelledObject);
 
 impl<E> Named for Monitor<E> {
     fn meta(&self) -> &Meta {
@@ -33,15 +32,15 @@ impl<E> Named for Monitor<E> {
 
 /// Objects of one kind by namespace and name.
 #[derive(Clone, Debug)]
-pub struct Shelf<T>(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<T>>>);
+pub struct ObjectCache<T>(BTreeMap<Arc<str>, BTreeMap<Arc<str>, Arc<T>>>);
 
-impl<T> Default for Shelf<T> {
-    fn default() -> Shelf<T> {
-        Shelf(BTreeMap::new())
+impl<T> Default for ObjectCache<T> {
+    fn default() -> ObjectCache<T> {
+        ObjectCache(BTreeMap::new())
     }
 }
 
-impl<T: Named> Shelf<T> {
+impl<T: Named> ObjectCache<T> {
     /// Puts an object in; an older one of the same name is returned.
     pub fn put(&mut self, object: Arc<T>) -> Option<Arc<T>> {
         let Key { namespace, name } = object.meta().key.clone();
@@ -78,13 +77,13 @@ impl<T: Named> Shelf<T> {
 
 /// Pieces of endpoints, also by the service that they belong to.
 #[derive(Clone, Debug, Default)]
-pub struct Pieces {
-    all: Shelf<Endpoints>,
+pub struct EndpointSliceCache {
+    all: ObjectCache<Endpoints>,
     /// Namespace and name of the service; then the piece's name.
     by_service: BTreeMap<Key, BTreeMap<Arc<str>, Arc<Endpoints>>>,
 }
 
-impl Pieces {
+impl EndpointSliceCache {
     pub fn put(&mut self, piece: Arc<Endpoints>) {
         self.remove(&piece.meta.key);
         self.by_service.entry(service_of(&piece)).or_default().insert(piece.meta.key.name.clone(), piece.clone());
@@ -115,11 +114,11 @@ fn service_of(piece: &Endpoints) -> Key {
 /// The caches of the Kubernetes watches, as far as targets are made of them.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    pub service_monitors: Shelf<ServiceMonitor>,
-    pub pod_monitors: Shelf<PodMonitor>,
-    pub services: Shelf<Service>,
-    pub endpoints: Pieces,
-    pub pods: Shelf<Pod>,
+    pub service_monitors: ObjectCache<ServiceMonitor>,
+    pub pod_monitors: ObjectCache<PodMonitor>,
+    pub services: ObjectCache<Service>,
+    pub endpoints: EndpointSliceCache,
+    pub pods: ObjectCache<Pod>,
     /// Without a namespace. Needed for monitors with `attachMetadata.node` only.
-    pub nodes: Shelf<Place>,
+    pub nodes: ObjectCache<LabelledObject>,
 }

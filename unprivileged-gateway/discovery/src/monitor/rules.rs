@@ -1,8 +1,7 @@
 //! The relabelling that a monitor stands for, written out as rules.
 //!
-//! A recipe next to a habit: people have written monitors against what the Prometheus operator and Alloy make of them, so the same rules
-//! stand here in the same order, and can be given to a Prometheus to compare. Some of them ask what the objects say already before any
-//! label is written (selector, port, phase); those are marked [`Step::known`] and are not asked twice.
+//! They are those of the Prometheus operator and Alloy in the same order, so a Prometheus can check them. Some of them ask what the
+//! objects say already before any label is written (selector, port, phase); those are marked [`Step::prechecked`] and are not asked twice.
 
 use super::spec::{Monitor, PodEndpoint, Port, Relabeling, Selector, ServiceEndpoint, filled};
 use crate::kubernetes_labels::sanitised;
@@ -13,21 +12,21 @@ use model::relabel::{Action, Rule};
 pub(super) struct Step {
     pub(super) rule: Rule,
     /// Whoever chose the objects has seen to it.
-    pub(super) known: bool,
+    pub(super) prechecked: bool,
 }
 
-struct Recipe(Vec<Step>);
+struct GeneratedRules(Vec<Step>);
 
-impl Recipe {
+impl GeneratedRules {
     fn add(&mut self, source: &[&str], rule: Rule) {
         let source_labels = source.iter().map(|name| (*name).to_owned()).collect();
-        self.0.push(Step { rule: Rule { source_labels, ..rule }, known: false });
+        self.0.push(Step { rule: Rule { source_labels, ..rule }, prechecked: false });
     }
 
     fn known(&mut self, action: Action, source: &[&str], regex: &str) {
         self.add(source, Rule { action, regex: regex.to_owned(), ..Rule::default() });
         if let Some(step) = self.0.last_mut() {
-            step.known = true;
+            step.prechecked = true;
         }
     }
 
@@ -87,7 +86,7 @@ impl Recipe {
 
 /// The rules for one endpoint of a ServiceMonitor, the user's own included.
 pub(super) fn of_service(monitor: &Monitor<ServiceEndpoint>, endpoint: &ServiceEndpoint) -> Result<Vec<Step>, String> {
-    let mut recipe = Recipe(Vec::new());
+    let mut recipe = GeneratedRules(Vec::new());
     recipe.copy("job", "__tmp_prometheus_job_name");
     recipe.selector("service", &monitor.spec.selector);
     let (port, target_port) = (filled(&endpoint.port), endpoint.container_port());
@@ -121,7 +120,7 @@ pub(super) fn of_service(monitor: &Monitor<ServiceEndpoint>, endpoint: &ServiceE
 
 /// The rules for one endpoint of a PodMonitor, the user's own included.
 pub(super) fn of_pod(monitor: &Monitor<PodEndpoint>, endpoint: &PodEndpoint) -> Result<Vec<Step>, String> {
-    let mut recipe = Recipe(Vec::new());
+    let mut recipe = GeneratedRules(Vec::new());
     recipe.copy("job", "__tmp_prometheus_job_name");
     recipe.running(endpoint.asked.filter_running);
     recipe.selector("pod", &monitor.spec.selector);
@@ -143,7 +142,7 @@ pub(super) fn of_pod(monitor: &Monitor<PodEndpoint>, endpoint: &PodEndpoint) -> 
 
 /// The label `endpoint`, and the user's own rules.
 fn finish(
-    mut recipe: Recipe,
+    mut recipe: GeneratedRules,
     port: Option<&str>,
     other: Option<Port>,
     own: &[Relabeling],
@@ -153,7 +152,7 @@ fn finish(
         recipe.write("endpoint", &name);
     }
     let own = written(own).map_err(|why| format!("`relabelings`: {why}"))?;
-    recipe.0.extend(own.into_iter().map(|rule| Step { rule, known: false }));
+    recipe.0.extend(own.into_iter().map(|rule| Step { rule, prechecked: false }));
     Ok(recipe.0)
 }
 

@@ -8,11 +8,11 @@
 
 use super::rules::{self, Step};
 use super::selector::within;
-use super::spec::{Asked, Monitor, PodEndpoint, Port, ServiceEndpoint, filled};
-use super::{Cluster, Kind, Plan};
-use crate::kubernetes_labels::{Behind, PodPort, Spot};
+use super::spec::{Monitor, PodEndpoint, Port, ScrapeSpec, ServiceEndpoint, filled};
+use super::{Cluster, CompiledEndpoint, Kind};
+use crate::kubernetes_labels::{EndpointIndex, PodPort, ServiceEndpointTarget};
 use model::relabel::{Budget, Pattern};
-use pods::object::{Endpoint, EndpointPort, Endpoints, Place, Pod, Service};
+use pods::object::{Endpoint, EndpointPort, Endpoints, LabelledObject, Pod, Service};
 use std::sync::Arc;
 
 /// Which ports are meant.
@@ -52,9 +52,9 @@ fn pattern(name: &str) -> Result<Pattern, String> {
 
 impl Kind for ServiceEndpoint {
     const NAME: &'static str = "serviceMonitor";
-    type Found = Behind;
+    type Found = ServiceEndpointTarget;
 
-    fn asked(&self) -> &Asked {
+    fn asked(&self) -> &ScrapeSpec {
         &self.asked
     }
 
@@ -69,11 +69,11 @@ impl Kind for ServiceEndpoint {
         rules::of_service(monitor, self)
     }
 
-    fn found(monitor: &Monitor<Self>, plan: &Plan, cluster: &Cluster) -> Vec<Behind> {
+    fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<ServiceEndpointTarget> {
         let own = &monitor.meta.key.namespace;
         let mut search = Search { plan, cluster, nodes: monitor.spec.attach_metadata.node, found: Vec::new() };
         for service in within(&cluster.services, &monitor.spec.namespace_selector, own) {
-            if plan.chosen.means(&service.meta.labels) {
+            if plan.chosen.matches(&service.meta.labels) {
                 search.service(service);
             }
         }
@@ -82,10 +82,10 @@ impl Kind for ServiceEndpoint {
 }
 
 struct Search<'a> {
-    plan: &'a Plan,
+    plan: &'a CompiledEndpoint,
     cluster: &'a Cluster,
     nodes: bool,
-    found: Vec<Behind>,
+    found: Vec<ServiceEndpointTarget>,
 }
 
 impl Search<'_> {
@@ -109,7 +109,7 @@ impl Search<'_> {
         self.cluster.pods.get(namespace, &key.name)
     }
 
-    fn node(&self, endpoint: &Endpoint) -> Option<&Arc<Place>> {
+    fn node(&self, endpoint: &Endpoint) -> Option<&Arc<LabelledObject>> {
         let of_kind = endpoint.target.as_ref().filter(|(kind, _)| kind == "Node").map(|(_, key)| &*key.name);
         let name = Some(endpoint.node.as_str()).filter(|name| !name.is_empty()).or(of_kind)?;
         self.cluster.nodes.get("", name).filter(|_| self.nodes)
@@ -128,7 +128,7 @@ impl Search<'_> {
                 continue;
             }
             let node = self.node(endpoint).cloned();
-            let behind = |place| Behind {
+            let behind = |place| ServiceEndpointTarget {
                 service: service.clone(),
                 piece: piece.clone(),
                 pod: pod.clone(),
@@ -136,7 +136,7 @@ impl Search<'_> {
                 place,
             };
             for address in 0..endpoint.addresses.len() {
-                let spots = ports.iter().map(|port| Spot::Endpoint { endpoint: at, address, port: *port });
+                let spots = ports.iter().map(|port| EndpointIndex::Endpoint { endpoint: at, address, port: *port });
                 self.found.extend(spots.map(behind).filter(|found| self.plan.meant(found)));
             }
             if let Some(pod) = pod.as_ref().filter(|pod| self.plan.looks_beyond() && !pod.ips.is_empty()) {
@@ -148,17 +148,17 @@ impl Search<'_> {
 }
 
 /// Ports of a pod that its service does not have.
-fn undeclared<'a>(piece: &'a Endpoints, pod: &'a Pod) -> impl Iterator<Item = Spot> + 'a {
+fn undeclared<'a>(piece: &'a Endpoints, pod: &'a Pod) -> impl Iterator<Item = EndpointIndex> + 'a {
     let containers = pod.containers.iter().enumerate().filter(|(_, container)| !container.init);
     containers.flat_map(move |(at, container)| {
         let ports = container.ports.iter().enumerate();
         let new = ports.filter(|(_, port)| piece.ports.iter().all(|known| known.number != port.number));
-        new.map(move |(port, _)| Spot::Pod { container: at, port })
+        new.map(move |(port, _)| EndpointIndex::Pod { container: at, port })
     })
 }
 
-impl Plan {
-    fn meant(&self, found: &Behind) -> bool {
+impl CompiledEndpoint {
+    fn meant(&self, found: &ServiceEndpointTarget) -> bool {
         let port = found.container().map(|(_, port)| port);
         self.ports.mean(port.map(|port| port.name.as_str()), port.map(|port| port.number))
     }
@@ -173,7 +173,7 @@ impl Kind for PodEndpoint {
     const NAME: &'static str = "podMonitor";
     type Found = PodPort;
 
-    fn asked(&self) -> &Asked {
+    fn asked(&self) -> &ScrapeSpec {
         &self.asked
     }
 
@@ -185,10 +185,10 @@ impl Kind for PodEndpoint {
         rules::of_pod(monitor, self)
     }
 
-    fn found(monitor: &Monitor<Self>, plan: &Plan, cluster: &Cluster) -> Vec<PodPort> {
+    fn found(monitor: &Monitor<Self>, plan: &CompiledEndpoint, cluster: &Cluster) -> Vec<PodPort> {
         let mut found = Vec::new();
         for pod in within(&cluster.pods, &monitor.spec.namespace_selector, &monitor.meta.key.namespace) {
-            if pod.ips.is_empty() || !plan.runs(&pod.phase) || !plan.chosen.means(&pod.meta.labels) {
+            if pod.ips.is_empty() || !plan.runs(&pod.phase) || !plan.chosen.matches(&pod.meta.labels) {
                 continue;
             }
             let node = monitor.spec.attach_metadata.node.then(|| cluster.nodes.get("", &pod.node)).flatten();

@@ -1,9 +1,9 @@
 //! Which objects a monitor means: namespaces and labels.
 //!
-//! A doorkeeper with the guest list: he looks at the object itself, before anybody writes its hundred meta labels, and decides as the
-//! generated relabelling rules 1 and 2 would have. Those hold values as expressions, so a value `v1.2` lets `v1x2` in, here too.
+//! It examines the object before any meta label is written, and decides as the generated relabelling rules 1 and 2 would have. Those
+//! hold values as expressions, so a value `v1.2` lets `v1x2` in, here too.
 
-use super::object_cache::{Named, Shelf};
+use super::object_cache::{Named, ObjectCache};
 use super::spec::{NamespaceSelector, Selector};
 use model::relabel::{Budget, Pattern};
 use pods::object::Map;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A label selector, ready for use.
 #[derive(Clone, Debug)]
-pub(super) struct Chosen(Vec<(String, Test)>);
+pub(super) struct LabelSelector(Vec<(String, Test)>);
 
 #[derive(Clone, Debug)]
 enum Test {
@@ -21,8 +21,8 @@ enum Test {
     DoesNotExist,
 }
 
-impl Chosen {
-    pub(super) fn new(selector: &Selector) -> Result<Chosen, String> {
+impl LabelSelector {
+    pub(super) fn new(selector: &Selector) -> Result<LabelSelector, String> {
         let mut budget = Budget::default();
         let mut pattern = |key: &str, values: &str| {
             Pattern::new(values, &mut budget)
@@ -46,10 +46,10 @@ impl Chosen {
             };
             tests.push((one.key.clone(), test));
         }
-        Ok(Chosen(tests))
+        Ok(LabelSelector(tests))
     }
 
-    pub(super) fn means(&self, labels: &Map) -> bool {
+    pub(super) fn matches(&self, labels: &Map) -> bool {
         self.0.iter().all(|(key, test)| match (test, labels.get(key)) {
             (Test::In(pattern), value) => value.is_some_and(|value| pattern.is_match(value)),
             (Test::NotIn(pattern), value) => !value.is_some_and(|value| pattern.is_match(value)),
@@ -61,17 +61,17 @@ impl Chosen {
 
 /// The objects of the namespaces that a monitor in `own` looks through, each once.
 pub(super) fn within<'a, T: Named>(
-    shelf: &'a Shelf<T>,
+    cache: &'a ObjectCache<T>,
     selector: &'a NamespaceSelector,
     own: &'a str,
 ) -> Box<dyn Iterator<Item = &'a Arc<T>> + 'a> {
     if selector.any {
-        Box::new(shelf.iter())
+        Box::new(cache.iter())
     } else if selector.match_names.is_empty() {
-        Box::new(shelf.within(own))
+        Box::new(cache.within(own))
     } else {
         let names = &selector.match_names;
         let first = |(at, name): (usize, &'a String)| (!names[..at].contains(name)).then_some(name);
-        Box::new(names.iter().enumerate().filter_map(first).flat_map(|name| shelf.within(name)))
+        Box::new(names.iter().enumerate().filter_map(first).flat_map(|name| cache.within(name)))
     }
 }

@@ -1,7 +1,7 @@
 //! ServiceMonitor and PodMonitor (`monitoring.coreos.com/v1`) as far as they are read here.
 //!
-//! A form with more boxes than anybody fills in: unknown ones are skipped, and a box that is filled in wrongly spoils its own endpoint
-//! and no other. Names, meaning and defaults are those of the Prometheus operator's API reference.
+//! Unknown fields are skipped; an invalid one affects only its endpoint. Names, meaning and defaults are those of the Prometheus
+//! operator's API reference.
 
 use pods::object::{Map, Meta};
 use serde::de::DeserializeOwned;
@@ -188,7 +188,7 @@ pub struct ServiceEndpoint {
     /// Name or number of the container's port.
     pub target_port: Option<Port>,
     #[serde(flatten)]
-    pub asked: Asked,
+    pub asked: ScrapeSpec,
 }
 
 /// An endpoint of a PodMonitor: a port of the pod, and how it is asked.
@@ -201,7 +201,7 @@ pub struct PodEndpoint {
     /// Name or number of the container's port; deprecated there.
     pub target_port: Option<Port>,
     #[serde(flatten)]
-    pub asked: Asked,
+    pub asked: ScrapeSpec,
 }
 
 impl ServiceEndpoint {
@@ -228,7 +228,7 @@ pub(super) fn filled(text: &Option<String>) -> Option<&str> {
 /// How an endpoint is asked, and what becomes of the answer.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Asked {
+pub struct ScrapeSpec {
     pub path: Option<String>,
     /// `http` or `https`, in any case.
     pub scheme: Option<String>,

@@ -2,7 +2,7 @@
 //!
 //! Each flag is logged with its replacement, or as ignored. The configuration file must have been converted (`gateway convert`).
 
-use config::{Finding, Given, Layer, Override};
+use config::{Finding, Layer, Override, OverrideValue};
 use std::ffi::OsString;
 
 /// What becomes of a flag's value.
@@ -12,12 +12,12 @@ enum Meaning {
     /// A list with commas between, at this path.
     List(&'static str, &'static str),
     /// Nothing has to be said; why.
-    Moot(&'static str),
+    Ignored(&'static str),
     /// It asked for something that is not done; what to do.
-    Gone(&'static str),
+    Removed(&'static str),
 }
 
-use Meaning::{Gone, List, Moot, Path};
+use Meaning::{Ignored, List, Path, Removed};
 
 /// Every flag of `alloy run`, by the words it begins with; the first that fits counts.
 const FLAGS: [(&str, Meaning); 21] = [
@@ -31,20 +31,20 @@ const FLAGS: [(&str, Meaning); 21] = [
     ("cluster.join-addresses", List("cluster.join", "cluster: { join: [ ... ] }")),
     (
         "cluster.discover-peers",
-        Gone("name the members below `cluster.join`; `dns+NAME` asks for all addresses of a name"),
+        Removed("name the members below `cluster.join`; `dns+NAME` asks for all addresses of a name"),
     ),
-    ("cluster.enable-tls", Gone("name the secret of the members as `cluster.key_file`: it seals what they say")),
-    ("cluster.tls-", Gone("name the secret of the members as `cluster.key_file`: it seals what they say")),
-    ("cluster.wait-timeout", Gone("members wait for `cluster.wait_for_size` without an end")),
-    ("cluster.", Moot("members find the way by themselves")),
-    ("server.http.ui-path-prefix", Moot("the page is at /")),
-    ("server.http.", Moot("it needs no setting")),
-    ("stability.level", Moot("there is one level")),
-    ("disable-reporting", Moot("nothing is ever reported")),
-    ("config.format", Gone("convert the file once: `gateway convert --from ...`")),
-    ("config.", Moot("it needs no setting")),
-    ("feature.", Moot("it needs no setting")),
-    ("windows.", Moot("it needs no setting")),
+    ("cluster.enable-tls", Removed("name the secret of the members as `cluster.key_file`: it seals what they say")),
+    ("cluster.tls-", Removed("name the secret of the members as `cluster.key_file`: it seals what they say")),
+    ("cluster.wait-timeout", Removed("members wait for `cluster.wait_for_size` without an end")),
+    ("cluster.", Ignored("members find the way by themselves")),
+    ("server.http.ui-path-prefix", Ignored("the page is at /")),
+    ("server.http.", Ignored("it needs no setting")),
+    ("stability.level", Ignored("there is one level")),
+    ("disable-reporting", Ignored("nothing is ever reported")),
+    ("config.format", Removed("convert the file once: `gateway convert --from ...`")),
+    ("config.", Ignored("it needs no setting")),
+    ("feature.", Ignored("it needs no setting")),
+    ("windows.", Ignored("it needs no setting")),
 ];
 
 /// Flags of Alloy that may stand without a value.
@@ -59,14 +59,14 @@ const SWITCHES: [&str; 6] = [
 
 /// What was taken out of a command line.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct TranslatedFlags {
     pub(super) overrides: Vec<Override>,
     pub(super) notices: Vec<Finding>,
 }
 
 /// Takes Alloy's words out of the arguments of `run`, which begin behind the program's name and the verb.
-pub(super) fn take(args: &mut Vec<OsString>) -> Taken {
-    let (mut taken, mut left) = (Taken::default(), Vec::new());
+pub(super) fn take(args: &mut Vec<OsString>) -> TranslatedFlags {
+    let (mut taken, mut left) = (TranslatedFlags::default(), Vec::new());
     let mut rest = std::mem::take(args).into_iter().peekable();
     left.extend(rest.by_ref().take(2));
     while let Some(arg) = rest.next() {
@@ -103,18 +103,18 @@ fn fits(name: &str, flag: &str) -> bool {
     name == flag || (flag.ends_with(['.', '-']) && name.starts_with(flag))
 }
 
-impl Taken {
+impl TranslatedFlags {
     fn flag(&mut self, name: &str, value: &str, meaning: &Meaning) {
         let name = format!("--{name}");
         let (given, help) = match meaning {
-            Path(path, ours) => (Some(Given::At(path, value.to_owned())), format!("write `{ours}`")),
+            Path(path, ours) => (Some(OverrideValue::At(path, value.to_owned())), format!("write `{ours}`")),
             List(path, ours) => {
                 let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
                 let items: Vec<String> = items.map(|item| format!("{item:?}")).collect();
-                (Some(Given::Set(format!("{path}=[{}]", items.join(", ")))), format!("write `{ours}`"))
+                (Some(OverrideValue::Set(format!("{path}=[{}]", items.join(", ")))), format!("write `{ours}`"))
             }
-            Moot(why) => (None, format!("leave it out: {why}")),
-            Gone(cure) => (None, (*cure).to_owned()),
+            Ignored(why) => (None, format!("leave it out: {why}")),
+            Removed(fix) => (None, (*fix).to_owned()),
         };
         let what =
             if given.is_some() { "is Alloy's flag and is understood" } else { "is Alloy's flag and does nothing here" };
@@ -141,7 +141,7 @@ impl Taken {
 mod tests {
     use super::*;
 
-    fn taken(line: &str) -> (String, Taken) {
+    fn taken(line: &str) -> (String, TranslatedFlags) {
         let mut args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let taken = take(&mut args);
         let left: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
@@ -158,8 +158,8 @@ mod tests {
         let (left, taken) = taken(CHART);
         assert_eq!(left, "gateway run -c /etc/bulkhead/gateway.yaml");
         let said = |given: &Override| match &given.value {
-            Given::At(path, text) => format!("{} {path}={text}", given.name),
-            Given::Set(text) => format!("{} {text}", given.name),
+            OverrideValue::At(path, text) => format!("{} {path}={text}", given.name),
+            OverrideValue::Set(text) => format!("{} {text}", given.name),
         };
         let wanted = [
             "--storage.path storage.path=/var/lib/x",

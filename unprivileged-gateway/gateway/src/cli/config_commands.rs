@@ -1,8 +1,8 @@
 //! The verbs that only read the configuration: `gateway check` and `gateway config`.
 
 use super::{Exit, Format};
-use crate::commands::preflight::{Answer, Subject, reach};
-use config::{Findings, Loaded, Machine, Request, Surroundings};
+use crate::commands::preflight::{CheckKind, PreflightResult, preflight};
+use config::{Environment, Findings, Loaded, Request, SystemEnvironment};
 use std::io::{self, Write};
 
 /// `gateway check`. Findings go to `err`, what was found in order to `out`; with `Format::Json` one object to `out`.
@@ -13,9 +13,9 @@ pub fn check(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
-    let loaded = config::load(request, &Machine);
+    let loaded = config::load(request, &SystemEnvironment);
     let answers = match &loaded {
-        Ok(loaded) if !offline => reach(&loaded.config),
+        Ok(loaded) if !offline => preflight(&loaded.config),
         _ => Vec::new(),
     };
     let exit = if loaded.is_err() { Exit::Config } else { worst(&answers) };
@@ -25,7 +25,7 @@ pub fn check(
     };
     if format == Format::Json {
         let mut json = findings.json();
-        json["ok"] = (exit == Exit::Fine).into();
+        json["ok"] = (exit == Exit::Success).into();
         json["reached"] = serde_json::to_value(&answers).unwrap_or_default();
         writeln!(out, "{json:#}")?;
         return Ok(exit);
@@ -37,7 +37,7 @@ pub fn check(
     Ok(exit)
 }
 
-fn report(loaded: &Loaded, answers: &[Answer], out: &mut dyn Write, err: &mut dyn Write) -> io::Result<()> {
+fn report(loaded: &Loaded, answers: &[PreflightResult], out: &mut dyn Write, err: &mut dyn Write) -> io::Result<()> {
     write!(err, "{}", loaded.findings.render())?;
     for answer in answers {
         match answer.ok {
@@ -61,31 +61,31 @@ fn report(loaded: &Loaded, answers: &[Answer], out: &mut dyn Write, err: &mut dy
     }
 }
 
-/// A missing file is a mistake in the configuration; a folder or a backend may be mended without touching it.
-fn worst(answers: &[Answer]) -> Exit {
+/// A missing file is a mistake in the configuration; a folder or a backend may be repaired without touching it.
+fn worst(answers: &[PreflightResult]) -> Exit {
     let failed = |subject| answers.iter().any(|answer| !answer.ok && answer.subject == subject);
-    if failed(Subject::File) {
+    if failed(CheckKind::File) {
         Exit::Config
-    } else if failed(Subject::Storage) {
+    } else if failed(CheckKind::Storage) {
         Exit::Storage
-    } else if failed(Subject::Backend) {
+    } else if failed(CheckKind::Backend) {
         Exit::Unavailable
     } else {
-        Exit::Fine
+        Exit::Success
     }
 }
 
 /// `gateway config schema`.
 pub fn config_schema(out: &mut dyn Write) -> io::Result<Exit> {
     writeln!(out, "{:#}", config::schema())?;
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }
 
 /// `gateway config print`.
 pub fn config_print(
     request: &Request,
     explain: bool,
-    surroundings: &dyn Surroundings,
+    surroundings: &dyn Environment,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
@@ -96,7 +96,7 @@ pub fn config_print(
     write!(err, "{}", loaded.findings.render())?;
     let text = if explain { loaded.explained_text() } else { loaded.yaml() };
     write!(out, "{text}{}", if text.ends_with('\n') { "" } else { "\n" })?;
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }
 
 /// What a start with a bad configuration says.

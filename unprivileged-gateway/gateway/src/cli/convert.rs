@@ -1,6 +1,6 @@
 //! The words of `gateway convert`.
 
-use crate::commands::convert::Errand;
+use crate::commands::convert::ConvertRequest;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 pub(super) struct ConvertArgs {
     /// Whose files these are.
     #[arg(long, value_name = "WHOSE", env = "BULKHEAD_FROM", hide_env_values = true, default_value = "alloy")]
-    from: Whose,
+    from: SourceFormat,
     /// Files, or a folder with *.alloy.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -25,7 +25,7 @@ pub(super) struct ConvertArgs {
 
 /// Whose files are converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Whose {
+enum SourceFormat {
     /// Grafana Alloy.
     Alloy,
     /// Values of its Helm chart; they become values of ours.
@@ -37,15 +37,15 @@ enum Whose {
     Otelcol,
 }
 
-impl From<ConvertArgs> for Errand {
-    fn from(args: ConvertArgs) -> Errand {
+impl From<ConvertArgs> for ConvertRequest {
+    fn from(args: ConvertArgs) -> ConvertRequest {
         let from = match args.from {
-            Whose::Alloy => ::convert::Whose::Alloy,
-            Whose::AlloyChart => ::convert::Whose::AlloyChart,
-            Whose::Prometheus => ::convert::Whose::Prometheus,
-            Whose::Promtail => ::convert::Whose::Promtail,
-            Whose::Otelcol => ::convert::Whose::Otelcol,
+            SourceFormat::Alloy => ::convert::SourceFormat::Alloy,
+            SourceFormat::AlloyChart => ::convert::SourceFormat::AlloyChart,
+            SourceFormat::Prometheus => ::convert::SourceFormat::Prometheus,
+            SourceFormat::Promtail => ::convert::SourceFormat::Promtail,
+            SourceFormat::Otelcol => ::convert::SourceFormat::Otelcol,
         };
-        Errand { from, files: args.files, output: args.output, report: args.report, targets: args.targets }
+        ConvertRequest { from, files: args.files, output: args.output, report: args.report, targets: args.targets }
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 pub fn man(folder: &Path, err: &mut dyn Write) -> io::Result<Exit> {
     let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Cli::command(), folder));
     match written {
-        Ok(()) => Ok(Exit::Fine),
+        Ok(()) => Ok(Exit::Success),
         Err(e) => {
             writeln!(err, "error: the manual cannot be written to {}: {e}", folder.display())?;
             Ok(Exit::Failed)
@@ -22,5 +22,5 @@ pub fn completions(shell: clap_complete::Shell, out: &mut dyn Write) -> io::Resu
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "gateway", &mut text);
     out.write_all(&text)?;
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }

@@ -10,12 +10,12 @@ mod man_pages;
 pub use config_commands::{check, config_print, config_schema, refuse};
 pub use man_pages::{completions, man};
 
-use crate::commands::convert::Errand;
-use crate::commands::top::Pace;
+use crate::commands::convert::ConvertRequest;
+use crate::commands::top::RefreshOptions;
 use clap::builder::FalseyValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use config::{Finding, Given, Layer, Override, Request};
+use config::{Finding, Layer, Override, OverrideValue, Request};
 use model::labels::Labels;
 use model::quantity::parse_duration;
 use std::ffi::OsString;
@@ -28,18 +28,18 @@ use std::time::Duration;
 #[repr(u8)]
 pub enum Exit {
     /// Also after a drained SIGTERM.
-    Fine = 0,
+    Success = 0,
     /// Failed at run time.
     Failed = 1,
     /// The command line was wrong.
     Usage = 2,
     /// Converted, but not everything.
-    Losses = 4,
+    IncompleteConversion = 4,
     /// A port, peer or backend is not available.
     Unavailable = 69,
     Storage = 74,
     /// Start me again.
-    Again = 75,
+    TemporaryFailure = 75,
     /// A privilege is missing.
     Privilege = 77,
     Config = 78,
@@ -60,13 +60,13 @@ pub enum Invocation {
     ConfigSchema,
     ConfigPrint { request: Request, explain: bool },
     Demo { endpoint: Option<String> },
-    Wal { request: Request, verb: WalVerb },
+    Wal { request: Request, verb: WalCommand },
     Relabel { rules: PathBuf, labels: Labels, format: Format },
     Targets { request: Request, shown: ShownTargets },
-    Top { request: Request, pace: Pace },
-    Cluster { request: Request, verb: ClusterVerb },
+    Top { request: Request, pace: RefreshOptions },
+    Cluster { request: Request, verb: ClusterCommand },
     Leave { request: Request },
-    Convert(Errand),
+    Convert(ConvertRequest),
     LogLevel { request: Request, level: String },
     Support { request: Request, output: Option<PathBuf> },
     Man { folder: PathBuf },
@@ -92,11 +92,11 @@ Exit: 0 fine, 1 failed, 2 usage, 4 converted with losses, 69 backend or port, 74
 #[command(disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum CliCommand {
     /// Run the gateway; the default, so the word may be left out.
     Run(RunArgs),
     /// Say everything that is wrong with a configuration.
@@ -265,11 +265,11 @@ struct ShowArgs {
     #[command(flatten, next_help_heading = CONFIGURATION)]
     config: ConfigArgs,
     #[command(subcommand)]
-    verb: ConfigVerb,
+    verb: ConfigCommand,
 }
 
 #[derive(Subcommand)]
-enum ConfigVerb {
+enum ConfigCommand {
     /// Print the JSON schema of the configuration, for editors.
     Schema,
     /// Print the effective configuration, secrets masked.
@@ -334,12 +334,12 @@ struct ClusterArgs {
     #[command(flatten, next_help_heading = CONFIGURATION)]
     config: ConfigArgs,
     #[command(subcommand)]
-    verb: ClusterVerb,
+    verb: ClusterCommand,
 }
 
 /// What to ask about the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum ClusterVerb {
+pub enum ClusterCommand {
     /// Who belongs to it, how far away, and with how many targets.
     Peers {
         /// Text for people, or JSON for scripts.
@@ -381,12 +381,12 @@ struct WalArgs {
     #[command(flatten, next_help_heading = CONFIGURATION)]
     config: ConfigArgs,
     #[command(subcommand)]
-    verb: WalVerb,
+    verb: WalCommand,
 }
 
 /// What to do with the log. Asks the running gateway; opens the folder read-only when nobody holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum WalVerb {
+pub enum WalCommand {
     /// Bytes, segments, and what waits for each destination.
     Stats {
         /// Text for people, or JSON for scripts.
@@ -437,12 +437,12 @@ pub enum WalVerb {
     },
     /// Records that a backend will never take.
     #[command(subcommand)]
-    Quarantine(QuarantineVerb),
+    Quarantine(QuarantineCommand),
 }
 
 /// What to do with quarantined records.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
-pub enum QuarantineVerb {
+pub enum QuarantineCommand {
     /// One line a record: when, destination, reason, size.
     List {
         /// Text for people, or JSON for scripts.
@@ -494,7 +494,7 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         args.insert(args.len().min(1), "run".into());
     }
     let is_run = args.get(1).is_some_and(|verb| verb == "run");
-    let taken = if is_run { alloy::take(&mut args) } else { alloy::Taken::default() };
+    let taken = if is_run { alloy::take(&mut args) } else { alloy::TranslatedFlags::default() };
     let matches = Cli::command().try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let mut deepest = &matches;
@@ -507,48 +507,52 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
     }
     let request = |args: ConfigArgs| request(args, with_config, std::env::vars_os().map(|(name, _)| name));
     Ok(match cli.verb {
-        Verb::Run(RunArgs { config, log_format, log_level }) => {
+        CliCommand::Run(RunArgs { config, log_format, log_level }) => {
             let mut request = request(config);
             request.overrides.extend(taken.overrides);
             request.notices.extend(taken.notices);
             Invocation::Run { request, log_format, log_level }
         }
-        Verb::Check(args) => {
+        CliCommand::Check(args) => {
             Invocation::Check { request: request(args.config), offline: args.offline, format: args.format }
         }
-        Verb::Test(args) => Invocation::Test { request: request(args.config), files: args.files, format: args.format },
-        Verb::Config(ShowArgs { verb: ConfigVerb::Schema, .. }) => Invocation::ConfigSchema,
-        Verb::Config(ShowArgs { config, verb: ConfigVerb::Print(args) }) => {
+        CliCommand::Test(args) => {
+            Invocation::Test { request: request(args.config), files: args.files, format: args.format }
+        }
+        CliCommand::Config(ShowArgs { verb: ConfigCommand::Schema, .. }) => Invocation::ConfigSchema,
+        CliCommand::Config(ShowArgs { config, verb: ConfigCommand::Print(args) }) => {
             Invocation::ConfigPrint { request: request(config), explain: args.explain }
         }
-        Verb::Demo(args) => Invocation::Demo { endpoint: args.endpoint },
-        Verb::Relabel(args) => Invocation::Relabel { rules: args.rules, labels: args.labels, format: args.format },
-        Verb::Wal(args) => Invocation::Wal { request: request(args.config), verb: args.verb },
-        Verb::Targets(args) => Invocation::Targets { request: request(args.config), shown: args.shown },
-        Verb::Top(args) => {
-            let pace = Pace { interval: args.interval, count: args.count };
+        CliCommand::Demo(args) => Invocation::Demo { endpoint: args.endpoint },
+        CliCommand::Relabel(args) => {
+            Invocation::Relabel { rules: args.rules, labels: args.labels, format: args.format }
+        }
+        CliCommand::Wal(args) => Invocation::Wal { request: request(args.config), verb: args.verb },
+        CliCommand::Targets(args) => Invocation::Targets { request: request(args.config), shown: args.shown },
+        CliCommand::Top(args) => {
+            let pace = RefreshOptions { interval: args.interval, count: args.count };
             Invocation::Top { request: request(args.config), pace }
         }
-        Verb::Convert(args) => Invocation::Convert(args.into()),
-        Verb::Cluster(args) => Invocation::Cluster { request: request(args.config), verb: args.verb },
-        Verb::Leave(args) => Invocation::Leave { request: request(args.config) },
-        Verb::LogLevel(args) => Invocation::LogLevel { request: request(args.config), level: args.level },
-        Verb::Support(args) => Invocation::Support { request: request(args.config), output: args.output },
-        Verb::Man { folder } => Invocation::Man { folder },
-        Verb::Completions { shell } => Invocation::Completions { shell },
+        CliCommand::Convert(args) => Invocation::Convert(args.into()),
+        CliCommand::Cluster(args) => Invocation::Cluster { request: request(args.config), verb: args.verb },
+        CliCommand::Leave(args) => Invocation::Leave { request: request(args.config) },
+        CliCommand::LogLevel(args) => Invocation::LogLevel { request: request(args.config), level: args.level },
+        CliCommand::Support(args) => Invocation::Support { request: request(args.config), output: args.output },
+        CliCommand::Man { folder } => Invocation::Man { folder },
+        CliCommand::Completions { shell } => Invocation::Completions { shell },
     })
 }
 
 /// Prints what [`parse`] returned instead of an invocation: help on standard output, mistakes on standard error.
 pub fn answer(error: &clap::Error) -> Exit {
     let _ = error.print();
-    if error.use_stderr() { Exit::Usage } else { Exit::Fine }
+    if error.use_stderr() { Exit::Usage } else { Exit::Success }
 }
 
 /// Variables first, so that flags win; each value keeps the name under which the person knows it.
 fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item = OsString>) -> Request {
     let from_variable = |id: &str| matches.value_source(id) == Some(ValueSource::EnvVariable);
-    let given = |id: &str, flag: &str, value: Given| {
+    let given = |id: &str, flag: &str, value: OverrideValue| {
         let variable = format!("BULKHEAD_{}", id.to_ascii_uppercase());
         let (layer, name) = if from_variable(id) { (Layer::Env, variable) } else { (Layer::Flag, flag.to_owned()) };
         Override { layer, name, value }
@@ -559,20 +563,22 @@ fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item
         ("otlp_grpc", "--otlp-grpc", "receive.otlp.grpc", args.otlp_grpc),
         ("otlp_http", "--otlp-http", "receive.otlp.http", args.otlp_http),
     ];
-    let mut overrides: Vec<Override> =
-        fixed.into_iter().filter_map(|(id, flag, path, text)| Some(given(id, flag, Given::At(path, text?)))).collect();
+    let mut overrides: Vec<Override> = fixed
+        .into_iter()
+        .filter_map(|(id, flag, path, text)| Some(given(id, flag, OverrideValue::At(path, text?))))
+        .collect();
     let lines = |text: &String| text.lines().map(str::to_owned).collect::<Vec<_>>();
     let sets = if from_variable("set") { args.set.iter().flat_map(lines).collect() } else { args.set };
     let sets = sets.into_iter().filter(|text| !text.trim().is_empty());
-    overrides.extend(sets.map(|text| given("set", "--set", Given::Set(text))));
+    overrides.extend(sets.map(|text| given("set", "--set", OverrideValue::Set(text))));
     overrides.sort_by_key(|given| given.layer);
-    Request { files: args.config, overrides, notices: misspelt(variables) }
+    Request { files: args.config, overrides, notices: suggest_variable(variables) }
 }
 
 /// Variables of ours, for `did you mean`; a `BULKHEAD_` variable that is far from all of them is somebody else's.
 const VARIABLES: [&str; 7] = ["CONFIG", "STORAGE", "HTTP", "OTLP_GRPC", "OTLP_HTTP", "SET", "LOG_FORMAT"];
 
-fn misspelt(variables: impl Iterator<Item = OsString>) -> Vec<Finding> {
+fn suggest_variable(variables: impl Iterator<Item = OsString>) -> Vec<Finding> {
     let ours = |name: OsString| Some(name.to_str()?.strip_prefix("BULKHEAD_")?.to_owned());
     let notice = |name: String| {
         let known = VARIABLES.map(str::to_ascii_lowercase);

@@ -163,7 +163,7 @@ fn variables_become_the_layer_below_flags() {
 fn a_misspelt_variable_is_named_and_a_foreign_one_is_not() {
     let names =
         ["BULKHEAD_STORGE", "BULKHEAD_OTLP_GRCP", "BULKHEAD_LOKI_BIN", "BULKHEAD_SERVICE_HOST", "BULKHEAD_HTTP"];
-    let notices = misspelt(names.iter().map(OsString::from));
+    let notices = suggest_variable(names.iter().map(OsString::from));
     let texts: Vec<_> = notices.iter().map(|notice| notice.message.as_str()).collect();
     assert_eq!(texts, ["the variable BULKHEAD_STORGE is not read", "the variable BULKHEAD_OTLP_GRCP is not read"]);
 }

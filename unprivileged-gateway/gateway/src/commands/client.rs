@@ -30,7 +30,7 @@ const TOKEN_BYTES_MAX: u64 = 4096;
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum ClientError {
     #[error("{0}")]
     Impossible(String),
     #[error(
@@ -49,10 +49,10 @@ pub struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(config: &Config) -> Result<Client, Trouble> {
+    pub(crate) fn new(config: &Config) -> Result<Client, ClientError> {
         let listen = config.http.listen;
         if listen.port() == 0 {
-            return Err(Trouble::Impossible(
+            return Err(ClientError::Impossible(
                 "http.listen leaves the port to the system, so its API cannot be found".into(),
             ));
         }
@@ -63,7 +63,7 @@ impl Client {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Ok(Client {
-            runtime: runtime.map_err(|e| Trouble::Impossible(format!("no event loop could be started: {e}")))?,
+            runtime: runtime.map_err(|e| ClientError::Impossible(format!("no event loop could be started: {e}")))?,
             address: SocketAddr::new(ip, listen.port()),
             authorization: authorization(config)?,
             tls: tls(config)?,
@@ -75,37 +75,37 @@ impl Client {
     }
 
     /// `path` below `/api/v1/wal/`.
-    pub(crate) fn get(&self, path: &str, wait: Duration) -> Result<Value, Trouble> {
+    pub(crate) fn get(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
         self.ask(Method::GET, &format!("wal/{path}"), wait)
     }
 
-    pub(crate) fn post(&self, path: &str, wait: Duration) -> Result<Value, Trouble> {
+    pub(crate) fn post(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
         self.ask(Method::POST, &format!("wal/{path}"), wait)
     }
 
     /// `path` and query below `/api/v1/`.
-    pub(crate) fn api(&self, path: &str, wait: Duration) -> Result<Value, Trouble> {
+    pub(crate) fn api(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
         self.ask(Method::GET, path, wait)
     }
 
     /// The same, of something that is to be done.
-    pub(crate) fn order(&self, path: &str, wait: Duration) -> Result<Value, Trouble> {
+    pub(crate) fn post_command(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
         self.ask(Method::POST, path, wait)
     }
 
     /// A whole path, and the text that is there.
-    pub(crate) fn page(&self, path: &str, wait: Duration) -> Result<String, Trouble> {
+    pub(crate) fn page(&self, path: &str, wait: Duration) -> Result<String, ClientError> {
         self.fetch(Method::GET, path, wait).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn ask(&self, method: Method, path: &str, wait: Duration) -> Result<Value, Trouble> {
+    fn ask(&self, method: Method, path: &str, wait: Duration) -> Result<Value, ClientError> {
         let text = self.fetch(method, &format!("/api/v1/{path}"), wait)?;
         serde_json::from_slice(&text).map_err(|_| self.unreachable("what answers there is no gateway"))
     }
 
-    fn fetch(&self, method: Method, path: &str, wait: Duration) -> Result<bytes::Bytes, Trouble> {
+    fn fetch(&self, method: Method, path: &str, wait: Duration) -> Result<bytes::Bytes, ClientError> {
         let mut request = Request::new(Empty::<bytes::Bytes>::new());
-        let impossible = |e: &dyn std::fmt::Display| Trouble::Impossible(format!("{path}: {e}"));
+        let impossible = |e: &dyn std::fmt::Display| ClientError::Impossible(format!("{path}: {e}"));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().map_err(|e| impossible(&e))?;
         let host = HeaderValue::from_str(&self.address.to_string()).map_err(|e| impossible(&e))?;
@@ -121,11 +121,11 @@ impl Client {
         })
     }
 
-    fn unreachable(&self, why: impl ToString) -> Trouble {
-        Trouble::Unreachable { address: self.address, why: why.to_string() }
+    fn unreachable(&self, why: impl ToString) -> ClientError {
+        ClientError::Unreachable { address: self.address, why: why.to_string() }
     }
 
-    async fn call(&self, request: Request<Empty<bytes::Bytes>>) -> Result<bytes::Bytes, Trouble> {
+    async fn call(&self, request: Request<Empty<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
         let socket = match timeout(CONNECT, TcpStream::connect(self.address)).await {
             Ok(connected) => connected.map_err(|e| self.unreachable(e))?,
             Err(_) => return Err(self.unreachable(format!("nobody accepts within {} s", CONNECT.as_secs()))),
@@ -140,7 +140,7 @@ impl Client {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         request: Request<Empty<bytes::Bytes>>,
-    ) -> Result<bytes::Bytes, Trouble> {
+    ) -> Result<bytes::Bytes, ClientError> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.unreachable(e))?;
         let driven = tokio::spawn(connection);
@@ -159,17 +159,17 @@ impl Client {
         }
         let value: Option<Value> = serde_json::from_slice(&body).ok();
         let said = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("without a word");
-        Err(Trouble::Refused { address: self.address, status: status.as_u16(), message: said.to_owned() })
+        Err(ClientError::Refused { address: self.address, status: status.as_u16(), message: said.to_owned() })
     }
 }
 
-/// What the door asks for.
-fn authorization(config: &Config) -> Result<Option<HeaderValue>, Trouble> {
+/// What the listener asks for.
+fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
     let bearer = |secret: Secret| Secret::new(format!("Bearer {}", secret.expose()));
     let text = match &config.http.auth {
         Auth::Open => return Ok(None),
         Auth::Mtls => {
-            return Err(Trouble::Impossible(
+            return Err(ClientError::Impossible(
                 "its API asks for a client certificate (http.auth: mtls), which this verb does not have".into(),
             ));
         }
@@ -177,38 +177,38 @@ fn authorization(config: &Config) -> Result<Option<HeaderValue>, Trouble> {
             Some(token) => bearer(token),
             None => return Ok(None),
         },
-        Auth::Bearer(source) => bearer(source.read().map_err(|e| Trouble::Impossible(e.to_string()))?),
-        Auth::Basic(basic) => basic.header().map_err(|e| Trouble::Impossible(e.to_string()))?,
+        Auth::Bearer(source) => bearer(source.read().map_err(|e| ClientError::Impossible(e.to_string()))?),
+        Auth::Basic(basic) => basic.header().map_err(|e| ClientError::Impossible(e.to_string()))?,
     };
     let mut value = HeaderValue::from_str(text.expose())
-        .map_err(|_| Trouble::Impossible("the credential of http.auth cannot be sent in a header".into()))?;
+        .map_err(|_| ClientError::Impossible("the credential of http.auth cannot be sent in a header".into()))?;
     value.set_sensitive(true);
     Ok(Some(value))
 }
 
 /// Of `storage.path`; read, never made. `None`: there is none yet.
-fn token(config: &Config) -> Result<Option<Secret>, Trouble> {
+fn token(config: &Config) -> Result<Option<Secret>, ClientError> {
     use std::io::Read;
     let path = config.storage.path.join(TOKEN_FILE);
     let mut text = String::new();
     match std::fs::File::open(&path).and_then(|file| file.take(TOKEN_BYTES_MAX).read_to_string(&mut text)) {
         Ok(_) => Ok(Some(Secret::new(text.trim()))),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(Trouble::Impossible(format!(
+        Err(e) => Err(ClientError::Impossible(format!(
             "the token of its API in {} cannot be read: {e}; run this as the user that runs the gateway",
             path.display()
         ))),
     }
 }
 
-fn tls(config: &Config) -> Result<Option<Arc<ClientConfig>>, Trouble> {
+fn tls(config: &Config) -> Result<Option<Arc<ClientConfig>>, ClientError> {
     let Some(files) = &config.http.tls else { return Ok(None) };
     let impossible = |e: &dyn std::fmt::Display| {
-        Trouble::Impossible(format!("its API speaks https, and {} cannot be used: {e}", files.cert_file.display()))
+        ClientError::Impossible(format!("its API speaks https, and {} cannot be used: {e}", files.cert_file.display()))
     };
     let certificate = CertificateDer::from_pem_file(&files.cert_file).map_err(|e| impossible(&e))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = Arc::new(OnlyThis { certificate, provider: provider.clone() });
+    let verifier = Arc::new(PinnedCertificate { certificate, provider: provider.clone() });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|e| impossible(&e))?
@@ -221,12 +221,12 @@ fn tls(config: &Config) -> Result<Option<Arc<ClientConfig>>, Trouble> {
 
 /// Accepts the certificate of the configuration and no other.
 #[derive(Debug)]
-struct OnlyThis {
+struct PinnedCertificate {
     certificate: CertificateDer<'static>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for OnlyThis {
+impl ServerCertVerifier for PinnedCertificate {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -1,8 +1,8 @@
 //! `gateway cluster peers` and `gateway cluster owner LABELS`: the cluster at a terminal.
 
-use crate::cli::{ClusterVerb, Exit, Format};
-use crate::commands::client::{Client, Trouble};
-use crate::commands::text::{Side, each, escape, number, table, words};
+use crate::cli::{ClusterCommand, Exit, Format};
+use crate::commands::client::{Client, ClientError};
+use crate::commands::text::{Alignment, each, escape, number, table, words};
 use config::Config;
 use serde_json::Value;
 use std::io::{self, Write};
@@ -12,10 +12,10 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Prints the answer. `peers` ends with 1 if the gateway has something to complain of, `owner` if nothing matches.
-pub fn verb(config: &Config, verb: &ClusterVerb, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+pub fn verb(config: &Config, verb: &ClusterCommand, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let (path, format) = match verb {
-        ClusterVerb::Peers { format } => ("cluster".to_owned(), *format),
-        ClusterVerb::Owner { labels, format } => {
+        ClusterCommand::Peers { format } => ("cluster".to_owned(), *format),
+        ClusterCommand::Owner { labels, format } => {
             (format!("cluster/owner?labels={}", escape(&labels.to_string())), *format)
         }
     };
@@ -23,19 +23,19 @@ pub fn verb(config: &Config, verb: &ClusterVerb, out: &mut dyn Write, err: &mut 
         Ok(answer) => answer,
         Err(trouble) => {
             writeln!(err, "error: no running gateway could be asked: {trouble}")?;
-            return Ok(if matches!(trouble, Trouble::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
+            return Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
         }
     };
     let well = match verb {
-        ClusterVerb::Peers { .. } => answer["notice"].is_null(),
-        ClusterVerb::Owner { .. } => number(&answer["total"]) > 0,
+        ClusterCommand::Peers { .. } => answer["notice"].is_null(),
+        ClusterCommand::Owner { .. } => number(&answer["total"]) > 0,
     };
     match (format, verb) {
         (Format::Json, _) => writeln!(out, "{answer:#}")?,
-        (Format::Text, ClusterVerb::Peers { .. }) => peers(&answer, out)?,
-        (Format::Text, ClusterVerb::Owner { .. }) => owner(&answer, out)?,
+        (Format::Text, ClusterCommand::Peers { .. }) => peers(&answer, out)?,
+        (Format::Text, ClusterCommand::Owner { .. }) => owner(&answer, out)?,
     }
-    Ok(if well { Exit::Fine } else { Exit::Failed })
+    Ok(if well { Exit::Success } else { Exit::Failed })
 }
 
 fn peers(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
@@ -52,7 +52,7 @@ fn peers(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
             number(&peer["owned_targets"]).to_string(),
         ]
     };
-    let (left, right) = (Side::Left, Side::Right);
+    let (left, right) = (Alignment::Left, Alignment::Right);
     let heads =
         [("MEMBER", left), ("ADDRESS", left), ("STATE", left), ("RTT", right), ("SHARE", right), ("TARGETS", right)];
     table(&heads, &each(&answer["peers"]).map(row).collect::<Vec<_>>(), out)?;
@@ -81,7 +81,7 @@ fn owner(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
         };
         return writeln!(out, "no target that is known has these labels{would}");
     }
-    table(&[("OWNER", Side::Left), ("TARGET", Side::Left), ("JOB", Side::Left)], &rows, out)?;
+    table(&[("OWNER", Alignment::Left), ("TARGET", Alignment::Left), ("JOB", Alignment::Left)], &rows, out)?;
     let more = number(&answer["total"]).saturating_sub(rows.len() as u64);
     if more > 0 { writeln!(out, "and {more} more") } else { Ok(()) }
 }

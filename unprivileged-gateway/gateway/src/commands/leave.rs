@@ -1,7 +1,7 @@
 //! `gateway leave`: asks the running gateway to hand over what it holds and end, and waits until it has.
 
 use crate::cli::Exit;
-use crate::commands::client::{Client, Trouble};
+use crate::commands::client::{Client, ClientError};
 use config::Config;
 use peers::leave::GRACE;
 use std::io::{self, Write};
@@ -14,12 +14,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Ends with 0 when the gateway is gone, with 1 if it refuses or stays, with 69 if there is none.
 pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let asked = Client::new(config).and_then(|client| client.order("leave", PATIENCE).map(|_| client.address()));
+    let asked = Client::new(config).and_then(|client| client.post_command("leave", PATIENCE).map(|_| client.address()));
     let address = match asked {
         Ok(address) => address,
         Err(trouble) => {
             writeln!(err, "error: the gateway was not told to leave: {trouble}")?;
-            return Ok(if matches!(trouble, Trouble::Unreachable { .. }) { Exit::Unavailable } else { Exit::Failed });
+            return Ok(if matches!(trouble, ClientError::Unreachable { .. }) {
+                Exit::Unavailable
+            } else {
+                Exit::Failed
+            });
         }
     };
     writeln!(out, "the gateway at {address} hands over what it holds, and ends")?;
@@ -34,5 +38,5 @@ pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Re
         // Between two looks: a port that closes tells nobody.
         std::thread::sleep(LOOK_EVERY);
     }
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }

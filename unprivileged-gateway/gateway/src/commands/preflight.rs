@@ -5,7 +5,7 @@
 use config::check::host_and_port;
 use config::secret::read_file;
 use config::server::{Auth, ServerTls};
-use config::{ClientTls, Common, Config, OutTls, Protocol, SecretSource};
+use config::{ClientTls, Common, Config, DestinationTls, Protocol, SecretSource};
 use net::proxy::proxy_of;
 use serde::Serialize;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -23,7 +23,7 @@ const EDGES: &str = "send.edge.";
 /// What kind of thing was asked; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Subject {
+pub enum CheckKind {
     Storage,
     File,
     Backend,
@@ -31,8 +31,8 @@ pub enum Subject {
 
 /// One answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Answer {
-    pub subject: Subject,
+pub struct PreflightResult {
+    pub subject: CheckKind,
     /// The configuration path.
     pub path: String,
     pub ok: bool,
@@ -41,7 +41,7 @@ pub struct Answer {
 }
 
 /// Asks everything. Takes as long as the slowest backend, at most [`CONNECT_MAX`].
-pub fn reach(config: &Config) -> Vec<Answer> {
+pub fn preflight(config: &Config) -> Vec<PreflightResult> {
     let mut answers = vec![storage(&config.storage.path)];
     files(config, &mut answers);
     local_sources(config, &mut answers);
@@ -49,8 +49,8 @@ pub fn reach(config: &Config) -> Vec<Answer> {
     answers
 }
 
-fn storage(path: &Path) -> Answer {
-    let answer = |ok, text| Answer { subject: Subject::Storage, path: "storage.path".to_owned(), ok, text };
+fn storage(path: &Path) -> PreflightResult {
+    let answer = |ok, text| PreflightResult { subject: CheckKind::Storage, path: "storage.path".to_owned(), ok, text };
     let shown = path.display();
     let nearest = path.ancestors().map(|part| if part.as_os_str().is_empty() { Path::new(".") } else { part });
     let Some(existing) = nearest.into_iter().find(|part| part.exists()) else {
@@ -70,7 +70,7 @@ fn storage(path: &Path) -> Answer {
     }
 }
 
-fn files(config: &Config, answers: &mut Vec<Answer>) {
+fn files(config: &Config, answers: &mut Vec<PreflightResult>) {
     server_files("http", config.http.tls.as_ref(), &config.http.auth, answers);
     if let Some(otlp) = &config.receive.otlp {
         server_files("receive.otlp", otlp.tls.as_ref(), &otlp.auth, answers);
@@ -82,7 +82,7 @@ fn files(config: &Config, answers: &mut Vec<Answer>) {
         server_files("receive.edge", Some(&edge.tls), &Auth::Mtls, answers);
     }
     for (path, common) in destinations(config).map(|(path, common, _)| (path, common)) {
-        if let Some(OutTls::On(ClientTls { ca_file, cert_file, key_file, .. })) = &common.tls {
+        if let Some(DestinationTls::On(ClientTls { ca_file, cert_file, key_file, .. })) = &common.tls {
             for (key, file) in [("ca_file", ca_file), ("cert_file", cert_file), ("key_file", key_file)] {
                 file.iter().for_each(|file| readable(&format!("{path}.tls.{key}"), file, answers));
             }
@@ -102,7 +102,7 @@ fn files(config: &Config, answers: &mut Vec<Answer>) {
     }
 }
 
-fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, answers: &mut Vec<Answer>) {
+fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, answers: &mut Vec<PreflightResult>) {
     if let Some(tls) = tls {
         readable(&format!("{section}.tls.cert_file"), &tls.cert_file, answers);
         readable(&format!("{section}.tls.key_file"), &tls.key_file, answers);
@@ -119,26 +119,26 @@ fn server_files(section: &str, tls: Option<&ServerTls>, auth: &Auth, answers: &m
     }
 }
 
-fn readable(path: &str, file: &Path, answers: &mut Vec<Answer>) {
+fn readable(path: &str, file: &Path, answers: &mut Vec<PreflightResult>) {
     let (ok, text) = match std::fs::File::open(file) {
         Ok(_) => (true, format!("{} can be read", file.display())),
         Err(error) => (false, format!("cannot read {}: {error}; check the path and who may read it", file.display())),
     };
-    answers.push(Answer { subject: Subject::File, path: path.to_owned(), ok, text });
+    answers.push(PreflightResult { subject: CheckKind::File, path: path.to_owned(), ok, text });
 }
 
-fn credential(path: &str, file: &Path, answers: &mut Vec<Answer>) {
+fn credential(path: &str, file: &Path, answers: &mut Vec<PreflightResult>) {
     let (ok, text) = match read_file(file) {
         Ok(_) => (true, format!("{} holds a credential", file.display())),
         Err(error) => (false, error.to_string()),
     };
-    answers.push(Answer { subject: Subject::File, path: path.to_owned(), ok, text });
+    answers.push(PreflightResult { subject: CheckKind::File, path: path.to_owned(), ok, text });
 }
 
 /// The probe's socket is looked at and not dialled: the probe has one client, and that is the running gateway.
-fn local_sources(config: &Config, answers: &mut Vec<Answer>) {
+fn local_sources(config: &Config, answers: &mut Vec<PreflightResult>) {
     let mut answer = |path: &str, ok, text| {
-        answers.push(Answer { subject: Subject::Backend, path: path.to_owned(), ok, text });
+        answers.push(PreflightResult { subject: CheckKind::Backend, path: path.to_owned(), ok, text });
     };
     if let Some(probe) = &config.probe {
         let shown = probe.socket.display();
@@ -183,7 +183,7 @@ fn destinations(config: &Config) -> impl Iterator<Item = (String, &Common, &str)
     loki.chain(otlp).chain(pyroscope).chain(remote_write).chain(edge)
 }
 
-fn backends(config: &Config) -> Vec<Answer> {
+fn backends(config: &Config) -> Vec<PreflightResult> {
     let (sender, receiver) = mpsc::channel();
     let deadline = Instant::now() + CONNECT_MAX;
     let mut waiting = Vec::new();
@@ -205,7 +205,7 @@ fn backends(config: &Config) -> Vec<Answer> {
         });
     }
     let mut answers = Vec::new();
-    let answer = |path: String, ok, text| Answer { subject: Subject::Backend, path, ok, text };
+    let answer = |path: String, ok, text| PreflightResult { subject: CheckKind::Backend, path, ok, text };
     while !waiting.is_empty() {
         let left = deadline.saturating_duration_since(Instant::now());
         let Ok((path, result)) = receiver.recv_timeout(left) else { break };
@@ -263,16 +263,16 @@ fn connect(host: &str, port: u16, deadline: Instant) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Imagined, Layer, Override, Request, load};
+    use config::{FakeEnvironment, Layer, Override, Request, load};
 
     fn config(sets: &[String]) -> Option<Config> {
         let one = |text: &String| Override {
             layer: Layer::Flag,
             name: "--set".to_owned(),
-            value: config::Given::Set(text.clone()),
+            value: config::OverrideValue::Set(text.clone()),
         };
         let request = Request { overrides: sets.iter().map(one).collect(), ..Request::default() };
-        load(&request, &Imagined::default()).ok().map(|loaded| loaded.config)
+        load(&request, &FakeEnvironment::default()).ok().map(|loaded| loaded.config)
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
             format!("send.loki.closed.url=http://127.0.0.1:{closed}/loki/api/v1/push"),
             format!("send.loki.closed.bearer_file={}", folder.path().join("none").display()),
         ]);
-        let answers = config.as_ref().map(reach).unwrap_or_default();
+        let answers = config.as_ref().map(preflight).unwrap_or_default();
         let ok = |path: &str| answers.iter().find(|answer| answer.path == path).map(|answer| answer.ok);
         assert_eq!(ok("send.otlp.open"), Some(true), "{answers:?}");
         assert_eq!(ok("send.loki.closed"), Some(false));
@@ -303,7 +303,7 @@ mod tests {
         let socket = folder.path().join("probe.sock");
         let asked = |more: &str| {
             let sets = [format!("probe.socket={}", socket.display()), format!("storage.path={more}")];
-            let answers = config(&sets).as_ref().map(reach).unwrap_or_default();
+            let answers = config(&sets).as_ref().map(preflight).unwrap_or_default();
             answers.into_iter().find(|answer| answer.path == "probe.socket").map(|answer| (answer.ok, answer.text))
         };
         let storage = folder.path().display().to_string();

@@ -5,7 +5,7 @@
 
 use crate::cli::{Exit, Format};
 use config::{Findings, read_rules};
-use model::labels::{Editor, Labels};
+use model::labels::{Labels, LabelsBuilder};
 use model::relabel::{Rule, Rules};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub fn run(path: &Path, labels: &Labels, format: Format, out: &mut dyn Write, er
                 Format::Json => writeln!(out, "{:#}", as_json(&rules, labels, &steps))?,
                 Format::Text => as_text(&rules, labels, &steps, out)?,
             }
-            Ok(Exit::Fine)
+            Ok(Exit::Success)
         }
         Err(findings) => refuse(&findings, format, out, err),
     }
@@ -52,10 +52,10 @@ fn refuse(findings: &Findings, format: Format, out: &mut dyn Write, err: &mut dy
 
 /// The labels after each rule; the last one is none if a rule dropped them.
 fn steps(rules: &Rules, labels: &Labels) -> Vec<Option<Labels>> {
-    let mut editor: Editor = labels.edit();
+    let mut editor: LabelsBuilder = labels.edit();
     let mut steps = Vec::new();
     for at in 0..rules.len() {
-        let kept = rules.step(at, &mut editor);
+        let kept = rules.apply_one(at, &mut editor);
         steps.push(kept.then(|| editor.finish()));
         if !kept {
             break;
@@ -174,7 +174,7 @@ rule 4: replace target_label="job" replacement=""
 
 result: {__meta_port="80", port="80/x"}
 "#;
-        assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Fine, wanted, ""));
+        assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, wanted, ""));
     }
 
     #[test]

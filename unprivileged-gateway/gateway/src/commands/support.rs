@@ -3,7 +3,7 @@
 //! Every file is checked against the known secrets. The archive holds no records, but names of hosts, pods and files.
 
 use crate::cli::Exit;
-use crate::commands::client::{Client, Trouble};
+use crate::commands::client::{Client, ClientError};
 use config::{Loaded, MASK, Secret};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -33,7 +33,7 @@ const PAGES: [(&str, &str, &str); 9] = [
 ];
 
 /// One sheet.
-struct Sheet {
+struct ArchiveEntry {
     name: &'static str,
     about: &'static str,
     text: String,
@@ -42,15 +42,16 @@ struct Sheet {
 /// Writes the archive and lists what is in it. Without a running gateway it holds what the files say, and ends with 69.
 pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = Client::new(&loaded.config);
-    let ask = |path: &str| client.as_ref().map_err(Trouble::to_string)?.page(path, PATIENCE).map_err(|e| e.to_string());
+    let ask =
+        |path: &str| client.as_ref().map_err(ClientError::to_string)?.page(path, PATIENCE).map_err(|e| e.to_string());
     let mut sheets = vec![
-        Sheet { name: "about.txt", about: "versions and this machine", text: about() },
-        Sheet {
+        ArchiveEntry { name: "about.txt", about: "versions and this machine", text: about() },
+        ArchiveEntry {
             name: "config.yaml",
             about: "the configuration as the files say it, secrets masked",
             text: loaded.yaml(),
         },
-        Sheet { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
+        ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
     ];
     let mut silent = None;
     for (name, path, about) in PAGES {
@@ -62,7 +63,7 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
                 text
             }
         };
-        sheets.push(Sheet { name, about, text });
+        sheets.push(ArchiveEntry { name, about, text });
     }
     let secrets = secrets(loaded);
     sheets.iter_mut().for_each(|sheet| sheet.text = masked(std::mem::take(&mut sheet.text), &secrets));
@@ -73,7 +74,7 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
         return Ok(Exit::Failed);
     }
     writeln!(out, "{} holds:", path.display())?;
-    for Sheet { name, about, text } in &sheets {
+    for ArchiveEntry { name, about, text } in &sheets {
         writeln!(out, "  {name:18} {:>9} bytes  {about}", text.len())?;
     }
     writeln!(
@@ -81,7 +82,7 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
         "Secrets of the configuration are masked; names of hosts, pods and files are not. Read it before you send it on."
     )?;
     match silent {
-        None => Ok(Exit::Fine),
+        None => Ok(Exit::Success),
         Some(why) => {
             writeln!(err, "error: the running gateway did not answer everything, so something is missing: {why}")?;
             Ok(Exit::Unavailable)
@@ -135,10 +136,10 @@ fn stamp() -> String {
 }
 
 /// For nobody but who asked for it.
-fn write(path: &Path, sheets: &[Sheet]) -> io::Result<()> {
+fn write(path: &Path, sheets: &[ArchiveEntry]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-    for Sheet { name, text, .. } in sheets {
+    for ArchiveEntry { name, text, .. } in sheets {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o600);

@@ -1,8 +1,8 @@
 //! `gateway targets`: what the running gateway scrapes, at a terminal.
 
 use crate::cli::{Exit, Format, ShownTargets};
-use crate::commands::client::{Client, Trouble};
-use crate::commands::text::{Side, each, escape, number, table, words};
+use crate::commands::client::{Client, ClientError};
+use crate::commands::text::{Alignment, each, escape, number, table, words};
 use config::Config;
 use serde_json::Value;
 use std::io::{self, Write};
@@ -22,7 +22,7 @@ pub fn verb(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mu
         Ok(answer) => answer,
         Err(trouble) => {
             writeln!(err, "error: no running gateway could be asked: {trouble}")?;
-            return Ok(if matches!(trouble, Trouble::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
+            return Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
         }
     };
     let data = &answer["data"];
@@ -31,7 +31,7 @@ pub fn verb(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mu
         Format::Text => text(data, out)?,
     }
     let ill = each(&data["jobs"]).any(|job| number(&job["down"]) > 0 || !job["problem"].is_null());
-    Ok(if ill { Exit::Failed } else { Exit::Fine })
+    Ok(if ill { Exit::Failed } else { Exit::Success })
 }
 
 fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
@@ -45,7 +45,7 @@ fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
             vec![words(&job["id"], 80), count("up"), count("down"), count("unknown"), count("dropped"), problem]
         })
         .collect();
-    let (left, right) = (Side::Left, Side::Right);
+    let (left, right) = (Alignment::Left, Alignment::Right);
     let heads =
         [("JOB", left), ("UP", right), ("DOWN", right), ("NOT YET", right), ("DROPPED", right), ("PROBLEM", left)];
     table(&heads, &jobs, out)?;

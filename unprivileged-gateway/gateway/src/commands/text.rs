@@ -11,13 +11,13 @@ const WORDS_MAX: usize = 80;
 
 /// How a column is aligned.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Side {
+pub(crate) enum Alignment {
     Left,
     Right,
 }
-use Side::{Left, Right};
+use Alignment::{Left, Right};
 
-pub(crate) fn table(heads: &[(&str, Side)], rows: &[Vec<String>], out: &mut dyn Write) -> io::Result<()> {
+pub(crate) fn table(heads: &[(&str, Alignment)], rows: &[Vec<String>], out: &mut dyn Write) -> io::Result<()> {
     let wide = |i: usize, head: &str| {
         rows.iter().map(|row| row[i].chars().count()).chain([head.len()]).max().unwrap_or_default()
     };

@@ -1,9 +1,9 @@
 //! The components that a reload can restart alone.
 //!
 //! Each gets only its slice of the configuration and is restarted when that differs, so it cannot depend on a setting that the
-//! comparison omits. A new setting must be added in [`Part::slice`], or the component sees its default.
+//! comparison omits. A new setting must be added in [`Component::slice`], or the component sees its default.
 
-use config::{Config, Logs, OutTls, Profiles, Scrape};
+use config::{Config, DestinationTls, Logs, Profiles, Scrape};
 use model::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,75 +12,75 @@ use store::destinations_of;
 
 /// One thing at work.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
+pub(super) enum Component {
     /// A destination by kind and name, with all its signals.
     Send(&'static str, String),
     Journal,
-    /// The gateway's side of the door.
+    /// The gateway's side of the listener.
     Probe,
     /// Metrics of the host and of the gateway itself.
-    House,
+    LocalMetrics,
     /// Targets that the configuration lists.
-    Listed,
+    StaticTargets,
     /// Targets that stand in files.
     Files,
     /// Programs that offer profiles, as listed.
-    Programs,
+    ProfiledPrograms,
     /// The watches of the Kubernetes API.
     Kubernetes,
-    /// The loop that asks scrape targets. It remembers their series, so it never begins anew.
+    /// The loop that asks scrape targets. It remembers their series, so it never begins again.
     Scrapes,
     /// The same for profiles.
     Pulls,
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for Component {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Part::Send(kind, name) => return write!(f, "send.{kind}.{name}"),
-            Part::Journal => "logs.journal",
-            Part::Probe => "logs and profiles of the probe",
-            Part::House => "scrape.self and scrape.host",
-            Part::Listed => "scrape.static",
-            Part::Files => "scrape.files",
-            Part::Programs => "profiles.pull",
-            Part::Kubernetes => "discovery in Kubernetes",
-            Part::Scrapes => "scraping",
-            Part::Pulls => "fetching profiles",
+            Component::Send(kind, name) => return write!(f, "send.{kind}.{name}"),
+            Component::Journal => "logs.journal",
+            Component::Probe => "logs and profiles of the probe",
+            Component::LocalMetrics => "scrape.self and scrape.host",
+            Component::StaticTargets => "scrape.static",
+            Component::Files => "scrape.files",
+            Component::ProfiledPrograms => "profiles.pull",
+            Component::Kubernetes => "discovery in Kubernetes",
+            Component::Scrapes => "scraping",
+            Component::Pulls => "fetching profiles",
         })
     }
 }
 
-impl Part {
+impl Component {
     /// Everything that `config` sets to work.
-    pub(super) fn wanted(config: &Config) -> BTreeSet<Part> {
+    pub(super) fn enabled_in(config: &Config) -> BTreeSet<Component> {
         let takes = |signal| !destinations_of(config, signal).is_empty();
-        let mut parts: BTreeSet<Part> =
-            config.send.all().map(|(kind, name, _)| Part::Send(kind, name.clone())).collect();
-        parts.insert(Part::Kubernetes);
+        let mut parts: BTreeSet<Component> =
+            config.send.all().map(|(kind, name, _)| Component::Send(kind, name.clone())).collect();
+        parts.insert(Component::Kubernetes);
         let mut add = |part, wanted: bool| {
             if wanted {
                 parts.insert(part);
             }
         };
         if let Some(scrape) = config.scrape.as_ref().filter(|_| takes(Signal::Metrics)) {
-            add(Part::House, scrape.own.is_some() || scrape.host.is_some());
-            add(Part::Listed, !scrape.listed.is_empty());
-            add(Part::Files, !scrape.files.is_empty());
-            add(Part::Scrapes, true);
+            add(Component::LocalMetrics, scrape.own.is_some() || scrape.host.is_some());
+            add(Component::StaticTargets, !scrape.listed.is_empty());
+            add(Component::Files, !scrape.files.is_empty());
+            add(Component::Scrapes, true);
         }
         let pulls = config.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some()) && takes(Signal::Profiles);
-        add(Part::Programs, pulls);
-        add(Part::Pulls, pulls);
+        add(Component::ProfiledPrograms, pulls);
+        add(Component::Pulls, pulls);
         let journal = config.logs.as_ref().is_some_and(|logs| logs.journal.is_some());
-        add(Part::Journal, journal && takes(Signal::Logs));
-        add(Part::Probe, config.probe.is_some());
+        add(Component::Journal, journal && takes(Signal::Logs));
+        add(Component::Probe, config.probe.is_some());
         parts
     }
 
     /// True: once at work, it stays.
-    pub(super) fn stays(&self) -> bool {
-        matches!(self, Part::Scrapes | Part::Pulls)
+    pub(super) fn is_permanent(&self) -> bool {
+        matches!(self, Component::Scrapes | Component::Pulls)
     }
 
     /// The lines of the configuration that are this part's own.
@@ -90,7 +90,7 @@ impl Part {
         // Lines of files get their labels where they are sent.
         let files = || all.logs.clone().map(|logs| Logs { journal: None, ..logs });
         match self {
-            Part::Send(kind, name) => {
+            Component::Send(kind, name) => {
                 let (from, to) = (&all.send, &mut own.send);
                 match *kind {
                     "loki" => to.loki = only(&from.loki, name),
@@ -102,26 +102,28 @@ impl Part {
                 let lines = !to.loki.is_empty() || to.otlp.values().any(|to| to.signals.contains(&Signal::Logs));
                 own.logs = files().filter(|_| lines);
             }
-            Part::Journal => {
+            Component::Journal => {
                 let journal = all.logs.as_ref().and_then(|logs| logs.journal.clone());
                 own.logs = Some(Logs { journal, ..Logs::default() });
             }
-            Part::Probe => {
+            Component::Probe => {
                 own.probe = all.probe.clone();
                 own.logs = files();
                 own.profiles = Some(Profiles { cpu: profiles.cpu, ..Profiles::default() });
             }
-            Part::House => own.scrape = Some(Scrape { own: scrape.own, host: scrape.host, ..Scrape::default() }),
-            Part::Listed => own.scrape = Some(Scrape { listed: scrape.listed, ..Scrape::default() }),
-            Part::Files => own.scrape = Some(Scrape { files: scrape.files, ..Scrape::default() }),
-            Part::Programs => own.profiles = Some(Profiles { pull: profiles.pull, ..Profiles::default() }),
-            Part::Kubernetes => {
+            Component::LocalMetrics => {
+                own.scrape = Some(Scrape { own: scrape.own, host: scrape.host, ..Scrape::default() })
+            }
+            Component::StaticTargets => own.scrape = Some(Scrape { listed: scrape.listed, ..Scrape::default() }),
+            Component::Files => own.scrape = Some(Scrape { files: scrape.files, ..Scrape::default() }),
+            Component::ProfiledPrograms => own.profiles = Some(Profiles { pull: profiles.pull, ..Profiles::default() }),
+            Component::Kubernetes => {
                 own.kubernetes = all.kubernetes.clone();
                 let Scrape { servicemonitors, annotated_pods, .. } = scrape;
                 own.scrape = Some(Scrape { servicemonitors, annotated_pods, ..Scrape::default() });
                 own.profiles = Some(Profiles { pull: profiles.pull, ..Profiles::default() });
             }
-            Part::Scrapes | Part::Pulls => {}
+            Component::Scrapes | Component::Pulls => {}
         }
         own
     }
@@ -131,11 +133,13 @@ fn only<T: Clone>(all: &BTreeMap<String, T>, name: &str) -> BTreeMap<String, T> 
     all.get_key_value(name).map(|(name, one)| (name.clone(), one.clone())).into_iter().collect()
 }
 
-/// Files of certificates that a destination reads once, when it is set up: when they change, it begins anew.
+/// Files of certificates that a destination reads once, when it is set up: when they change, it begins again.
 pub(super) fn certificates(slice: &Config) -> Vec<PathBuf> {
-    let files = |tls: &OutTls| match tls {
-        OutTls::Off => Vec::new(),
-        OutTls::On(tls) => [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect(),
+    let files = |tls: &DestinationTls| match tls {
+        DestinationTls::Off => Vec::new(),
+        DestinationTls::On(tls) => {
+            [&tls.ca_file, &tls.cert_file, &tls.key_file].into_iter().flatten().cloned().collect()
+        }
     };
     slice.send.all().filter_map(|(_, _, common)| common.tls.as_ref()).flat_map(files).collect()
 }

@@ -4,7 +4,7 @@
 //! second poll finds the file unchanged.
 
 use config::Request;
-use net::tls::Stamp;
+use net::tls::FileVersion;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Files as they are now; none: it cannot be looked at.
-pub(super) type Stamps = Vec<(PathBuf, Option<Stamp>)>;
+pub(super) type Stamps = Vec<(PathBuf, Option<FileVersion>)>;
 
 /// What `request` would read, and `others`.
 pub(super) fn look(request: &Request, others: &[PathBuf]) -> Stamps {
@@ -23,7 +23,7 @@ pub(super) fn look(request: &Request, others: &[PathBuf]) -> Stamps {
         files
     };
     let named = request.files.iter().flat_map(|path| if path.is_dir() { in_folder(path) } else { vec![path.clone()] });
-    named.chain(others.iter().cloned()).map(|path| (path.clone(), Stamp::of(&path))).collect()
+    named.chain(others.iter().cloned()).map(|path| (path.clone(), FileVersion::of(&path))).collect()
 }
 
 fn is_yaml(path: &Path) -> bool {

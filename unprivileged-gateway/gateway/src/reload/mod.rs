@@ -8,13 +8,13 @@ mod files;
 mod restart_only;
 mod supervisor;
 
-use admin::reloads::{Answer, Asked, Refused, Reloads};
-pub use supervisor::{Crew, Means};
+use admin::reloads::{Answer, Refused, ReloadHandle, ReloadRequests};
+pub use supervisor::{SharedServices, Supervisor};
 
 use crate::systemd::Systemd;
 use admin::{Admin, ConfigPage};
 use arc_swap::ArcSwap;
-use config::{Config, Loaded, Machine, Request};
+use config::{Config, Loaded, Request, SystemEnvironment};
 use files::Watch;
 use std::sync::Arc;
 use telemetry::{Telemetry, unix_ms};
@@ -28,18 +28,18 @@ const A_FILE: &str = "a changed file";
 /// Who changes the configuration.
 pub struct Reloader {
     pub request: Request,
-    /// In force; the log's desk reads it too.
+    /// In force; the WAL service reads it too.
     pub config: Arc<ArcSwap<Config>>,
-    pub crew: Crew,
+    pub supervisor: Supervisor,
     pub admin: Admin,
     pub telemetry: Telemetry,
     pub systemd: Systemd,
-    pub reloads: Reloads,
+    pub reloads: ReloadHandle,
 }
 
 impl Reloader {
-    /// Until the gateway ends; then everybody in the crew has ended too.
-    pub async fn run(mut self, mut asked: Asked, mut hang_up: Signal, mut stopped: watch::Receiver<bool>) {
+    /// Until the gateway ends; then everybody in the supervisor has ended too.
+    pub async fn run(mut self, mut asked: ReloadRequests, mut hang_up: Signal, mut stopped: watch::Receiver<bool>) {
         let mut watch = Watch::new(self.look().await);
         let mut looks = tokio::time::interval(files::LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -66,25 +66,25 @@ impl Reloader {
                 let _ = reply.send(answer);
             }
         }
-        self.crew.end().await;
+        self.supervisor.end().await;
     }
 
     async fn look(&self) -> files::Stamps {
-        let (request, others) = (self.request.clone(), self.crew.certificates());
+        let (request, others) = (self.request.clone(), self.supervisor.certificates());
         // Files may lie on a disk that does not answer.
         tokio::task::spawn_blocking(move || files::look(&request, &others)).await.unwrap_or_default()
     }
 
     async fn reload(&mut self, who: &str) -> Answer {
         let request = self.request.clone();
-        let loaded = tokio::task::spawn_blocking(move || config::load(&request, &Machine)).await;
+        let loaded = tokio::task::spawn_blocking(move || config::load(&request, &SystemEnvironment)).await;
         let loaded = match loaded {
             Ok(Ok(loaded)) => loaded,
             Ok(Err(findings)) => return Err(self.refuse(who, findings.to_string())),
             Err(e) => return Err(self.refuse(who, format!("the configuration could not be read, by a bug: {e}"))),
         };
-        let (config, needs_restart) = restart_only::keep(&self.config.load(), loaded.config.clone());
-        let change = match self.crew.apply(&config).await {
+        let (config, needs_restart) = restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
+        let change = match self.supervisor.apply(&config).await {
             Ok(change) => change,
             Err(why) => return Err(self.refuse(who, format!("error: {why}\nconfiguration not loaded"))),
         };

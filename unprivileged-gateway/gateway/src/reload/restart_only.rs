@@ -1,11 +1,11 @@
 //! Settings that only a restart changes. A reload keeps their old values and lists them.
 //!
-//! Where a new setting would be unsafe with a kept one, it is kept too ([`keep`]).
+//! Where a new setting would be unsafe with a kept one, it is kept too ([`retain_fixed`]).
 
 use config::Config;
 
 /// The new configuration with the old walls, and the keys that wait for a restart.
-pub(super) fn keep(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
+pub(super) fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
     let mut waiting = Vec::new();
     let mut hold = |key, same: bool| {
         if !same {
@@ -20,8 +20,8 @@ pub(super) fn keep(old: &Config, mut new: Config) -> (Config, Vec<&'static str>)
     hold("storage.retain", old.storage.retain == new.storage.retain);
     let budget = hold("memory.budget", old.memory == new.memory);
     // Another address or certificate with the old credentials, or the other way round, would let in the wrong people or nobody.
-    let door = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
-    if hold("http.listen or http.tls", door) {
+    let listener = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
+    if hold("http.listen or http.tls", listener) {
         new.http = old.http.clone();
     }
     hold("probe", old.probe == new.probe);
@@ -29,9 +29,9 @@ pub(super) fn keep(old: &Config, mut new: Config) -> (Config, Vec<&'static str>)
     hold("receive.edge", old.receive.edge == new.receive.edge);
     hold("cluster", old.cluster == new.cluster);
     hold("local_view", old.local_view == new.local_view);
-    if let (true, Some(doors)) = (budget, &mut new.receive.otlp) {
+    if let (true, Some(listeners)) = (budget, &mut new.receive.otlp) {
         // A request larger than half the budget could starve for ever.
-        doors.max_request = doors.max_request.min(old.memory.budget / 2);
+        listeners.max_request = listeners.max_request.min(old.memory.budget / 2);
     }
     let Config { node, storage, memory, probe, kubernetes, cluster, local_view, .. } = old.clone();
     new.receive.edge = old.receive.edge.clone();
@@ -51,21 +51,21 @@ mod tests {
         asked.http.hosts = vec!["telemetry.example".into()];
         let loki = Loki { url: "http://loki:3100".into(), ..serde_json::from_str(r#"{"url":"x"}"#).unwrap() };
         asked.send.loki.insert("logs".into(), loki);
-        let (new, waiting) = keep(&old, asked.clone());
+        let (new, waiting) = retain_fixed(&old, asked.clone());
         assert_eq!(waiting, ["storage.max"]);
         assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &asked.http.hosts));
         assert_eq!(new.send, asked.send);
-        assert_eq!(keep(&new, new.clone()), (new, Vec::new()));
+        assert_eq!(retain_fixed(&new, new.clone()), (new, Vec::new()));
     }
 
     #[test]
-    fn credentials_wait_for_the_door_they_belong_to_and_requests_for_their_budget() {
+    fn credentials_wait_for_the_listener_they_belong_to_and_requests_for_their_budget() {
         let old = Config::default();
         let mut asked = old.clone();
         (asked.http.listen, asked.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
         asked.memory.budget *= 4;
         asked.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
-        let (new, waiting) = keep(&old, asked);
+        let (new, waiting) = retain_fixed(&old, asked);
         assert_eq!(waiting, ["memory.budget", "http.listen or http.tls"]);
         assert_eq!(new.http, old.http);
         assert_eq!(new.receive.otlp.unwrap().max_request, old.memory.budget / 2);

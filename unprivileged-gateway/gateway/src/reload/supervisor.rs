@@ -3,14 +3,14 @@
 //! A reload first checks that every new component can start, then stops the changed ones, registers the destinations in the WALs, and
 //! starts the new ones. A restarted destination repeats its request in flight.
 
-use super::component::{Part, certificates};
+use super::component::{Component, certificates};
 use crate::status::Status;
 use config::{Config, Stage};
 use discovery::{Jobs, kubernetes};
-use net::tls::Stamp;
+use net::tls::FileVersion;
 use peers::cluster::Cluster;
 use peers::edge;
-use receive::otlp::{self, Bound, Listeners, LocalAddrs, Otlp};
+use receive::otlp::{self, BoundListeners, Listeners, LocalAddrs, Otlp};
 use receive::{journal, probe};
 use scrape::{Targets, profiles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,59 +31,59 @@ use tokio::time::{Instant, timeout_at};
 const TASKS_END: Duration = Duration::from_secs(4);
 /// When the whole gateway ends: how long destinations may go on with what came last. A receiver that takes no late samples lacks what is only
 /// sent after the next start.
-const LAST_POST: Duration = Duration::from_millis(750);
+const FINAL_DRAIN: Duration = Duration::from_millis(750);
 /// Of a destination for which more than this is waiting nobody expects that. Unit: stored bytes.
 const LAST_POST_BYTES: u64 = 4 << 20;
 /// How often they are looked at meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What the others work with; none of it changes while the process lives.
-pub struct Means {
+pub struct SharedServices {
     pub store: Store,
     pub budget: Budget,
     pub status: Status,
     pub telemetry: Telemetry,
     pub cluster: Cluster,
     pub targets: Targets,
-    pub watched: kubernetes::Outlets,
+    pub watched: kubernetes::WatchOutputs,
     /// None: no probe is expected.
-    pub probe: Option<probe::Board>,
+    pub probe: Option<probe::ProbeState>,
     /// True once the whole gateway ends.
     pub stopped: watch::Receiver<bool>,
 }
 
-struct Worker {
+struct RunningComponent {
     slice: Config,
-    certificates: Vec<Option<Stamp>>,
+    certificates: Vec<Option<FileVersion>>,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// The OTLP doors that are open.
-struct Doors {
+/// The OTLP listeners that are open.
+struct OtlpListeners {
     /// What they were opened by.
-    page: (config::Otlp, Vec<String>),
+    configured_by: (config::Otlp, Vec<String>),
     listeners: Listeners,
     /// How long calls in flight may take, once they are to close.
     stop: watch::Sender<Option<Duration>>,
 }
 
 /// The list.
-pub struct Crew {
-    means: Means,
-    workers: BTreeMap<Part, Worker>,
-    doors: Option<Doors>,
+pub struct Supervisor {
+    means: SharedServices,
+    workers: BTreeMap<Component, RunningComponent>,
+    listeners: Option<OtlpListeners>,
     /// What is in force of it.
     process: Vec<Stage>,
-    /// Doors that are served, and those that only finish their calls.
-    at_the_doors: JoinSet<()>,
+    /// Listeners that are served, and those that only finish their calls.
+    listener_tasks: JoinSet<()>,
 }
 
 /// What a change has come to.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Parts that began anew, began or ended, as people call them.
+    /// Parts that began again, began or ended, as people call them.
     pub(super) parts: Vec<String>,
     /// Parts that should work and do not, with the reason.
     pub(super) failed: Vec<String>,
@@ -91,20 +91,24 @@ pub(super) struct Change {
     pub(super) addresses: Option<LocalAddrs>,
 }
 
-impl Crew {
-    /// Sets everybody to work. `doors` are those of `config`. Errors: somebody who cannot begin; the process should end.
-    pub fn start(means: Means, config: &Config, doors: Option<Bound>) -> Result<Crew, String> {
+impl Supervisor {
+    /// Sets everybody to work. `listeners` are those of `config`. Errors: somebody who cannot begin; the process should end.
+    pub fn start(
+        means: SharedServices,
+        config: &Config,
+        listeners: Option<BoundListeners>,
+    ) -> Result<Supervisor, String> {
         let (workers, process) = (BTreeMap::new(), config.process.clone());
-        let mut crew = Crew { means, workers, doors: None, process, at_the_doors: JoinSet::new() };
-        crew.means.store.process(Stages::new(config, &crew.means.watched.pods)?);
-        for part in Part::wanted(config) {
-            crew.begin(part, config)?;
+        let mut supervisor = Supervisor { means, workers, listeners: None, process, listener_tasks: JoinSet::new() };
+        supervisor.means.store.process(Stages::new(config, &supervisor.means.watched.pods)?);
+        for part in Component::enabled_in(config) {
+            supervisor.begin(part, config)?;
         }
-        crew.open(config, doors);
-        Ok(crew)
+        supervisor.open(config, listeners);
+        Ok(supervisor)
     }
 
-    /// Files whose change makes somebody begin anew.
+    /// Files whose change makes somebody begin again.
     pub(super) fn certificates(&self) -> Vec<PathBuf> {
         let of_workers = self.workers.values().flat_map(|worker| certificates(&worker.slice));
         let keys = self.process.iter().filter_map(Stage::key_file);
@@ -114,20 +118,21 @@ impl Crew {
 
     /// Makes `config` the plan. Errors: why it cannot be; everybody goes on as before.
     pub(super) async fn apply(&mut self, config: &Config) -> Result<Change, String> {
-        let wanted = Part::wanted(config);
-        let begin: Vec<Part> = wanted.iter().filter(|part| self.begins_anew(part, config)).cloned().collect();
+        let wanted = Component::enabled_in(config);
+        let begin: Vec<Component> = wanted.iter().filter(|part| self.needs_restart(part, config)).cloned().collect();
         for part in &begin {
-            deliver::start::prove(&part.slice(config), &self.means.store).map_err(|e| e.to_string())?;
+            deliver::start::validate(&part.slice(config), &self.means.store).map_err(|e| e.to_string())?;
         }
-        let doors = self.prepare_doors(config)?;
+        let listeners = self.prepare_listeners(config)?;
         let stages = Stages::new(config, &self.means.watched.pods)?;
 
-        let end = |part: &&Part| begin.contains(part) || !(wanted.contains(part) || part.stays());
-        let end: Vec<Part> = self.workers.keys().filter(end).cloned().collect();
-        let leaving: Vec<(Part, Worker)> = end.iter().filter_map(|part| self.workers.remove_entry(part)).collect();
-        let before: Vec<(Part, Config)> =
+        let end = |part: &&Component| begin.contains(part) || !(wanted.contains(part) || part.is_permanent());
+        let end: Vec<Component> = self.workers.keys().filter(end).cloned().collect();
+        let leaving: Vec<(Component, RunningComponent)> =
+            end.iter().filter_map(|part| self.workers.remove_entry(part)).collect();
+        let before: Vec<(Component, Config)> =
             leaving.iter().map(|(part, worker)| (part.clone(), worker.slice.clone())).collect();
-        dismiss(leaving.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + TASKS_END).await;
+        stop_all(leaving.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + TASKS_END).await;
 
         let (store, plan) = (self.means.store.clone(), config.clone());
         let entered = tokio::task::spawn_blocking(move || store.reconfigure(&plan)).await;
@@ -149,16 +154,16 @@ impl Crew {
             }
         }
         let gone = end.into_iter().filter(|part| !begin.contains(part)).collect::<Vec<_>>();
-        gone.iter().for_each(|part| self.clear(part));
-        change.parts = begin.iter().chain(&gone).map(Part::to_string).collect();
+        gone.iter().for_each(|part| self.remove_targets(part));
+        change.parts = begin.iter().chain(&gone).map(Component::to_string).collect();
         if self.process != config.process {
             change.parts.push("process".to_owned());
             self.process.clone_from(&config.process);
         }
-        if let Some(doors) = doors {
+        if let Some(listeners) = listeners {
             change.parts.push("receive.otlp".to_owned());
-            change.addresses = Some(doors.as_ref().map(Bound::local_addrs).unwrap_or_default());
-            self.open(config, doors);
+            change.addresses = Some(listeners.as_ref().map(BoundListeners::local_addrs).unwrap_or_default());
+            self.open(config, listeners);
         }
         Ok(change)
     }
@@ -166,34 +171,34 @@ impl Crew {
     /// Ends everybody, as the whole gateway ends: first who brings something, then who carries it away.
     pub async fn end(mut self) {
         let until = Instant::now() + TASKS_END;
-        if let Some(doors) = self.doors.take() {
-            doors.stop.send_replace(Some(otlp::DRAIN));
+        if let Some(listeners) = self.listeners.take() {
+            listeners.stop.send_replace(Some(otlp::DRAIN));
         }
-        let carries = |part: &Part| matches!(part, Part::Send(..));
+        let carries = |part: &Component| matches!(part, Component::Send(..));
         let (carriers, others): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.workers).into_iter().partition(|(part, _)| carries(part));
-        let workers = |all: Vec<(Part, Worker)>| all.into_iter().map(|(_, worker)| worker).collect();
-        dismiss(workers(others), until).await;
-        let _ = timeout_at(until.min(Instant::now() + LAST_POST), last_post(&self.means.store)).await;
-        dismiss(workers(carriers), until).await;
-        let finished = async { while self.at_the_doors.join_next().await.is_some() {} };
+        let workers = |all: Vec<(Component, RunningComponent)>| all.into_iter().map(|(_, worker)| worker).collect();
+        stop_all(workers(others), until).await;
+        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.means.store)).await;
+        stop_all(workers(carriers), until).await;
+        let finished = async { while self.listener_tasks.join_next().await.is_some() {} };
         if timeout_at(until, finished).await.is_err() {
             tracing::warn!("some calls did not finish in time; their senders hold what was not answered");
         }
     }
 
-    fn begins_anew(&self, part: &Part, config: &Config) -> bool {
+    fn needs_restart(&self, part: &Component, config: &Config) -> bool {
         self.workers.get(part).is_none_or(|worker| {
             let slice = part.slice(config);
-            !part.stays() && (worker.slice != slice || worker.certificates != stamps(&slice))
+            !part.is_permanent() && (worker.slice != slice || worker.certificates != stamps(&slice))
         })
     }
 
-    fn begin(&mut self, part: Part, config: &Config) -> Result<(), String> {
+    fn begin(&mut self, part: Component, config: &Config) -> Result<(), String> {
         let slice = part.slice(config);
         let (stop, stopped) = watch::channel(false);
         let certificates = stamps(&slice);
-        let mut worker = Worker { slice, certificates, stop, tasks: JoinSet::new(), threads: Vec::new() };
+        let mut worker = RunningComponent { slice, certificates, stop, tasks: JoinSet::new(), threads: Vec::new() };
         if let Err(why) = self.set_up(&part, &stopped, &mut worker) {
             // Who had begun already ends by himself.
             worker.stop.send_replace(true);
@@ -203,12 +208,17 @@ impl Crew {
         Ok(())
     }
 
-    fn set_up(&self, part: &Part, stopped: &watch::Receiver<bool>, worker: &mut Worker) -> Result<(), String> {
+    fn set_up(
+        &self,
+        part: &Component,
+        stopped: &watch::Receiver<bool>,
+        worker: &mut RunningComponent,
+    ) -> Result<(), String> {
         fn said(e: impl std::fmt::Display) -> String {
             e.to_string()
         }
-        let Means { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.means;
-        let Worker { slice, tasks, threads, .. } = worker;
+        let SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.means;
+        let RunningComponent { slice, tasks, threads, .. } = worker;
         let parts = scrape::Parts {
             config: slice,
             store,
@@ -219,80 +229,80 @@ impl Crew {
             stopped,
         };
         match part {
-            Part::Send(store::destination_config::KIND, _) => {
+            Component::Send(store::destination_config::KIND, _) => {
                 threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(said)?)
             }
-            Part::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(said)?),
-            Part::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(said)?),
-            Part::Probe => {
+            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(said)?),
+            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(said)?),
+            Component::Probe => {
                 let Some(board) = probe else { return Ok(()) };
                 let client = probe::start(slice, board, store, budget, telemetry, &watched.pods, stopped);
                 threads.extend(client.map_err(said)?);
             }
-            Part::House => scrape::in_the_house(&parts, tasks),
-            Part::Listed => drop(tasks.spawn(scrape::listed(&parts, &targets.board).map_err(said)?)),
-            Part::Files => drop(tasks.spawn(scrape::files(&parts, &targets.board).map_err(said)?)),
-            Part::Programs => {
+            Component::LocalMetrics => scrape::start_local_scrapes(&parts, tasks),
+            Component::StaticTargets => drop(tasks.spawn(scrape::listed(&parts, &targets.board).map_err(said)?)),
+            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.board).map_err(said)?)),
+            Component::ProfiledPrograms => {
                 let pull = slice.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
                 profiles::list(pull, &watched.profiles);
             }
-            Part::Kubernetes => {
+            Component::Kubernetes => {
                 let scrape = slice.scrape.clone().unwrap_or_default();
                 let pull = slice.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some());
                 if scrape.servicemonitors.is_none() && scrape.annotated_pods.is_none() && !pull {
                     // Nobody will publish there; what hangs there is of an earlier configuration.
-                    targets.board.publish(kubernetes::PROVIDER, Jobs::new());
-                    watched.profiles.publish(kubernetes::PROVIDER, Jobs::new());
+                    targets.board.replace_jobs(kubernetes::PROVIDER, Jobs::new());
+                    watched.profiles.replace_jobs(kubernetes::PROVIDER, Jobs::new());
                 }
                 let (slice, outlets, mut until) = (slice.clone(), watched.clone(), stopped.clone());
                 tasks.spawn(async move {
                     tokio::select! {
-                        () = kubernetes::run(&slice, outlets, kubernetes::Pace::default()) => {}
+                        () = kubernetes::run(&slice, outlets, kubernetes::RetryDelays::default()) => {}
                         _ = until.wait_for(|ended| *ended) => {}
                     }
                 });
             }
-            Part::Scrapes => drop(tasks.spawn(scrape::rounds(&parts, targets))),
-            Part::Pulls => drop(tasks.spawn(profiles::rounds(&parts, &watched.profiles))),
+            Component::Scrapes => drop(tasks.spawn(scrape::run_scrape_loop(&parts, targets))),
+            Component::Pulls => drop(tasks.spawn(profiles::rounds(&parts, &watched.profiles))),
         }
         Ok(())
     }
 
     /// Takes down the targets of somebody who does not come back.
-    fn clear(&self, part: &Part) {
-        let Means { targets, watched, .. } = &self.means;
+    fn remove_targets(&self, part: &Component) {
+        let SharedServices { targets, watched, .. } = &self.means;
         match part {
-            Part::Listed => targets.board.publish("static", Jobs::new()),
-            Part::Files => targets.board.publish("files", Jobs::new()),
-            Part::Programs => watched.profiles.publish("static", Jobs::new()),
+            Component::StaticTargets => targets.board.replace_jobs("static", Jobs::new()),
+            Component::Files => targets.board.replace_jobs("files", Jobs::new()),
+            Component::ProfiledPrograms => watched.profiles.replace_jobs("static", Jobs::new()),
             _ => {}
         }
     }
 
-    /// `Some`: the doors are to be others; inside, those to open. Errors: an address or a certificate that cannot be had.
-    fn prepare_doors(&self, config: &Config) -> Result<Option<Option<Bound>>, String> {
+    /// `Some`: the listeners are to be others; inside, those to open. Errors: an address or a certificate that cannot be had.
+    fn prepare_listeners(&self, config: &Config) -> Result<Option<Option<BoundListeners>>, String> {
         let page = config.receive.otlp.clone().map(|otlp| (otlp, config.http.hosts.clone()));
-        let now = self.doors.as_ref();
-        if page.as_ref() == now.map(|doors| &doors.page) {
+        let now = self.listeners.as_ref();
+        if page.as_ref() == now.map(|listeners| &listeners.configured_by) {
             return Ok(None);
         }
         let Some((otlp, hosts)) = page else { return Ok(Some(None)) };
-        let Means { budget, telemetry, watched, .. } = &self.means;
-        let open = now.map(|doors| doors.listeners.clone()).unwrap_or_default();
+        let SharedServices { budget, telemetry, watched, .. } = &self.means;
+        let open = now.map(|listeners| listeners.listeners.clone()).unwrap_or_default();
         let counters = std::sync::Arc::new(telemetry.clone());
-        let bound = Otlp::bind_again(&otlp, &hosts, budget.clone(), counters, &open).map_err(|e| e.to_string())?;
+        let bound = Otlp::rebind(&otlp, &hosts, budget.clone(), counters, &open).map_err(|e| e.to_string())?;
         Ok(Some(Some(bound.with_pods(watched.pods.clone()))))
     }
 
-    /// Serves `bound` in place of the doors that are open; calls in flight there are finished in peace.
-    fn open(&mut self, config: &Config, bound: Option<Bound>) {
+    /// Serves `bound` in place of the listeners that are open; calls in flight there are finished in peace.
+    fn open(&mut self, config: &Config, bound: Option<BoundListeners>) {
         let beginnings = config.send.remote_write.values().any(|to| to.protocol == 2);
         self.means.targets.beginnings.store(beginnings, Ordering::Relaxed);
-        let before = self.doors.take();
+        let before = self.listeners.take();
         if let (Some(bound), Some(otlp)) = (bound, &config.receive.otlp) {
             let (stop, mut stopped) = watch::channel(None);
             let page = (otlp.clone(), config.http.hosts.clone());
-            self.doors = Some(Doors { page, listeners: bound.listeners(), stop });
+            self.listeners = Some(OtlpListeners { configured_by: page, listeners: bound.listeners(), stop });
             let mut ended = self.means.stopped.clone();
             let until = async move {
                 tokio::select! {
@@ -301,21 +311,21 @@ impl Crew {
                 }
                 .unwrap_or(otlp::DRAIN)
             };
-            self.at_the_doors.spawn(bound.serve_until(self.means.store.clone(), until));
+            self.listener_tasks.spawn(bound.serve_until(self.means.store.clone(), until));
         }
         if let Some(before) = before {
             before.stop.send_replace(Some(otlp::LAST_CALLS));
         }
-        while self.at_the_doors.try_join_next().is_some() {}
+        while self.listener_tasks.try_join_next().is_some() {}
     }
 }
 
-fn stamps(slice: &Config) -> Vec<Option<Stamp>> {
-    certificates(slice).iter().map(|path| Stamp::of(path)).collect()
+fn stamps(slice: &Config) -> Vec<Option<FileVersion>> {
+    certificates(slice).iter().map(|path| FileVersion::of(path)).collect()
 }
 
 /// Until every destination that is well has all that is held. One that fails, or is far behind, is not worth waiting for.
-async fn last_post(store: &Store) {
+async fn drain_destinations(store: &Store) {
     let well = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
     let waits = |log: &SignalLog| {
         let behind = |d: &wal::DestinationStats| {
@@ -334,11 +344,11 @@ async fn last_post(store: &Store) {
 }
 
 /// Tells all of them to end, and waits until they have.
-async fn dismiss(workers: Vec<Worker>, until: Instant) {
+async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
     workers.iter().for_each(|worker| {
         worker.stop.send_replace(true);
     });
-    for Worker { mut tasks, threads, .. } in workers {
+    for RunningComponent { mut tasks, threads, .. } in workers {
         // What is left behind is dropped, and thereby broken off: nothing in a task holds what must not be lost.
         let _ = timeout_at(until, async { while tasks.join_next().await.is_some() {} }).await;
         let joined = tokio::task::spawn_blocking(move || threads.into_iter().filter_map(|t| t.join().err()).count());

@@ -3,7 +3,7 @@
 //! `NN-name.yaml` is a file with a mistake somebody makes, `NN-name.txt` the whole answer. After a deliberate change of wording run
 //! with `BULKHEAD_REGENERATE=1` and read the difference before committing it.
 
-use config::{Imagined, Request, load};
+use config::{FakeEnvironment, Request, load};
 use gateway::cli::{Format, check};
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,10 +15,10 @@ const FILES_MIN: usize = 40;
 
 fn answer(file: PathBuf) -> String {
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-    let surroundings = Imagined {
+    let surroundings = FakeEnvironment {
         variables: [("HOME", "/home/someone"), ("SIZE_WITHOUT_UNIT", "42")].map(variable).into(),
         host_name: Some("n1".to_owned()),
-        ..Imagined::default()
+        ..FakeEnvironment::default()
     };
     match load(&Request { files: vec![file], ..Request::default() }, &surroundings) {
         Ok(loaded) => format!("NOT REFUSED\n{}", loaded.findings.render()),
@@ -42,8 +42,8 @@ fn every_broken_file_is_answered_as_stored() -> Result<(), Box<dyn Error>> {
         let placed =
             answer.contains(&format!("  --> {}:", file.display())) && answer.contains("| ") && answer.contains('^');
         // What to do: a word to write instead, what it should be, or a sentence.
-        let cure = ["= help: ", "did you mean", " must be "].iter().any(|word| answer.contains(word));
-        assert!(placed && cure, "{} is answered without a place or a cure:\n{answer}", file.display());
+        let fix = ["= help: ", "did you mean", " must be "].iter().any(|word| answer.contains(word));
+        assert!(placed && fix, "{} is answered without a place or a cure:\n{answer}", file.display());
         let request = Request { files: vec![file.clone()], ..Request::default() };
         let exit = check(&request, true, Format::Text, &mut Vec::new(), &mut Vec::new())?;
         assert_eq!(exit as u8, 78, "{}", file.display());

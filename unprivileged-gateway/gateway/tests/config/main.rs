@@ -5,7 +5,7 @@
 
 mod reference;
 
-use config::{Config, Given, Imagined, Layer, Loaded, Override, Request, load};
+use config::{Config, FakeEnvironment, Layer, Loaded, Override, OverrideValue, Request, load};
 use gateway::cli;
 use serde_json::Value as Json;
 use std::error::Error;
@@ -17,21 +17,21 @@ type Test = Result<(), Box<dyn Error>>;
 /// Stands for every secret below; nothing that is shown may hold it.
 const MARKER: &str = "hunter2";
 
-fn surroundings() -> Imagined {
+fn surroundings() -> FakeEnvironment {
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-    Imagined {
+    FakeEnvironment {
         variables: [("HOME", "/home/someone"), ("SIZE", "2GiB"), ("TOKEN", MARKER), ("EMPTY", "")].map(variable).into(),
         host_name: Some("n1".to_owned()),
-        ..Imagined::default()
+        ..FakeEnvironment::default()
     }
 }
 
-fn given(layer: Layer, name: &str, value: Given) -> Override {
+fn given(layer: Layer, name: &str, value: OverrideValue) -> Override {
     Override { layer, name: name.to_owned(), value }
 }
 
 fn set(text: &str) -> Override {
-    given(Layer::Flag, "--set", Given::Set(text.to_owned()))
+    given(Layer::Flag, "--set", OverrideValue::Set(text.to_owned()))
 }
 
 /// Loads files with these contents, in this order.
@@ -73,8 +73,8 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     assert_eq!(memory.budget, 64 << 20);
     assert_eq!(http.listen.to_string(), "127.0.0.1:12345");
     let otlp = receive.otlp.ok_or("no OTLP")?;
-    let doors = [otlp.grpc, otlp.http].map(|door| door.map(|door| door.to_string()));
-    assert_eq!(doors, [Some("127.0.0.1:4317".to_owned()), Some("127.0.0.1:4318".to_owned())]);
+    let listeners = [otlp.grpc, otlp.http].map(|listener| listener.map(|listener| listener.to_string()));
+    assert_eq!(listeners, [Some("127.0.0.1:4317".to_owned()), Some("127.0.0.1:4318".to_owned())]);
     assert!(send.loki.is_empty() && send.otlp.is_empty() && send.pyroscope.is_empty());
     let every = scrape.map(|scrape| [scrape.own, scrape.host].map(|every| every.map(|every| every.interval.as_secs())));
     assert_eq!(every, Some([Some(15), Some(15)]));
@@ -88,7 +88,7 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
 fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
     let mut surroundings = surroundings();
     surroundings.paths.insert("/usr/bin/journalctl".into());
-    let of = |surroundings: &Imagined| -> Result<Config, Box<dyn Error>> {
+    let of = |surroundings: &FakeEnvironment| -> Result<Config, Box<dyn Error>> {
         let loaded = load(&Request::default(), surroundings)?;
         assert!(loaded.findings.is_empty(), "{}", loaded.findings);
         Ok(loaded.config)
@@ -157,8 +157,9 @@ fn with_a_file_the_local_view_is_off_until_it_is_named() -> Test {
 #[test]
 fn the_state_folder_is_systemds_then_xdgs_then_the_homes() -> Test {
     let mut surroundings = surroundings();
-    let path =
-        |surroundings: &Imagined| load(&Request::default(), surroundings).map(|loaded| loaded.config.storage.path);
+    let path = |surroundings: &FakeEnvironment| {
+        load(&Request::default(), surroundings).map(|loaded| loaded.config.storage.path)
+    };
     surroundings.variables.insert("XDG_STATE_HOME".into(), "/xdg".into());
     assert_eq!(path(&surroundings)?, Path::new("/xdg/bulkhead"));
     surroundings.variables.insert("STATE_DIRECTORY".into(), "/var/lib/bulkhead:/var/lib/other".into());
@@ -190,9 +191,9 @@ fn the_name_and_the_budget_come_from_the_machine_when_nobody_says() -> Test {
 #[test]
 fn a_later_layer_wins_and_every_value_knows_its_layer() -> Test {
     let overrides = vec![
-        given(Layer::Env, "BULKHEAD_HTTP", Given::At("http.listen", "127.0.0.1:2".into())),
-        given(Layer::Env, "BULKHEAD_STORAGE", Given::At("storage.path", "/env".into())),
-        given(Layer::Flag, "--http", Given::At("http.listen", "127.0.0.1:3".into())),
+        given(Layer::Env, "BULKHEAD_HTTP", OverrideValue::At("http.listen", "127.0.0.1:2".into())),
+        given(Layer::Env, "BULKHEAD_STORAGE", OverrideValue::At("storage.path", "/env".into())),
+        given(Layer::Flag, "--http", OverrideValue::At("http.listen", "127.0.0.1:3".into())),
         set("send.otlp.tempo.timeout=3s"),
         set("storage.retain.logs=2h"),
     ];
@@ -277,16 +278,16 @@ fn a_variable_cannot_add_structure() -> Test {
 }
 
 #[test]
-fn one_named_otlp_door_leaves_the_other_closed() -> Test {
-    let doors = |text: &str, overrides| -> Result<(bool, bool), Box<dyn Error>> {
+fn one_named_otlp_listener_leaves_the_other_closed() -> Test {
+    let listeners = |text: &str, overrides| -> Result<(bool, bool), Box<dyn Error>> {
         let otlp = load_texts(&[text, "local_view: {}"], overrides)?.config.receive.otlp.ok_or("no OTLP")?;
         Ok((otlp.grpc.is_some(), otlp.http.is_some()))
     };
-    assert_eq!(doors("receive: { otlp: {} }", Vec::new())?, (true, true));
-    assert_eq!(doors("receive: { otlp: { http: 127.0.0.1:0 } }", Vec::new())?, (false, true));
-    assert_eq!(doors("receive: { otlp: { grpc: 127.0.0.1:0, http: off } }", Vec::new())?, (true, false));
-    let flag = given(Layer::Flag, "--otlp-grpc", Given::At("receive.otlp.grpc", "127.0.0.1:0".into()));
-    assert_eq!(doors("{}", vec![flag])?, (true, false));
+    assert_eq!(listeners("receive: { otlp: {} }", Vec::new())?, (true, true));
+    assert_eq!(listeners("receive: { otlp: { http: 127.0.0.1:0 } }", Vec::new())?, (false, true));
+    assert_eq!(listeners("receive: { otlp: { grpc: 127.0.0.1:0, http: off } }", Vec::new())?, (true, false));
+    let flag = given(Layer::Flag, "--otlp-grpc", OverrideValue::At("receive.otlp.grpc", "127.0.0.1:0".into()));
+    assert_eq!(listeners("{}", vec![flag])?, (true, false));
     Ok(())
 }
 
@@ -360,17 +361,17 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
     let good = secretive();
     let whole = good.replace("${TOKEN}", MARKER);
     let mut tried = 0;
-    for (at, letter) in whole.char_indices() {
-        // Every letter, quote, brace and blank is dropped, doubled and changed in turn.
+    for (at, decoded) in whole.char_indices() {
+        // Every frame, quote, brace and blank is dropped, doubled and changed in turn.
         for replacement in [
             "".to_owned(),
-            format!("{letter}{letter}"),
+            format!("{decoded}{decoded}"),
             "'".to_owned(),
             "{".to_owned(),
             "\n".to_owned(),
             ":".to_owned(),
         ] {
-            let broken = format!("{}{replacement}{}", &whole[..at], &whole[at + letter.len_utf8()..]);
+            let broken = format!("{}{replacement}{}", &whole[..at], &whole[at + decoded.len_utf8()..]);
             // A marker that was itself broken cannot be searched for.
             if broken.matches(MARKER).count() < whole.matches(MARKER).count() {
                 continue;
@@ -450,7 +451,7 @@ fn check_says_its_verdict_in_its_exit_code_and_writes_nothing_secret() -> Test {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let storage = format!("storage: {{ path: '{}' }}\n", folder.path().join("wal").display());
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
-    assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Fine);
+    assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
     assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: fine\n") && err.is_empty());
     let bad = write("bad.yaml", &secretive().replace("listen", "listn"))?;
     assert_eq!(cli::check(&bad, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
@@ -462,7 +463,7 @@ fn check_says_its_verdict_in_its_exit_code_and_writes_nothing_secret() -> Test {
             "{storage}receive: {{ otlp: {{}} }}\nsend: {{ otlp: {{ x: {{ endpoint: 'http://127.0.0.1:{port}' }} }} }}\n"
         ),
     )?;
-    assert_eq!(cli::check(&alone, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Fine);
+    assert_eq!(cli::check(&alone, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
     assert_eq!(cli::check(&alone, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Unavailable);
     let file = write(
         "below-a-file.yaml",

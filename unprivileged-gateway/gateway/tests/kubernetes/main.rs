@@ -1,7 +1,7 @@
-//! Scenes of a cluster: objects appear, change and go, and the right things are scraped.
+//! Scenarios of a cluster: objects appear, change and go, and the right things are scraped.
 //!
-//! They play against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenes play against the server it names, each in
-//! a namespace of its own that is deleted afterwards; scenes in which the server misbehaves say `SKIP` there.
+//! They play against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenarios play against the server it names, each in
+//! a namespace of its own that is deleted afterwards; scenarios in which the server misbehaves say `SKIP` there.
 
 mod test_cluster;
 
@@ -9,11 +9,11 @@ use discovery::Credential;
 use loadgen::sink::fault::Fault;
 use serde_json::json;
 use test_cluster::Definitions::*;
-use test_cluster::{Stage, addresses_of};
+use test_cluster::{TestCluster, addresses_of};
 
 #[tokio::test]
 async fn selectors_choose_services_by_label_and_namespace() {
-    let Some(stage) = Stage::open("selectors", Installed).await else { return };
+    let Some(stage) = TestCluster::open("selectors", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop", "tier": "front" }), &["10.1.0.1", "10.1.0.2"]).await;
     stage.app("stock", json!({ "app": "stock", "tier": "back" }), &["10.1.0.3"]).await;
     stage.app("plain", json!({ "app": "plain" }), &["10.1.0.4"]).await;
@@ -51,7 +51,7 @@ async fn selectors_choose_services_by_label_and_namespace() {
 
 #[tokio::test]
 async fn a_port_is_named_by_the_service_or_by_the_container() {
-    let Some(stage) = Stage::open("ports", Installed).await else { return };
+    let Some(stage) = TestCluster::open("ports", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     let endpoints = "[ { port: web }, { targetPort: 9090 }, { targetPort: metrics }, { port: none } ]";
     stage.monitor("shop", &format!("{{ selector: {{ matchLabels: {{ app: shop }} }}, endpoints: {endpoints} }}")).await;
@@ -67,7 +67,7 @@ async fn a_port_is_named_by_the_service_or_by_the_container() {
 
 #[tokio::test]
 async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_says_why() {
-    let Some(stage) = Stage::open("bad neighbours", Installed).await else { return };
+    let Some(stage) = TestCluster::open("bad neighbours", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     let endpoints = "[ { port: web, relabelings: [ { regex: '(' } ] }, { port: metrics } ]";
     stage.monitor("half", &format!("{{ selector: {{ }}, endpoints: {endpoints} }}")).await;
@@ -86,17 +86,17 @@ async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_says_why() {
 
 #[tokio::test]
 async fn credentials_are_read_when_used_and_again_when_they_change() {
-    let Some(stage) = Stage::open("credentials", Installed).await else { return };
+    let Some(stage) = TestCluster::open("credentials", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     let key = |key: &str| format!("{{ name: door, key: {key} }}");
     let endpoints =
         format!("[ {{ port: web, basicAuth: {{ username: {}, password: {} }} }} ]", key("user"), key("password"));
     stage.monitor("shop", &format!("{{ selector: {{ }}, endpoints: {endpoints} }}")).await;
-    let password = |stage: &Stage| match &stage.job("shop", 0)?.settings.access.credential {
+    let password = |stage: &TestCluster| match &stage.job("shop", 0)?.settings.access.credential {
         Credential::Basic { user, password } => Some((user.clone(), password.read().ok()?.expose().to_owned())),
         _ => None,
     };
-    let missing = |stage: &Stage| stage.job("shop", 0)?.problem.clone();
+    let missing = |stage: &TestCluster| stage.job("shop", 0)?.problem.clone();
     let why = stage.until("the missing Secret is told", missing).await;
     assert!(why.contains("door"), "{why}");
     for secret in ["one", "two"] {
@@ -120,7 +120,7 @@ fn base64(text: &str) -> String {
 
 #[tokio::test]
 async fn definitions_that_are_installed_late_are_picked_up_and_may_go_again() {
-    let Some(stage) = Stage::open("late definitions", Missing).await else { return };
+    let Some(stage) = TestCluster::open("late definitions", Missing).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     // Annotated pods do not wait for monitors that may never come.
     stage
@@ -140,12 +140,12 @@ async fn definitions_that_are_installed_late_are_picked_up_and_may_go_again() {
 
 #[tokio::test]
 async fn a_cluster_without_slices_is_read_by_its_older_endpoints() {
-    let Some(stage) = Stage::open("old endpoints", Installed).await else { return };
+    let Some(stage) = TestCluster::open("old endpoints", Installed).await else { return };
     let Some(fake) = &stage.fake else {
         println!("SKIP old endpoints: BULKHEAD_KUBECONFIG names a real server, and every real one has slices");
         return stage.close().await;
     };
-    fake.fault(Fault { door: Some("endpointslices".into()), status: Some(404), ..Fault::default() });
+    fake.fault(Fault { listener: Some("endpointslices".into()), status: Some(404), ..Fault::default() });
     fake.cut_watches();
     let labels = json!({ "app": "shop" });
     stage
@@ -164,7 +164,7 @@ async fn a_cluster_without_slices_is_read_by_its_older_endpoints() {
 
 #[tokio::test]
 async fn what_is_deleted_is_no_longer_scraped_and_its_neighbours_are_the_same_jobs() {
-    let Some(stage) = Stage::open("deletions", Installed).await else { return };
+    let Some(stage) = TestCluster::open("deletions", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1", "10.1.0.2"]).await;
     stage.app("stock", json!({ "app": "stock" }), &["10.1.0.3"]).await;
     for app in ["shop", "stock"] {
@@ -183,7 +183,7 @@ async fn what_is_deleted_is_no_longer_scraped_and_its_neighbours_are_the_same_jo
 
 #[tokio::test]
 async fn annotated_pods_and_pod_monitors_need_no_service() {
-    let Some(stage) = Stage::open("pods", Installed).await else { return };
+    let Some(stage) = TestCluster::open("pods", Installed).await else { return };
     let pod = |name: &str, ip: &str, scrape: &str| {
         json!({
             "apiVersion": "v1", "kind": "Pod",
@@ -202,11 +202,12 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
         )
         .await;
     let id = format!("podMonitor/{}/quiet/0", stage.namespace);
-    let monitored =
-        |stage: &Stage| stage.outlets.board.jobs().get(id.as_str()).filter(|job| !job.targets.is_empty()).cloned();
+    let monitored = |stage: &TestCluster| {
+        stage.outlets.board.jobs().get(id.as_str()).filter(|job| !job.targets.is_empty()).cloned()
+    };
     let job = stage.until("the quiet one is found by its monitor", monitored).await;
     assert_eq!(addresses_of(&job.targets), ["10.1.0.2:8080"]);
-    let ours = |stage: &Stage| {
+    let ours = |stage: &TestCluster| {
         let job = stage.outlets.board.jobs().get("annotated_pods").cloned()?;
         let ours = job.targets.iter().filter(|target| target.labels.get("namespace") == stage.namespace);
         let ours: Vec<String> = ours.map(|target| target.url()).collect();
@@ -218,7 +219,7 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
 
 #[tokio::test]
 async fn changes_in_the_middle_of_cuts_and_forgotten_history_all_arrive() {
-    let Some(stage) = Stage::open("cuts", Installed).await else { return };
+    let Some(stage) = TestCluster::open("cuts", Installed).await else { return };
     let Some(fake) = &stage.fake else {
         println!("SKIP cuts: BULKHEAD_KUBECONFIG names a real server, and this one has to misbehave");
         return stage.close().await;

@@ -1,7 +1,7 @@
 //! A cluster to play in: the test API, or the real one that `BULKHEAD_KUBECONFIG` names; a namespace of our own; and a gateway's discovery.
 
 use config::{AnnotatedPods, Config, Kubernetes, Monitors, Scrape};
-use discovery::kubernetes::{self, Outlets, Pace};
+use discovery::kubernetes::{self, RetryDelays, WatchOutputs};
 use discovery::{Job, Target};
 use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -20,16 +20,16 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Who applies the objects, for the real server.
 const MANAGER: &str = "bulkhead-scenes";
 
-pub(crate) struct Stage {
+pub(crate) struct TestCluster {
     client: Client,
     /// None: a real server.
     pub(crate) fake: Option<fake::Api>,
     pub(crate) namespace: String,
-    pub(crate) outlets: Outlets,
+    pub(crate) outlets: WatchOutputs,
     _discovery: JoinSet<()>,
 }
 
-/// What the scene needs before the gateway looks.
+/// What the scenario needs before the gateway looks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Definitions {
     Installed,
@@ -37,14 +37,14 @@ pub(crate) enum Definitions {
     Missing,
 }
 
-impl Stage {
-    /// None: the scene needs the test API, and a real one is named.
-    pub(crate) async fn open(scene: &str, definitions: Definitions) -> Option<Stage> {
-        static SCENES: AtomicU32 = AtomicU32::new(0);
+impl TestCluster {
+    /// None: the scenario needs the test API, and a real one is named.
+    pub(crate) async fn open(scenario: &str, definitions: Definitions) -> Option<TestCluster> {
+        static SCENARIOS: AtomicU32 = AtomicU32::new(0);
         let kubeconfig = std::env::var_os("BULKHEAD_KUBECONFIG").map(PathBuf::from);
         if kubeconfig.is_some() && definitions == Definitions::Missing {
             println!(
-                "SKIP {scene}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG names a real one"
+                "SKIP {scenario}: it needs a cluster without the operator's definitions, and BULKHEAD_KUBECONFIG names a real one"
             );
             return None;
         }
@@ -62,10 +62,10 @@ impl Stage {
                 (Client::try_from(config).expect("a client"), Some(api), kubernetes)
             }
         };
-        let number = SCENES.fetch_add(1, Relaxed);
+        let number = SCENARIOS.fetch_add(1, Relaxed);
         let namespace = format!("bulkhead-{}-{number}", std::process::id());
-        let outlets = Outlets::default();
-        let mut stage = Stage { client, fake, namespace, outlets, _discovery: JoinSet::new() };
+        let outlets = WatchOutputs::default();
+        let mut stage = TestCluster { client, fake, namespace, outlets, _discovery: JoinSet::new() };
         if definitions == Definitions::Installed {
             stage.install().await;
         }
@@ -108,7 +108,7 @@ impl Stage {
         }
     }
 
-    /// Creates or replaces an object, in the scene's own namespace unless it names one; its status, too.
+    /// Creates or replaces an object, in the scenario's own namespace unless it names one; its status, too.
     pub(crate) async fn put(&self, object: Value) {
         let (api, name) = (self.api(&object), object["metadata"]["name"].as_str().expect("a name").to_owned());
         let params = PatchParams::apply(MANAGER).force();
@@ -174,7 +174,7 @@ impl Stage {
     }
 
     /// Waits until the board satisfies `found`.
-    pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&Stage) -> Option<T>) -> T {
+    pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&TestCluster) -> Option<T>) -> T {
         let mut changes = self.outlets.board.changes();
         let waiting = async {
             loop {
@@ -214,9 +214,9 @@ pub(crate) fn addresses_of(targets: &[Arc<Target>]) -> Vec<&str> {
     addresses
 }
 
-fn hurried() -> Pace {
+fn hurried() -> RetryDelays {
     let ms = Duration::from_millis;
-    Pace {
+    RetryDelays {
         error: ms(5),
         error_max: ms(50),
         absent: ms(10),
@@ -225,6 +225,6 @@ fn hurried() -> Pace {
         secrets: ms(50),
         settle: ms(20),
         settle_max: ms(200),
-        ..Pace::default()
+        ..RetryDelays::default()
     }
 }

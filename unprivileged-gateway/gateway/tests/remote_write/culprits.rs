@@ -1,11 +1,11 @@
 //! Requests that are refused or fail because of what is in them, and receivers that fail by themselves: who is to blame, and what it costs.
 
-use super::feeder::{BEGIN_MS, Feeder, Plan};
+use super::feeder::{BEGIN_MS, SeriesPlan, SeriesSource};
 use super::{faulted, missing, receiver, settle, url};
 use loadgen::sink::Sink;
 use loadgen::sink::fault::Fault;
-use loadgen::sink::series::{Family, Order, identity};
-use model::series::{Type, Writer};
+use loadgen::sink::series::{Family, OrderingRules, identity};
+use model::series::{SeriesWriter, Type};
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::metrics::v1::metric::Data;
 use opentelemetry_proto::tonic::metrics::v1::{
@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use store::AT_MOST;
 
 /// A hundred series of each target, and one of them that is a culprit.
-const PLAN: Plan = Plan { targets: 3, series: 100 };
+const PLAN: SeriesPlan = SeriesPlan { targets: 3, series: 100 };
 const CULPRIT: &str = "m_42\",instance=\"t1\"";
 
 fn requests(sink: &Sink) -> u64 {
-    sink.report(false).doors.get("remote_write").map_or(0, |door| door.requests)
+    sink.report(false).listeners.get("remote_write").map_or(0, |listener| listener.requests)
 }
 
 async fn until(what: &str, mut is_true: impl FnMut() -> bool) {
@@ -38,9 +38,9 @@ fn left(sink: &Sink, round: u32) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() {
     for protocol in [1, 2] {
-        let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
         sink.fault(Fault { status: Some(500), stream: Some(CULPRIT.into()), ..Fault::default() });
-        let feeder = Feeder::start(dir.path(), &url(&sink), protocol);
+        let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         // One request holds what all targets have said.
         feeder.feed(&PLAN, 1).await;
         let ledger = feeder.drained().await;
@@ -65,12 +65,12 @@ async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_goes_on() {
-    let (sink, dir) = (receiver(Order::Any).await, tempfile::tempdir().expect("a temporary folder"));
-    let plan = Plan { targets: 1, series: 2 };
+    let (sink, dir) = (receiver(OrderingRules::Any).await, tempfile::tempdir().expect("a temporary folder"));
+    let plan = SeriesPlan { targets: 1, series: 2 };
     sink.fault(Fault { status: Some(503), stream: Some("m_1\"".into()), ..Fault::default() });
-    let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&plan, 1).await;
-    let healthy = Plan { series: 1, ..plan };
+    let healthy = SeriesPlan { series: 1, ..plan };
     feeder.feed(&healthy, 2).await;
     until("the next scrape passes it", || missing(&sink, &healthy, [(0, 1), (0, 2)].into_iter()) == 0).await;
     sink.fault(Fault::default());
@@ -81,10 +81,10 @@ async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_goes_o
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_counts_whatever_its_status() {
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
     let text = Some("too old sample\n".to_owned());
     sink.fault(Fault { status: Some(500), text, stream: Some(CULPRIT.into()), ..Fault::default() });
-    let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 1).await;
     let ledger = feeder.drained().await;
     assert_eq!((left(&sink, 1), ledger.quarantined_records()), (0, 1), "{ledger:?}");
@@ -94,9 +94,9 @@ async fn a_refusal_counts_whatever_its_status() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
-    let feeder = Feeder::start(dir.path(), &url(&sink), 1);
-    let plan = Plan { targets: 1, series: 1_000 };
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
+    let plan = SeriesPlan { targets: 1, series: 1_000 };
     feeder.feed(&plan, 5).await;
     feeder.drained().await;
     feeder.feed_late(&plan, 0, 6, &[17]).await;
@@ -125,9 +125,9 @@ async fn a_series_that_is_always_refused_costs_one_request_more_a_scrape() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_fails_most_of_the_time_costs_no_record() {
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
-    let feeder = Feeder::start_with(dir.path(), &url(&sink), "limits: { samples: 20, patience: 1s }");
-    let plan = Plan { targets: 10, series: 2 };
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let feeder = SeriesSource::start_with(dir.path(), &url(&sink), "limits: { samples: 20, patience: 1s }");
+    let plan = SeriesPlan { targets: 10, series: 2 };
     for (status, first) in [(500, 0), (503, 10), (429, 20)] {
         sink.fault(Fault { status: Some(status), ratio: Some(0.8), ..Fault::default() });
         let before = faulted(&sink);
@@ -149,9 +149,9 @@ async fn a_receiver_that_fails_most_of_the_time_costs_no_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_is_away_is_shown_and_gets_everything_on_its_return() {
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     for round in 0..20 {
         feeder.feed(&PLAN, round).await;
     }
@@ -170,9 +170,9 @@ async fn a_receiver_that_is_away_is_shown_and_gets_everything_on_its_return() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_aside_what_fails_and_old_records_go_when_too_many_wait() {
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+    let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
     feeder.feed(&PLAN, 0).await;
     until("it fails", || feeder.destination().health().suspects.is_some()).await;
     feeder.destination().set_aside();
@@ -211,9 +211,9 @@ fn gauge(name: &str, points: &[(i64, f64)]) -> ExportMetricsServiceRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_receiver_decides_about_late_samples_of_otlp() {
-    for (order, late) in [(Order::Any, Some(2.0)), (Order::Prometheus, None)] {
+    for (order, late) in [(OrderingRules::Any, Some(2.0)), (OrderingRules::Prometheus, None)] {
         let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary folder"));
-        let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+        let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
         feeder.feed_otlp(&gauge("heat", &[(60, 1.0)]), BEGIN_MS + 60_000).await;
         feeder.drained().await;
         feeder.feed_otlp(&gauge("heat", &[(0, 2.0), (120, 3.0)]), BEGIN_MS + 120_000).await;
@@ -235,17 +235,17 @@ async fn the_receiver_decides_about_late_samples_of_otlp() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn descriptions_of_families_come_by_themselves_and_no_sample_waits_for_them() {
     let scraped = || {
-        let mut writer = Writer::new(&[("job", "j")]);
+        let mut writer = SeriesWriter::new(&[("job", "j")]);
         writer.family("lat_seconds", Type::Histogram, "How long it took.");
         writer.sample("lat_seconds_count", &[], 1.0, BEGIN_MS);
         (writer.samples(), writer.finish())
     };
     for refuses in [false, true] {
-        let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
         if refuses {
             sink.fault(Fault { status: Some(400), stream: Some("# TYPE".into()), ..Fault::default() });
         }
-        let feeder = Feeder::start(dir.path(), &url(&sink), 1);
+        let feeder = SeriesSource::start(dir.path(), &url(&sink), 1);
         let (items, record) = scraped();
         feeder.feed_series(record, items, "one").await;
         feeder.feed_otlp(&gauge("heat", &[(0, 1.0)]), BEGIN_MS).await;

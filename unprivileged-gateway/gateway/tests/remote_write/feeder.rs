@@ -1,9 +1,9 @@
-//! A gateway without doors: records are put into its store, its destination sends them.
+//! A gateway without listeners: records are put into its store, its destination sends them.
 
-use config::{Imagined, Request, load};
+use config::{FakeEnvironment, Request, load};
 use deliver::start;
-use model::envelope::{Kind, Sidecar};
-use model::series::Writer;
+use model::envelope::{IntakeMetadata, Kind};
+use model::series::SeriesWriter;
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use prost::Message;
@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use store::intake::Offered;
+use store::intake::IncomingFrame;
 use store::{Ledger, Store, quarantine};
 use telemetry::source::Source;
 use telemetry::{LedgerSnapshot, Telemetry};
@@ -28,12 +28,12 @@ pub(crate) const BEGIN_MS: i64 = 1_700_000_000_000;
 const INTERVAL_MS: i64 = 30_000;
 
 /// Who is scraped, and what each says: series `m_0`, `m_1`, ... whose value follows from target, series and round.
-pub(crate) struct Plan {
+pub(crate) struct SeriesPlan {
     pub(crate) targets: u32,
     pub(crate) series: u32,
 }
 
-impl Plan {
+impl SeriesPlan {
     /// Sorted labels, time and value of each sample of a round.
     pub(crate) fn samples(&self, target: u32, round: u32) -> impl Iterator<Item = (Vec<(String, String)>, i64, f64)> {
         (0..self.series).map(move |series| {
@@ -46,7 +46,7 @@ impl Plan {
     }
 }
 
-pub(crate) struct Feeder {
+pub(crate) struct SeriesSource {
     store: Store,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
@@ -63,13 +63,13 @@ pub(crate) fn synced(dir: &Path) -> Vec<(u32, u32)> {
     whole.lines().filter_map(pair).collect()
 }
 
-impl Feeder {
-    pub(crate) fn start(dir: &Path, url: &str, protocol: u32) -> Feeder {
-        Feeder::start_with(dir, url, &format!("protocol: {protocol}"))
+impl SeriesSource {
+    pub(crate) fn start(dir: &Path, url: &str, protocol: u32) -> SeriesSource {
+        SeriesSource::start_with(dir, url, &format!("protocol: {protocol}"))
     }
 
     /// `more`: keys of the destination.
-    pub(crate) fn start_with(dir: &Path, url: &str, more: &str) -> Feeder {
+    pub(crate) fn start_with(dir: &Path, url: &str, more: &str) -> SeriesSource {
         let file = dir.join("gateway.yaml");
         let storage = dir.join("storage");
         let text = format!(
@@ -78,17 +78,17 @@ impl Feeder {
         );
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
-        let loaded = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"));
+        let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         let store = Store::open(&loaded.config, Telemetry::new()).expect("the folder opens");
         let (stop, stopped) = watch::channel(false);
         let threads = start::start(&loaded.config, &store, &stopped).expect("the destination starts");
         // Rounds that an earlier process may have begun are over.
         let next = synced(dir).iter().map(|(_, round)| round + 2).max().unwrap_or(0);
-        Feeder { store, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }
+        SeriesSource { store, stop, threads, synced: dir.join("synced"), next: AtomicU32::new(next) }
     }
 
-    fn offered(plan: &Plan, target: u32, round: u32, late: &[u32]) -> Offered {
-        let mut writer = Writer::new(&[]);
+    fn offered(plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) -> IncomingFrame {
+        let mut writer = SeriesWriter::new(&[]);
         let mut at = 0;
         for (series, (labels, at_ms, value)) in plan.samples(target, round).enumerate() {
             let labels: Vec<(&str, &str)> =
@@ -98,51 +98,63 @@ impl Feeder {
             at = at_ms;
         }
         let peer = format!("http://t{target}/metrics");
-        Offered {
+        IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::Series,
             items: writer.samples(),
-            sidecar: Sidecar { received_at: at as u64 * 1_000_000, peer, ..Sidecar::default() },
+            intake_meta: IntakeMetadata { received_at: at as u64 * 1_000_000, peer, ..IntakeMetadata::default() },
             body: vec![writer.finish().into()],
-            source: Source::Own,
+            source: Source::SelfMetrics,
             origin: None,
         }
     }
 
     /// One scrape of every target; returns when all are synced.
-    pub(crate) async fn feed(&self, plan: &Plan, round: u32) {
-        let offers = (0..plan.targets).map(|target| self.store.offer(Feeder::offered(plan, target, round, &[])));
+    pub(crate) async fn feed(&self, plan: &SeriesPlan, round: u32) {
+        let offers =
+            (0..plan.targets).map(|target| self.store.append_and_sync(SeriesSource::offered(plan, target, round, &[])));
         for taken in futures_util::future::join_all(offers).await {
             taken.expect("room in the log");
         }
     }
 
     /// One scrape of one target in which some series have the time of round 0.
-    pub(crate) async fn feed_late(&self, plan: &Plan, target: u32, round: u32, late: &[u32]) {
-        self.store.offer(Feeder::offered(plan, target, round, late)).await.expect("room in the log");
+    pub(crate) async fn feed_late(&self, plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) {
+        self.store.append_and_sync(SeriesSource::offered(plan, target, round, late)).await.expect("room in the log");
     }
 
     /// A request of OTLP metrics, received at that time.
     pub(crate) async fn feed_otlp(&self, request: &ExportMetricsServiceRequest, received_ms: i64) {
-        let offered = Offered {
+        let offered = IncomingFrame {
             signal: Signal::Metrics,
             kind: Kind::OtlpMetrics,
             items: 1,
-            sidecar: Sidecar { received_at: received_ms as u64 * 1_000_000, ..Sidecar::default() },
+            intake_meta: IntakeMetadata { received_at: received_ms as u64 * 1_000_000, ..IntakeMetadata::default() },
             body: vec![request.encode_to_vec().into()],
             source: Source::OtlpHttp,
             origin: None,
         };
-        self.store.offer(offered).await.expect("room in the log");
+        self.store.append_and_sync(offered).await.expect("room in the log");
     }
 
     /// A record of series as it is, from a target of that name.
     pub(crate) async fn feed_series(&self, record: Vec<u8>, items: u32, target: &str) {
-        let sidecar = Sidecar { received_at: BEGIN_MS as u64 * 1_000_000, peer: target.into(), ..Sidecar::default() };
-        let (body, source) = (vec![record.into()], Source::Own);
-        let offered =
-            Offered { signal: Signal::Metrics, kind: Kind::Series, items, sidecar, body, source, origin: None };
-        self.store.offer(offered).await.expect("room in the log");
+        let intake_meta = IntakeMetadata {
+            received_at: BEGIN_MS as u64 * 1_000_000,
+            peer: target.into(),
+            ..IntakeMetadata::default()
+        };
+        let (body, source) = (vec![record.into()], Source::SelfMetrics);
+        let offered = IncomingFrame {
+            signal: Signal::Metrics,
+            kind: Kind::Series,
+            items,
+            intake_meta,
+            body,
+            source,
+            origin: None,
+        };
+        self.store.append_and_sync(offered).await.expect("room in the log");
     }
 
     pub(crate) fn destination(&self) -> Arc<Ledger> {
@@ -163,7 +175,7 @@ impl Feeder {
     }
 
     /// The next round; what is synced is written down.
-    pub(crate) async fn feed_on(&self, plan: &Plan) {
+    pub(crate) async fn feed_on(&self, plan: &SeriesPlan) {
         let round = self.next.fetch_add(1, Relaxed);
         self.feed(plan, round).await;
         let lines: String = (0..plan.targets).map(|target| format!("{target} {round}\n")).collect();
@@ -190,7 +202,7 @@ impl Feeder {
 
     pub(crate) async fn stop(self) {
         let _ = self.stop.send(true);
-        let Feeder { threads, store, .. } = self;
+        let SeriesSource { threads, store, .. } = self;
         let end = move || {
             threads.into_iter().for_each(|thread| thread.join().expect("no panic"));
             store.close();

@@ -1,31 +1,31 @@
 //! Remote write through outages and crashes: store and destination as they are, a receiver as strict as Prometheus'.
 //!
 //! The receiver keeps every distinct (series, time, value). What was synced into the log must be there in the end, and nothing may be there
-//! with two values. `BULKHEAD_KILLS` sets the rounds of the kill scene. Time is compressed: records carry times of a scrape every 30 s and
+//! with two values. `BULKHEAD_KILLS` sets the rounds of the kill scenario. Time is compressed: records carry times of a scrape every 30 s and
 //! are appended as fast as the disk takes them.
 
 mod culprits;
 mod feeder;
 
-use feeder::{Feeder, Plan};
-use loadgen::sink::fault::{Fault, Nonsense};
-use loadgen::sink::series::{Order, identity};
+use feeder::{SeriesPlan, SeriesSource};
+use loadgen::sink::fault::{Fault, InvalidResponse};
+use loadgen::sink::series::{OrderingRules, identity};
 use loadgen::sink::{Options, Sink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-async fn receiver(order: Order) -> Sink {
+async fn receiver(order: OrderingRules) -> Sink {
     let any = Some("127.0.0.1:0".parse().expect("an address"));
     Sink::start(Options { remote_write: any, order, ..Options::default() }).await.expect("a free port")
 }
 
 fn url(sink: &Sink) -> String {
-    format!("http://{}/api/v1/write", sink.remote_write.expect("an open door"))
+    format!("http://{}/api/v1/write", sink.remote_write.expect("a listener"))
 }
 
 /// Samples of the plan's rounds that the receiver does not have, or has with another value.
-fn missing(sink: &Sink, plan: &Plan, rounds: impl Iterator<Item = (u32, u32)>) -> u64 {
+fn missing(sink: &Sink, plan: &SeriesPlan, rounds: impl Iterator<Item = (u32, u32)>) -> u64 {
     sink.series(|series| {
         let mut missing = 0;
         for (target, round) in rounds {
@@ -39,7 +39,7 @@ fn missing(sink: &Sink, plan: &Plan, rounds: impl Iterator<Item = (u32, u32)>) -
 }
 
 fn faulted(sink: &Sink) -> u64 {
-    sink.report(false).doors.values().flat_map(|door| door.faulted.values()).sum()
+    sink.report(false).listeners.values().flat_map(|listener| listener.faulted.values()).sum()
 }
 
 /// Waits until the receiver has had nothing new for a while, or all is there.
@@ -62,10 +62,10 @@ async fn settle(sink: &Sink, wanted: impl Fn() -> u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     for protocol in [1, 2] {
-        let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
-        let plan = Plan { targets: 40, series: 25 };
+        let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+        let plan = SeriesPlan { targets: 40, series: 25 };
         sink.fault(Fault { status: Some(503), ..Fault::default() });
-        let feeder = Feeder::start(dir.path(), &url(&sink), protocol);
+        let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         let rounds = 2 * 60 * 2;
         for round in 0..rounds {
             feeder.feed(&plan, round).await;
@@ -74,7 +74,7 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
         assert_eq!(ledger.waiting.records, u64::from(plan.targets * plan.series * rounds), "{ledger:?}");
         let troubles = [
             Fault { status: Some(429), retry_after_s: Some(1), ratio: Some(0.2), ..Fault::default() },
-            Fault { nonsense: Some(Nonsense::Close), stores: true, ratio: Some(0.3), ..Fault::default() },
+            Fault { invalid: Some(InvalidResponse::Close), stores: true, ratio: Some(0.3), ..Fault::default() },
             Fault { status: Some(500), stores: true, ratio: Some(0.3), ..Fault::default() },
         ];
         for trouble in troubles {
@@ -106,10 +106,10 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
 /// One target says what the receiver refuses; everybody else's samples, and its own good ones, arrive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_request_costs_the_refused_series_and_no_other() {
-    for (order, protocol) in [(Order::Prometheus, 1), (Order::Mimir, 1), (Order::Mimir, 2)] {
+    for (order, protocol) in [(OrderingRules::Prometheus, 1), (OrderingRules::Mimir, 1), (OrderingRules::Mimir, 2)] {
         let (sink, dir) = (receiver(order).await, tempfile::tempdir().expect("a temporary folder"));
-        let plan = Plan { targets: 4, series: 200 };
-        let feeder = Feeder::start(dir.path(), &url(&sink), protocol);
+        let plan = SeriesPlan { targets: 4, series: 200 };
+        let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
         feeder.feed(&plan, 5).await;
         let first = || (0..plan.targets).map(|target| (target, 5));
         assert_eq!(settle(&sink, || missing(&sink, &plan, first())).await, 0);
@@ -142,7 +142,7 @@ fn child(dir: &Path, url: &str, drain: bool) -> Child {
         .expect("this test runs")
 }
 
-const KILL_PLAN: Plan = Plan { targets: 12, series: 20 };
+const KILL_PLAN: SeriesPlan = SeriesPlan { targets: 12, series: 20 };
 
 /// Not a test of its own: appends records until it is killed, and writes down what is synced.
 #[test]
@@ -152,7 +152,7 @@ fn the_process_that_is_killed() {
     let drain = std::env::var("BULKHEAD_FEEDER_DRAIN").is_ok_and(|v| !v.is_empty());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let feeder = Feeder::start(Path::new(&dir), &url, 1);
+        let feeder = SeriesSource::start(Path::new(&dir), &url, 1);
         if drain {
             let ledger = feeder.drained().await;
             assert!(ledger.adds_up() && ledger.quarantined.is_empty() && ledger.damaged == 0, "{ledger:?}");
@@ -168,11 +168,11 @@ fn the_process_that_is_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
     let kills: u64 = std::env::var("BULKHEAD_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(10);
-    let (sink, dir) = (receiver(Order::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
+    let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
     for round in 0..kills {
         sink.fault(match round % 5 {
             0 => Fault { status: Some(503), ratio: Some(0.5), ..Fault::default() },
-            1 => Fault { nonsense: Some(Nonsense::Close), stores: true, ratio: Some(0.5), ..Fault::default() },
+            1 => Fault { invalid: Some(InvalidResponse::Close), stores: true, ratio: Some(0.5), ..Fault::default() },
             2 => Fault { delay_ms: 40, ..Fault::default() },
             _ => Fault::default(),
         });

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// One requirement on a label or a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Need {
+enum Requirement {
     Is(String, String),
     IsNot(String, String),
     In(String, Vec<String>),
@@ -16,14 +16,14 @@ enum Need {
 /// All of them must hold; none: everything is chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    labels: Vec<Need>,
-    fields: Vec<Need>,
+    labels: Vec<Requirement>,
+    fields: Vec<Requirement>,
 }
 
 impl Selector {
     /// `labels` and `fields` are the decoded values of `labelSelector` and `fieldSelector`. Errors: what cannot be read.
     pub fn parse(labels: &str, fields: &str) -> Result<Selector, String> {
-        let parse = |text: &str| split(text).into_iter().map(need).collect::<Result<Vec<Need>, String>>();
+        let parse = |text: &str| split(text).into_iter().map(need).collect::<Result<Vec<Requirement>, String>>();
         Ok(Selector { labels: parse(labels)?, fields: parse(fields)? })
     }
 
@@ -38,14 +38,14 @@ impl Selector {
     }
 }
 
-fn holds<'a>(need: &Need, value: &dyn Fn(&str) -> Option<&'a str>) -> bool {
+fn holds<'a>(need: &Requirement, value: &dyn Fn(&str) -> Option<&'a str>) -> bool {
     match need {
-        Need::Is(name, wanted) => value(name) == Some(wanted),
-        Need::IsNot(name, wanted) => value(name) != Some(wanted),
-        Need::In(name, set) => value(name).is_some_and(|value| set.iter().any(|one| one == value)),
-        Need::NotIn(name, set) => !value(name).is_some_and(|value| set.iter().any(|one| one == value)),
-        Need::Exists(name) => value(name).is_some(),
-        Need::Absent(name) => value(name).is_none(),
+        Requirement::Is(name, wanted) => value(name) == Some(wanted),
+        Requirement::IsNot(name, wanted) => value(name) != Some(wanted),
+        Requirement::In(name, set) => value(name).is_some_and(|value| set.iter().any(|one| one == value)),
+        Requirement::NotIn(name, set) => !value(name).is_some_and(|value| set.iter().any(|one| one == value)),
+        Requirement::Exists(name) => value(name).is_some(),
+        Requirement::Absent(name) => value(name).is_none(),
     }
 }
 
@@ -67,27 +67,27 @@ fn split(text: &str) -> Vec<&str> {
     parts.into_iter().map(str::trim).filter(|part| !part.is_empty()).collect()
 }
 
-fn need(text: &str) -> Result<Need, String> {
+fn need(text: &str) -> Result<Requirement, String> {
     let own = |text: &str| text.trim().to_owned();
     let set = |rest: &str| -> Result<Vec<String>, String> {
         let inner = rest.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
         Ok(inner.ok_or(format!("`{text}`: a set stands in brackets"))?.split(',').map(own).collect())
     };
     if let Some((name, rest)) = text.split_once(" notin ") {
-        return Ok(Need::NotIn(own(name), set(rest)?));
+        return Ok(Requirement::NotIn(own(name), set(rest)?));
     }
     if let Some((name, rest)) = text.split_once(" in ") {
-        return Ok(Need::In(own(name), set(rest)?));
+        return Ok(Requirement::In(own(name), set(rest)?));
     }
     if let Some((name, value)) = text.split_once("!=") {
-        return Ok(Need::IsNot(own(name), own(value)));
+        return Ok(Requirement::IsNot(own(name), own(value)));
     }
     if let Some((name, value)) = text.split_once('=') {
-        return Ok(Need::Is(own(name), own(value.trim_start_matches('='))));
+        return Ok(Requirement::Is(own(name), own(value.trim_start_matches('='))));
     }
     Ok(match text.strip_prefix('!') {
-        Some(name) => Need::Absent(own(name)),
-        None => Need::Exists(own(text)),
+        Some(name) => Requirement::Absent(own(name)),
+        None => Requirement::Exists(own(text)),
     })
 }
 

@@ -5,9 +5,9 @@
 //! `GET /control/requests` are for a manual run.
 
 use super::select::Selector;
-use super::store::{Held, Kind, Refused, refused};
+use super::store::{Kind, Refused, StoredObject, refused};
 use super::{REQUESTS_KEPT, Shared, lock};
-use crate::sink::fault::{Fault, Nonsense, Plan};
+use crate::sink::fault::{Fault, FaultDecision, InvalidResponse};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -68,8 +68,8 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<A
         }
     }
     let path = Path::read(parts.uri.path());
-    if let Plan::Fail(fault) = shared.faults.meet(path.as_ref().map_or("", |path| &path.plural), &[]).await {
-        if fault.nonsense == Some(Nonsense::Close) {
+    if let FaultDecision::Fail(fault) = shared.faults.apply(path.as_ref().map_or("", |path| &path.plural), &[]).await {
+        if fault.invalid == Some(InvalidResponse::Close) {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         let (code, reason) = match fault.status.unwrap_or(500) {
@@ -307,7 +307,7 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
     Ok(response)
 }
 
-fn line((what, held): (&str, &Held)) -> Bytes {
+fn line((what, held): (&str, &StoredObject)) -> Bytes {
     event(what, &held.json)
 }
 

@@ -52,15 +52,15 @@ pub(super) fn refused(code: u16, reason: &'static str, message: impl Into<String
 
 /// An object and its text.
 #[derive(Debug)]
-pub struct Held {
+pub struct StoredObject {
     pub value: Value,
     pub json: Vec<u8>,
 }
 
-impl Held {
-    fn new(value: Value) -> Arc<Held> {
+impl StoredObject {
+    fn new(value: Value) -> Arc<StoredObject> {
         let json = value.to_string().into_bytes();
-        Arc::new(Held { value, json })
+        Arc::new(StoredObject { value, json })
     }
 }
 
@@ -70,14 +70,14 @@ pub(super) struct Change {
     pub(super) version: u64,
     pub(super) plural: String,
     pub(super) namespace: String,
-    pub(super) before: Option<Arc<Held>>,
-    pub(super) after: Option<Arc<Held>>,
+    pub(super) before: Option<Arc<StoredObject>>,
+    pub(super) after: Option<Arc<StoredObject>>,
 }
 
 impl Change {
     /// What a watch with this selector is told: `ADDED`, `MODIFIED`, `DELETED` and the object.
-    pub(super) fn told(&self, selector: &Selector) -> Option<(&'static str, &Held)> {
-        let chosen = |held: &Option<Arc<Held>>| held.as_ref().is_some_and(|held| selector.chooses(&held.value));
+    pub(super) fn told(&self, selector: &Selector) -> Option<(&'static str, &StoredObject)> {
+        let chosen = |held: &Option<Arc<StoredObject>>| held.as_ref().is_some_and(|held| selector.chooses(&held.value));
         match (&self.before, &self.after) {
             (_, Some(after)) if chosen(&self.after) => {
                 Some((if chosen(&self.before) { "MODIFIED" } else { "ADDED" }, after))
@@ -94,7 +94,7 @@ type Name = (String, String);
 /// The server's memory.
 pub struct Store {
     kinds: Vec<Kind>,
-    objects: BTreeMap<String, BTreeMap<Name, Arc<Held>>>,
+    objects: BTreeMap<String, BTreeMap<Name, Arc<StoredObject>>>,
     history: VecDeque<Change>,
     history_max: usize,
     /// The newest change that is no longer in the history.
@@ -104,7 +104,7 @@ pub struct Store {
 
 /// One page of a list.
 pub(super) struct Page {
-    pub(super) items: Vec<Arc<Held>>,
+    pub(super) items: Vec<Arc<StoredObject>>,
     /// Where a watch goes on after the last page.
     pub(super) version: u64,
     pub(super) next: Option<String>,
@@ -172,7 +172,7 @@ impl Store {
         };
         object["metadata"]["uid"] = uid;
         object["metadata"]["resourceVersion"] = json!(self.version.to_string());
-        let after = Held::new(object);
+        let after = StoredObject::new(object);
         self.objects.entry(known.plural.clone()).or_default().insert(key, after.clone());
         self.remember(known.plural, namespace, before, Some(after));
         Ok(self.version)
@@ -196,13 +196,13 @@ impl Store {
     }
 
     pub fn forget_history(&mut self) {
-        // A version of its own, so that even a watch that has seen everything is told to begin anew.
+        // A version of its own, so that even a watch that has seen everything is told to begin again.
         self.version += 1;
         self.forgotten = self.version;
         self.history.clear();
     }
 
-    pub(super) fn get(&self, plural: &str, namespace: &str, name: &str) -> Result<Arc<Held>, Refused> {
+    pub(super) fn get(&self, plural: &str, namespace: &str, name: &str) -> Result<Arc<StoredObject>, Refused> {
         let found = self.objects.get(plural).and_then(|all| all.get(&(namespace.to_owned(), name.to_owned())));
         found.cloned().ok_or_else(|| refused(404, "NotFound", format!("{plural} {name:?} not found")))
     }
@@ -278,12 +278,18 @@ impl Store {
         }
     }
 
-    fn remember(&mut self, plural: String, namespace: String, before: Option<Arc<Held>>, after: Option<Arc<Held>>) {
+    fn remember(
+        &mut self,
+        plural: String,
+        namespace: String,
+        before: Option<Arc<StoredObject>>,
+        after: Option<Arc<StoredObject>>,
+    ) {
         let version = self.version;
         let before = before.map(|held| {
             let mut value = held.value.clone();
             value["metadata"]["resourceVersion"] = json!(version.to_string());
-            Held::new(value)
+            StoredObject::new(value)
         });
         self.history.push_back(Change { version, plural, namespace, before, after });
         while self.history.len() > self.history_max {

@@ -1,4 +1,4 @@
-//! A rate with a burst, as the servers limit it: a bucket that starts full and begins anew when its limits change.
+//! A rate with a burst, as the servers limit it: a bucket that starts full and begins again when its limits change.
 
 use std::time::Instant;
 

@@ -6,7 +6,7 @@
 use super::Shared;
 use super::fault::Fault;
 use super::listeners::{Answer, plain, typed};
-use super::record::Lane;
+use super::record::RecordKind;
 use super::settings::Settings;
 use crate::sequence_set;
 use http::{Method, StatusCode, Uri};
@@ -61,7 +61,7 @@ pub(super) fn answer(method: &Method, uri: &Uri, body: &[u8], shared: &Shared) -
 }
 
 fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> Answer {
-    let lane = query("lane").map_or(Some(Lane::Loki), |l| Lane::from_name(&l));
+    let lane = query("lane").map_or(Some(RecordKind::Loki), |l| RecordKind::from_name(&l));
     let number = |name: &str| query(name).and_then(|v| v.parse::<u64>().ok());
     let (Some(lane), Some(sender), Some(upto)) = (lane, number("sender"), number("upto")) else {
         return plain(StatusCode::BAD_REQUEST, "say lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n");

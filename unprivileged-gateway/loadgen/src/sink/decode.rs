@@ -5,7 +5,7 @@
 
 use super::fault::Faults;
 use super::loki::{self, Stream};
-use super::record::{Lane, Record};
+use super::record::{RecordKind, SinkState};
 use crate::payload::find_id;
 use crate::wire::{Fields, Malformed, Value, messages};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -19,7 +19,7 @@ pub const DECODED_MAX: u64 = 256 << 20;
 
 /// One decoded request that can be stored.
 pub struct Decoded {
-    pub lane: Lane,
+    pub lane: RecordKind,
     /// Decompressed protobuf.
     pub bytes: Vec<u8>,
     /// Label sets, for faults that name a stream.
@@ -66,13 +66,13 @@ pub fn loki(bytes: Vec<u8>) -> Result<Decoded, Malformed> {
     if streams.is_empty() {
         return Err(Malformed);
     }
-    Ok(Decoded { lane: Lane::Loki, bytes, streams })
+    Ok(Decoded { lane: RecordKind::Loki, bytes, streams })
 }
 
 /// Checks an OTLP request with the `opentelemetry-proto` structs, JSON included.
-pub fn otlp(lane: Lane, json: bool, bytes: Vec<u8>) -> Result<Decoded, Malformed> {
+pub fn otlp(lane: RecordKind, json: bool, bytes: Vec<u8>) -> Result<Decoded, Malformed> {
     let bytes = match (lane, json) {
-        (Lane::OtlpTraces, true) => {
+        (RecordKind::OtlpTraces, true) => {
             serde_json::from_slice::<ExportTraceServiceRequest>(&bytes).map_err(|_| Malformed)?.encode_to_vec()
         }
         (_, true) => serde_json::from_slice::<ExportLogsServiceRequest>(&bytes).map_err(|_| Malformed)?.encode_to_vec(),
@@ -131,27 +131,27 @@ impl<'a> Entry<'a> {
 
 /// Ticks every record of a request; streams for which `stored` is false are left out.
 pub fn store(
-    record: &mut Record,
+    record: &mut SinkState,
     faults: &Faults,
-    door: &'static str,
+    listener: &'static str,
     request: &Decoded,
     stored: &dyn Fn(&str) -> bool,
 ) {
     let outcome = match request.lane {
-        Lane::Loki => store_loki(record, faults, door, &request.bytes, stored),
-        lane => store_otlp(record, faults, door, lane, &request.bytes),
+        RecordKind::Loki => store_loki(record, faults, listener, &request.bytes, stored),
+        lane => store_otlp(record, faults, listener, lane, &request.bytes),
     };
     if outcome.is_err() {
-        record.door(door).malformed += 1; // cannot happen after the check; counted rather than trusted
+        record.listener(listener).malformed += 1; // cannot happen after the check; counted rather than trusted
     }
     record.touch();
 }
 
-fn tick(record: &mut Record, faults: &Faults, door: &'static str, lane: Lane, id: Option<(u32, u64)>) {
+fn tick(record: &mut SinkState, faults: &Faults, listener: &'static str, lane: RecordKind, id: Option<(u32, u64)>) {
     if faults.forgets() {
         return;
     }
-    let counters = record.door(door);
+    let counters = record.listener(listener);
     counters.records += 1;
     match id {
         Some((sender, seq)) => record.tick(lane, sender, seq),
@@ -160,9 +160,9 @@ fn tick(record: &mut Record, faults: &Faults, door: &'static str, lane: Lane, id
 }
 
 fn store_loki(
-    record: &mut Record,
+    record: &mut SinkState,
     faults: &Faults,
-    door: &'static str,
+    listener: &'static str,
     bytes: &[u8],
     stored: &dyn Fn(&str) -> bool,
 ) -> Result<(), Malformed> {
@@ -175,11 +175,11 @@ fn store_loki(
         for bytes in messages(stream, 2) {
             let bytes = bytes?;
             let entry = Entry::read(bytes)?;
-            tick(record, faults, door, Lane::Loki, find_id(entry.line));
-            record.door(door).line_bytes += entry.line.len() as u64;
+            tick(record, faults, listener, RecordKind::Loki, find_id(entry.line));
+            record.listener(listener).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
-                    "lane": Lane::Loki, "labels": labels, "ts_ns": entry.at_ns().to_string(),
+                    "lane": RecordKind::Loki, "labels": labels, "ts_ns": entry.at_ns().to_string(),
                     "line": String::from_utf8_lossy(entry.line), "metadata": metadata(bytes)?,
                 }));
             }
@@ -214,16 +214,16 @@ pub(super) fn streams(bytes: &[u8]) -> Result<Vec<Stream<'_>>, Malformed> {
 
 /// Records the entries of streams that were stored.
 pub(super) fn store_streams(
-    record: &mut Record,
+    record: &mut SinkState,
     faults: &Faults,
-    (door, lane): (&'static str, Lane),
+    (listener, lane): (&'static str, RecordKind),
     streams: &[Stream<'_>],
     stored: &[Vec<bool>],
 ) {
     for (stream, stored) in streams.iter().zip(stored) {
         for (entry, _) in stream.entries.iter().zip(stored).filter(|(_, is_stored)| **is_stored) {
-            tick(record, faults, door, lane, find_id(&entry.line));
-            record.door(door).line_bytes += entry.line.len() as u64;
+            tick(record, faults, listener, lane, find_id(&entry.line));
+            record.listener(listener).line_bytes += entry.line.len() as u64;
             if record.keeps() {
                 record.keep(json!({
                     "lane": lane, "labels": stream.labels, "ts_ns": entry.at_ns.to_string(),
@@ -247,22 +247,24 @@ fn metadata(entry: &[u8]) -> Result<Vec<(String, String)>, Malformed> {
 }
 
 fn store_otlp(
-    record: &mut Record,
+    record: &mut SinkState,
     faults: &Faults,
-    door: &'static str,
-    lane: Lane,
+    listener: &'static str,
+    lane: RecordKind,
     bytes: &[u8],
 ) -> Result<(), Malformed> {
     for resource in messages(bytes, 1) {
         for scope in messages(resource?, 2) {
             for one in messages(scope?, 2) {
-                tick(record, faults, door, lane, otlp_id(lane, one?)?);
+                tick(record, faults, listener, lane, otlp_id(lane, one?)?);
             }
         }
     }
     if record.keeps() {
         let request = match lane {
-            Lane::OtlpTraces => serde_json::to_value(ExportTraceServiceRequest::decode(bytes).map_err(|_| Malformed)?),
+            RecordKind::OtlpTraces => {
+                serde_json::to_value(ExportTraceServiceRequest::decode(bytes).map_err(|_| Malformed)?)
+            }
             _ => serde_json::to_value(ExportLogsServiceRequest::decode(bytes).map_err(|_| Malformed)?),
         };
         record.keep(json!({ "lane": lane, "request": request.map_err(|_| Malformed)? }));
@@ -271,8 +273,8 @@ fn store_otlp(
 }
 
 /// The number of a log record (field 5, its body) or of a span (field 9, its attributes).
-fn otlp_id(lane: Lane, record: &[u8]) -> Result<Option<(u32, u64)>, Malformed> {
-    if lane == Lane::OtlpLogs {
+fn otlp_id(lane: RecordKind, record: &[u8]) -> Result<Option<(u32, u64)>, Malformed> {
+    if lane == RecordKind::OtlpLogs {
         let Some(body) = messages(record, 5).next() else { return Ok(None) };
         return Ok(messages(body?, 1).next().transpose()?.and_then(find_id));
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// Answers that no backend should give.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
-pub enum Nonsense {
+pub enum InvalidResponse {
     /// 200 and a login page.
     Html,
     /// 599, a status that no register knows.
@@ -23,12 +23,13 @@ pub enum Nonsense {
     Endless,
 }
 
-/// What goes wrong, at which door, how often, how long.
+/// What goes wrong, at which listener, how often, how long.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 pub struct Fault {
-    /// `loki`, `otlp/grpc` or `otlp/http`; absent: every door.
-    pub door: Option<String>,
+    /// `loki`, `otlp/grpc` or `otlp/http`; absent: every listener.
+    #[serde(rename = "door")]
+    pub listener: Option<String>,
     /// HTTP status to answer; over gRPC its usual counterpart (429 -> 8, 400 -> 3, 5xx -> 14).
     pub status: Option<u16>,
     /// Share of requests that get the fault, 0 to 1; absent: all.
@@ -37,7 +38,8 @@ pub struct Fault {
     pub delay_ms: u64,
     /// Requests are read and not answered until the fault ends.
     pub stall: bool,
-    pub nonsense: Option<Nonsense>,
+    #[serde(rename = "nonsense")]
+    pub invalid: Option<InvalidResponse>,
     /// Only pushes with a stream whose labels contain this get the status; Loki's text then names that stream.
     pub stream: Option<String>,
     /// The answer's body instead of Loki's own words.
@@ -54,7 +56,7 @@ pub struct Fault {
 
 /// What one request meets.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Plan {
+pub enum FaultDecision {
     Serve,
     Fail(Fault),
 }
@@ -66,7 +68,7 @@ struct Active {
     forgotten: u64,
 }
 
-/// The active fault, shared by all doors of a sink.
+/// The active fault, shared by all listeners of a sink.
 pub struct Faults {
     active: Mutex<Active>,
     /// Counts changes; stalled requests wait for the next one.
@@ -92,20 +94,20 @@ impl Faults {
     }
 
     /// Delays, stalls, and says what is left to do.
-    pub async fn meet(&self, door: &str, streams: &[String]) -> Plan {
+    pub async fn apply(&self, listener: &str, streams: &[String]) -> FaultDecision {
         let mut changes = self.changes.subscribe();
         let mut delayed = false;
         loop {
             changes.borrow_and_update();
-            let (plan, until) = self.judge(door, streams);
-            let Plan::Fail(fault) = &plan else { return plan };
+            let (plan, until) = self.judge(listener, streams);
+            let FaultDecision::Fail(fault) = &plan else { return plan };
             if fault.delay_ms > 0 && !delayed {
                 tokio::time::sleep(Duration::from_millis(fault.delay_ms)).await;
                 delayed = true;
             }
             if !fault.stall {
-                let harmless = fault.status.is_none() && fault.nonsense.is_none();
-                return if harmless { Plan::Serve } else { plan };
+                let harmless = fault.status.is_none() && fault.invalid.is_none();
+                return if harmless { FaultDecision::Serve } else { plan };
             }
             let end = until.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
             tokio::select! {
@@ -115,24 +117,24 @@ impl Faults {
         }
     }
 
-    fn judge(&self, door: &str, streams: &[String]) -> (Plan, Option<Instant>) {
+    fn judge(&self, listener: &str, streams: &[String]) -> (FaultDecision, Option<Instant>) {
         let mut active = self.lock();
         if active.until.is_some_and(|t| t <= Instant::now()) {
             active.fault = Fault::default();
             active.until = None;
         }
         let fault = &active.fault;
-        let concerned = fault.door.as_deref().is_none_or(|d| d == door)
+        let concerned = fault.listener.as_deref().is_none_or(|d| d == listener)
             && fault.stream.as_ref().is_none_or(|s| streams.iter().any(|l| l.contains(s.as_str())));
         if !concerned {
-            return (Plan::Serve, None);
+            return (FaultDecision::Serve, None);
         }
         let ratio = fault.ratio.unwrap_or(1.0).clamp(0.0, 1.0);
         let (before, after) = (active.seen as f64 * ratio, (active.seen + 1) as f64 * ratio);
         active.seen += 1;
         match before.floor() < after.floor() {
-            true => (Plan::Fail(active.fault.clone()), active.until),
-            false => (Plan::Serve, None),
+            true => (FaultDecision::Fail(active.fault.clone()), active.until),
+            false => (FaultDecision::Serve, None),
         }
     }
 
@@ -180,24 +182,24 @@ mod tests {
         faults.set(Fault { status: Some(503), ratio: Some(0.25), ..Fault::default() });
         let mut failed = 0;
         for _ in 0..100 {
-            failed += u64::from(faults.meet("loki", &[]).await != Plan::Serve);
+            failed += u64::from(faults.apply("loki", &[]).await != FaultDecision::Serve);
         }
         assert_eq!(failed, 25);
     }
 
     #[tokio::test]
-    async fn a_fault_for_one_door_or_stream_leaves_the_others_alone() {
+    async fn a_fault_for_one_listener_or_stream_leaves_the_others_alone() {
         let faults = Faults::default();
         faults.set(Fault {
             status: Some(429),
             stream: Some("app=\"a\"".into()),
-            door: Some("loki".into()),
+            listener: Some("loki".into()),
             ..Fault::default()
         });
         let (a, b) = (vec!["{app=\"a\"}".to_owned()], vec!["{app=\"b\"}".to_owned()]);
-        assert_eq!(faults.meet("loki", &b).await, Plan::Serve);
-        assert_eq!(faults.meet("otlp/http", &a).await, Plan::Serve);
-        assert_ne!(faults.meet("loki", &a).await, Plan::Serve);
+        assert_eq!(faults.apply("loki", &b).await, FaultDecision::Serve);
+        assert_eq!(faults.apply("otlp/http", &a).await, FaultDecision::Serve);
+        assert_ne!(faults.apply("loki", &a).await, FaultDecision::Serve);
     }
 
     #[tokio::test]
@@ -206,11 +208,11 @@ mod tests {
         faults.set(Fault { stall: true, ..Fault::default() });
         let waiting = tokio::spawn({
             let faults = faults.clone();
-            async move { faults.meet("loki", &[]).await }
+            async move { faults.apply("loki", &[]).await }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
         faults.set(Fault::default());
-        assert_eq!(waiting.await.ok(), Some(Plan::Serve));
+        assert_eq!(waiting.await.ok(), Some(FaultDecision::Serve));
     }
 }

@@ -4,8 +4,8 @@
 //! ([`super::server`]). One task a connection.
 
 use super::decode::{self, Decoded};
-use super::fault::{Fault, Nonsense, Plan, loki_text};
-use super::record::Lane;
+use super::fault::{Fault, FaultDecision, InvalidResponse, loki_text};
+use super::record::RecordKind;
 use super::{Shared, control, profile, pyroscope, series, server};
 use crate::wire::{self, Malformed};
 use bytes::Bytes;
@@ -54,15 +54,15 @@ pub(super) type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// No answer: the connection ends.
 #[derive(Debug)]
-struct HungUp;
+struct ConnectionClosed;
 
-impl std::fmt::Display for HungUp {
+impl std::fmt::Display for ConnectionClosed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("hung up on purpose")
     }
 }
 
-impl std::error::Error for HungUp {}
+impl std::error::Error for ConnectionClosed {}
 
 pub(super) async fn serve(listener: TcpListener, kind: Kind, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
@@ -93,9 +93,9 @@ async fn connection(socket: TcpStream, kind: Kind, shared: Arc<Shared>) {
     }
 }
 
-async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> Result<Answer, HungUp> {
+async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> Result<Answer, ConnectionClosed> {
     let (parts, body) = request.into_parts();
-    let Ok(body) = Limited::new(body, BODY_MAX).collect().await else { return Err(HungUp) };
+    let Ok(body) = Limited::new(body, BODY_MAX).collect().await else { return Err(ConnectionClosed) };
     let body = body.to_bytes();
     if kind == Kind::Control {
         return Ok(control::answer(&parts.method, &parts.uri, &body, &shared));
@@ -112,19 +112,19 @@ async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> 
             _ => plain(StatusCode::NOT_FOUND, "no such path here\n"),
         });
     };
-    shared.record().door(kind.name()).requests += 1;
+    shared.record().listener(kind.name()).requests += 1;
     let wire_bytes = body.len() as u64;
     let decoded = open(kind, lane, &parts.headers, &body);
     drop(body);
     let request = match decoded {
         Ok(request) => request,
         Err(malformed) => {
-            shared.record().door(kind.name()).malformed += 1;
+            shared.record().listener(kind.name()).malformed += 1;
             return Ok(server::malformed(&shared, kind, &parts.headers, &malformed.to_string()));
         }
     };
-    match shared.faults.meet(kind.name(), &request.streams).await {
-        Plan::Serve if shared.settings().accept_all => {
+    match shared.faults.apply(kind.name(), &request.streams).await {
+        FaultDecision::Serve if shared.settings().accept_all => {
             keep(&shared, kind, &request, wire_bytes, &|_| true);
             Ok(if kind == Kind::Loki {
                 plain(StatusCode::NO_CONTENT, "")
@@ -132,20 +132,20 @@ async fn answer(request: Request<Incoming>, kind: Kind, shared: Arc<Shared>) -> 
                 server::accepted(kind, &parts.headers)
             })
         }
-        Plan::Serve if kind == Kind::Loki => Ok(server::loki(&shared, &request, wire_bytes)),
-        Plan::Serve => Ok(server::otlp(&shared, kind, &parts.headers, &request, wire_bytes)),
-        Plan::Fail(fault) => fail(&shared, kind, &request, wire_bytes, &fault),
+        FaultDecision::Serve if kind == Kind::Loki => Ok(server::loki(&shared, &request, wire_bytes)),
+        FaultDecision::Serve => Ok(server::otlp(&shared, kind, &parts.headers, &request, wire_bytes)),
+        FaultDecision::Fail(fault) => fail(&shared, kind, &request, wire_bytes, &fault),
     }
 }
 
 /// Pyroscope's push, Connect unary (an empty message, or a JSON error), and what SDKs send.
-async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer, HungUp> {
+async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer, ConnectionClosed> {
     let kind = Kind::Pyroscope;
     let ingested = parts.uri.path() == "/ingest";
     if parts.method != Method::POST || !ingested && parts.uri.path() != "/push.v1.PusherService/Push" {
         return Ok(plain(StatusCode::NOT_FOUND, "no such path here\n"));
     }
-    shared.record().door(kind.name()).requests += 1;
+    shared.record().listener(kind.name()).requests += 1;
     let (query, content_type) = (parts.uri.query().unwrap_or(""), parts.headers.get("content-type"));
     let content_type = content_type.and_then(|kind| kind.to_str().ok()).unwrap_or("");
     let pushed = match ingested {
@@ -153,15 +153,15 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer
         false => pyroscope::decode(body),
     };
     let Ok(pushed) = pushed else {
-        shared.record().door(kind.name()).malformed += 1;
+        shared.record().listener(kind.name()).malformed += 1;
         return Ok(connect_error(400, "not a push.v1.PushRequest"));
     };
     let sent =
         || profile::Ingested { query: query.to_owned(), content_type: content_type.to_owned(), body: body.to_vec() };
-    match shared.faults.meet(kind.name(), &[]).await {
-        Plan::Serve if ingested => Ok(server::ingest(shared, pushed.first(), sent())),
-        Plan::Serve => Ok(server::profiles(shared, &pushed, body.len() as u64)),
-        Plan::Fail(fault) => {
+    match shared.faults.apply(kind.name(), &[]).await {
+        FaultDecision::Serve if ingested => Ok(server::ingest(shared, pushed.first(), sent())),
+        FaultDecision::Serve => Ok(server::profiles(shared, &pushed, body.len() as u64)),
+        FaultDecision::Fail(fault) => {
             let status = fault.status.unwrap_or(503);
             let mut record = shared.record();
             if fault.stores && ingested {
@@ -169,10 +169,10 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer
             } else if fault.stores {
                 record.profiles.add(pyroscope::unchecked(&pushed));
             }
-            *record.door(kind.name()).faulted.entry(status).or_default() += 1;
+            *record.listener(kind.name()).faulted.entry(status).or_default() += 1;
             drop(record);
-            match fault.nonsense {
-                Some(Nonsense::Close) => Err(HungUp),
+            match fault.invalid {
+                Some(InvalidResponse::Close) => Err(ConnectionClosed),
                 _ => Ok(connect_error(status, fault.text.as_deref().unwrap_or("asked for by the test"))),
             }
         }
@@ -186,12 +186,12 @@ async fn metrics(
     headers: &HeaderMap,
     body: &Bytes,
     shared: &Shared,
-) -> Result<Answer, HungUp> {
+) -> Result<Answer, ConnectionClosed> {
     let kind = Kind::RemoteWrite;
     if method != Method::POST || !matches!(path, "/api/v1/write" | "/api/v1/push") {
         return Ok(plain(StatusCode::NOT_FOUND, "no such path here\n"));
     }
-    shared.record().door(kind.name()).requests += 1;
+    shared.record().listener(kind.name()).requests += 1;
     let content = headers.get(http::header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let two = content.ends_with("io.prometheus.write.v2.Request");
     let is_named = shared.faults.current().stream.is_some();
@@ -200,30 +200,30 @@ async fn metrics(
         Ok((raw.len(), series::read(two, &raw)?, named))
     });
     let Ok((decoded_bytes, written, named)) = read else {
-        shared.record().door(kind.name()).malformed += 1;
+        shared.record().listener(kind.name()).malformed += 1;
         return Ok(plain(StatusCode::BAD_REQUEST, "not a remote-write request with sorted labels\n"));
     };
     let items = written.samples + written.histograms;
     let store = || {
         let mut record = shared.record();
-        let door = record.door(kind.name());
-        door.wire_bytes += body.len() as u64;
-        door.decoded_bytes += decoded_bytes as u64;
-        door.records += items;
+        let listener = record.listener(kind.name());
+        listener.wire_bytes += body.len() as u64;
+        listener.decoded_bytes += decoded_bytes as u64;
+        listener.records += items;
         record.touch();
         drop(record);
         shared.series().store(&written)
     };
-    let stored = match shared.faults.meet(kind.name(), &named).await {
-        Plan::Serve => store(),
-        Plan::Fail(fault) => {
+    let stored = match shared.faults.apply(kind.name(), &named).await {
+        FaultDecision::Serve => store(),
+        FaultDecision::Fail(fault) => {
             if fault.stores {
                 let _ = store();
             }
             let status = fault.status.unwrap_or(503);
-            *shared.record().door(kind.name()).faulted.entry(status).or_default() += 1;
-            return match fault.nonsense {
-                Some(Nonsense::Close) => Err(HungUp),
+            *shared.record().listener(kind.name()).faulted.entry(status).or_default() += 1;
+            return match fault.invalid {
+                Some(InvalidResponse::Close) => Err(ConnectionClosed),
                 _ => Ok(refusal(
                     kind,
                     status,
@@ -255,26 +255,26 @@ fn connect_error(status: u16, text: &str) -> Answer {
     typed(status, "application/json", body.into_bytes())
 }
 
-/// Which records a path takes. `None`: not a path of this door.
-fn lane(kind: Kind, method: &Method, path: &str) -> Option<Lane> {
+/// Which records a path takes. `None`: not a path of this listener.
+fn lane(kind: Kind, method: &Method, path: &str) -> Option<RecordKind> {
     if method != Method::POST {
         return None;
     }
     match (kind, path) {
-        (Kind::Loki, "/loki/api/v1/push" | "/api/prom/push") => Some(Lane::Loki),
-        (Kind::Loki, "/otlp/v1/logs") => Some(Lane::OtlpLogs),
-        (Kind::OtlpHttp, "/v1/logs") => Some(Lane::OtlpLogs),
-        (Kind::OtlpHttp, "/v1/traces") => Some(Lane::OtlpTraces),
-        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.logs.v1.LogsService/Export") => Some(Lane::OtlpLogs),
-        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.trace.v1.TraceService/Export") => Some(Lane::OtlpTraces),
+        (Kind::Loki, "/loki/api/v1/push" | "/api/prom/push") => Some(RecordKind::Loki),
+        (Kind::Loki, "/otlp/v1/logs") => Some(RecordKind::OtlpLogs),
+        (Kind::OtlpHttp, "/v1/logs") => Some(RecordKind::OtlpLogs),
+        (Kind::OtlpHttp, "/v1/traces") => Some(RecordKind::OtlpTraces),
+        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.logs.v1.LogsService/Export") => Some(RecordKind::OtlpLogs),
+        (Kind::OtlpGrpc, "/opentelemetry.proto.collector.trace.v1.TraceService/Export") => Some(RecordKind::OtlpTraces),
         _ => None,
     }
 }
 
-fn open(kind: Kind, lane: Lane, headers: &HeaderMap, body: &[u8]) -> Result<Decoded, Malformed> {
+fn open(kind: Kind, lane: RecordKind, headers: &HeaderMap, body: &[u8]) -> Result<Decoded, Malformed> {
     let header = |name: &str| headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("");
     match kind {
-        Kind::Loki if lane == Lane::Loki => decode::loki(decode::decompress("snappy", body)?),
+        Kind::Loki if lane == RecordKind::Loki => decode::loki(decode::decompress("snappy", body)?),
         Kind::OtlpGrpc => {
             let (compressed, length) = match body.split_at_checked(5).ok_or(Malformed)? {
                 ([flag @ (0 | 1), a, b, c, d], rest) => (*flag == 1, (u32::from_be_bytes([*a, *b, *c, *d]), rest)),
@@ -296,13 +296,19 @@ fn open(kind: Kind, lane: Lane, headers: &HeaderMap, body: &[u8]) -> Result<Deco
 
 pub(super) fn keep(shared: &Shared, kind: Kind, request: &Decoded, wire_bytes: u64, stored: &dyn Fn(&str) -> bool) {
     let mut record = shared.record();
-    let door = record.door(kind.name());
-    door.wire_bytes += wire_bytes;
-    door.decoded_bytes += request.bytes.len() as u64;
+    let listener = record.listener(kind.name());
+    listener.wire_bytes += wire_bytes;
+    listener.decoded_bytes += request.bytes.len() as u64;
     decode::store(&mut record, &shared.faults, kind.name(), request, stored);
 }
 
-fn fail(shared: &Shared, kind: Kind, request: &Decoded, wire_bytes: u64, fault: &Fault) -> Result<Answer, HungUp> {
+fn fail(
+    shared: &Shared,
+    kind: Kind,
+    request: &Decoded,
+    wire_bytes: u64,
+    fault: &Fault,
+) -> Result<Answer, ConnectionClosed> {
     let named = fault.stream.as_ref().and_then(|s| request.streams.iter().find(|l| l.contains(s.as_str())));
     if fault.stores {
         keep(shared, kind, request, wire_bytes, &|_| true);
@@ -311,25 +317,25 @@ fn fail(shared: &Shared, kind: Kind, request: &Decoded, wire_bytes: u64, fault: 
     {
         keep(shared, kind, request, wire_bytes, &|labels| labels != named);
     }
-    let status = fault.status.unwrap_or(match fault.nonsense {
-        Some(Nonsense::Html) => 200,
-        Some(Nonsense::OddStatus) => 599,
-        Some(Nonsense::Endless) => 400,
+    let status = fault.status.unwrap_or(match fault.invalid {
+        Some(InvalidResponse::Html) => 200,
+        Some(InvalidResponse::OddStatus) => 599,
+        Some(InvalidResponse::Endless) => 400,
         _ => 0,
     });
-    *shared.record().door(kind.name()).faulted.entry(status).or_default() += 1;
-    match fault.nonsense {
-        Some(Nonsense::Close) => return Err(HungUp),
-        Some(Nonsense::Html) => {
+    *shared.record().listener(kind.name()).faulted.entry(status).or_default() += 1;
+    match fault.invalid {
+        Some(InvalidResponse::Close) => return Err(ConnectionClosed),
+        Some(InvalidResponse::Html) => {
             let page = "<!DOCTYPE html><html><title>Sign in</title><body>Please sign in to continue.</body></html>";
             return Ok(typed(StatusCode::OK, "text/html; charset=utf-8", page.into()));
         }
-        Some(Nonsense::Endless) => {
+        Some(InvalidResponse::Endless) => {
             let mut response = Response::new(Endless.boxed_unsync());
             *response.status_mut() = StatusCode::BAD_REQUEST;
             return Ok(response);
         }
-        Some(Nonsense::OddStatus) | None => {}
+        Some(InvalidResponse::OddStatus) | None => {}
     }
     let text = fault.text.clone().unwrap_or_else(|| loki_text(status, named.map(String::as_str)));
     Ok(refusal(kind, status, &text, fault.retry_after_s))

@@ -21,7 +21,7 @@ mod server;
 
 use crate::sequence_set;
 use fault::{Fault, Faults};
-use record::{Lane, Record, Report};
+use record::{RecordKind, Report, SinkState};
 use settings::Settings;
 use std::io;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Where to listen; `None`: that door stays shut. Port 0 picks a free one.
+/// Where to listen; `None`: that listener stays shut. Port 0 picks a free one.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub loki: Option<SocketAddr>,
@@ -38,7 +38,7 @@ pub struct Options {
     pub pyroscope: Option<SocketAddr>,
     pub remote_write: Option<SocketAddr>,
     /// How strict that one is.
-    pub order: series::Order,
+    pub order: series::OrderingRules,
     pub control: Option<SocketAddr>,
     /// Records kept in full for `GET /recent`.
     pub keep: usize,
@@ -47,10 +47,10 @@ pub struct Options {
     pub settings: Settings,
 }
 
-/// What the doors of one sink share.
+/// What the listeners of one sink share.
 #[derive(Default)]
 pub(crate) struct Shared {
-    record: Mutex<Record>,
+    record: Mutex<SinkState>,
     series: Mutex<series::Series>,
     faults: Faults,
     settings: Mutex<Settings>,
@@ -59,7 +59,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn record(&self) -> MutexGuard<'_, Record> {
+    fn record(&self) -> MutexGuard<'_, SinkState> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -97,9 +97,9 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Binds every door asked for. Errors: the address that could not be bound, or one that is not loopback.
+    /// Binds every listener asked for. Errors: the address that could not be bound, or one that is not loopback.
     pub async fn start(options: Options) -> io::Result<Sink> {
-        let record = Mutex::new(Record::new(options.keep));
+        let record = Mutex::new(SinkState::new(options.keep));
         let series = Mutex::new(series::Series::new(options.order));
         let shared = Arc::new(Shared { record, series, ..Shared::default() });
         shared.faults.set(options.fault);
@@ -169,7 +169,7 @@ impl Sink {
     }
 
     /// How many of `0..upto` of a sender are absent.
-    pub fn missing(&self, lane: Lane, sender: u32, upto: u64) -> u64 {
+    pub fn missing(&self, lane: RecordKind, sender: u32, upto: u64) -> u64 {
         self.shared.record().presence(lane, sender).map_or(upto, |p| sequence_set::count(&p.missing(upto)))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! One wrong id refuses the whole request. Limitation: of metrics and profiles nothing is known here.
 
-use super::record::Lane;
+use super::record::RecordKind;
 use crate::wire::{Fields, Malformed, Value, messages};
 
 /// Why a request is refused whole.
@@ -27,9 +27,9 @@ const LINK_IDS: [(u32, usize); 2] = [(1, 16), (2, 8)];
 const SPAN_LINKS: u32 = 13;
 
 /// The collector's part: ids that are neither empty nor of their length.
-pub(super) fn unmarshal(lane: Lane, request: &[u8]) -> Result<(), Refusal> {
+pub(super) fn unmarshal(lane: RecordKind, request: &[u8]) -> Result<(), Refusal> {
     records(request, |record| match lane {
-        Lane::OtlpTraces => {
+        RecordKind::OtlpTraces => {
             lengths(record, &SPAN_IDS)?;
             messages(record, SPAN_LINKS).try_for_each(|link| lengths(link?, &LINK_IDS))
         }

@@ -3,7 +3,7 @@
 //! Limitation: senders are bounded at [`SENDERS_MAX`], later ones are only counted.
 
 use super::profile::Profiles;
-use crate::sequence_set::{Budget, Presence};
+use crate::sequence_set::{Budget, SequenceSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,34 +13,34 @@ const SENDERS_MAX: usize = 4_096;
 /// Runs printed for one sender; a register in more pieces than this is not delivered whole anyway.
 const RUNS_MAX: usize = 200_000;
 
-/// A kind of record at a kind of door.
+/// A kind of record at a kind of listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Lane {
+pub enum RecordKind {
     Loki,
     OtlpLogs,
     OtlpTraces,
 }
 
-impl Lane {
-    pub const ALL: [Lane; 3] = [Lane::Loki, Lane::OtlpLogs, Lane::OtlpTraces];
+impl RecordKind {
+    pub const ALL: [RecordKind; 3] = [RecordKind::Loki, RecordKind::OtlpLogs, RecordKind::OtlpTraces];
 
     pub const fn name(self) -> &'static str {
         match self {
-            Lane::Loki => "loki",
-            Lane::OtlpLogs => "otlp_logs",
-            Lane::OtlpTraces => "otlp_traces",
+            RecordKind::Loki => "loki",
+            RecordKind::OtlpLogs => "otlp_logs",
+            RecordKind::OtlpTraces => "otlp_traces",
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Lane> {
-        Lane::ALL.into_iter().find(|l| l.name() == name)
+    pub fn from_name(name: &str) -> Option<RecordKind> {
+        RecordKind::ALL.into_iter().find(|l| l.name() == name)
     }
 }
 
-/// Counters of one door.
+/// Counters of one listener.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
-pub struct Door {
+pub struct ListenerCounts {
     /// Requests read to their end, whatever the answer.
     pub requests: u64,
     /// Requests answered with a fault, by status (gRPC: the HTTP counterpart; 0: no answer at all).
@@ -65,7 +65,7 @@ pub struct Door {
 /// One sender's register, as printed.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Sender {
-    pub lane: Lane,
+    pub lane: RecordKind,
     pub sender: u32,
     pub unique: u64,
     pub duplicates: u64,
@@ -78,7 +78,8 @@ pub struct Sender {
 /// Everything a sink knows, as `GET /report` prints it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct Report {
-    pub doors: BTreeMap<String, Door>,
+    #[serde(rename = "doors")]
+    pub listeners: BTreeMap<String, ListenerCounts>,
     pub unique: u64,
     pub duplicates: u64,
     /// Numbers that the bounded registers could not hold; a judge refuses a report where this is not 0.
@@ -99,9 +100,9 @@ fn unix_ms() -> u64 {
 }
 
 #[derive(Default)]
-pub struct Record {
-    doors: BTreeMap<&'static str, Door>,
-    senders: Vec<(Lane, u32, Presence)>,
+pub struct SinkState {
+    listeners: BTreeMap<&'static str, ListenerCounts>,
+    senders: Vec<(RecordKind, u32, SequenceSet)>,
     budget: Budget,
     /// Where the last number went: the next one nearly always goes there too.
     recent: usize,
@@ -115,18 +116,18 @@ pub struct Record {
     pub profiles: Profiles,
 }
 
-impl Record {
+impl SinkState {
     /// `keep`: how many records to keep in full for `GET /recent`.
-    pub fn new(keep: usize) -> Record {
-        Record { keep, ..Record::default() }
+    pub fn new(keep: usize) -> SinkState {
+        SinkState { keep, ..SinkState::default() }
     }
 
-    pub fn door(&mut self, name: &'static str) -> &mut Door {
-        self.doors.entry(name).or_default()
+    pub fn listener(&mut self, name: &'static str) -> &mut ListenerCounts {
+        self.listeners.entry(name).or_default()
     }
 
-    pub fn tick(&mut self, lane: Lane, sender: u32, seq: u64) {
-        let fits = |s: &(Lane, u32, Presence)| s.0 == lane && s.1 == sender;
+    pub fn tick(&mut self, lane: RecordKind, sender: u32, seq: u64) {
+        let fits = |s: &(RecordKind, u32, SequenceSet)| s.0 == lane && s.1 == sender;
         if !self.senders.get(self.recent).is_some_and(fits) {
             self.recent = match self.senders.iter().position(fits) {
                 Some(at) => at,
@@ -135,7 +136,7 @@ impl Record {
                     return;
                 }
                 None => {
-                    self.senders.push((lane, sender, Presence::default()));
+                    self.senders.push((lane, sender, SequenceSet::default()));
                     self.senders.len() - 1
                 }
             };
@@ -181,10 +182,10 @@ impl Record {
     }
 
     pub fn reset(&mut self) {
-        *self = Record::new(self.keep);
+        *self = SinkState::new(self.keep);
     }
 
-    pub fn presence(&self, lane: Lane, sender: u32) -> Option<&Presence> {
+    pub fn presence(&self, lane: RecordKind, sender: u32) -> Option<&SequenceSet> {
         self.senders.iter().find(|s| s.0 == lane && s.1 == sender).map(|s| &s.2)
     }
 
@@ -202,7 +203,7 @@ impl Record {
             })
             .collect();
         Report {
-            doors: self.doors.iter().map(|(name, door)| ((*name).to_owned(), door.clone())).collect(),
+            listeners: self.listeners.iter().map(|(name, listener)| ((*name).to_owned(), listener.clone())).collect(),
             unique: senders.iter().map(|s| s.unique).sum(),
             duplicates: senders.iter().map(|s| s.duplicates).sum(),
             untracked: senders.iter().map(|s| s.untracked).sum::<u64>() + self.unplaced,

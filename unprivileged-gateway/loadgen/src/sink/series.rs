@@ -1,6 +1,6 @@
 //! A remote-write receiver that remembers every sample and detects conflicting ones.
 //!
-//! [`Order`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are told apart
+//! [`OrderingRules`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are told apart
 //! by a hash of 64 bits; labels themselves are not kept.
 
 use crate::wire::{Fields, Malformed, Value, messages};
@@ -11,7 +11,7 @@ use std::hash::{DefaultHasher, Hasher};
 /// What a receiver does with samples that are older than the newest of their series, or differ from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
-pub enum Order {
+pub enum OrderingRules {
     /// Takes everything and counts it.
     #[default]
     Any,
@@ -23,13 +23,13 @@ pub enum Order {
 
 /// A card: (Unix milliseconds, bits of the value or a hash of the histogram), in order of time.
 #[derive(Default)]
-struct Card(Vec<(i64, u64)>);
+struct SeriesSamples(Vec<(i64, u64)>);
 
 /// Everything that was stored.
 #[derive(Default)]
 pub struct Series {
-    pub order: Order,
-    cards: HashMap<u64, Card>,
+    pub order: OrderingRules,
+    cards: HashMap<u64, SeriesSamples>,
     /// What requests of protocol 1 said of families, by name.
     pub families: BTreeMap<String, Family>,
     pub counts: Counts,
@@ -66,7 +66,7 @@ pub struct Counts {
 }
 
 /// One sample on its way to its card.
-struct Stamp {
+struct StoredSample {
     series: u64,
     at_ms: i64,
     bits: u64,
@@ -75,8 +75,8 @@ struct Stamp {
 
 /// A request, read.
 #[derive(Default)]
-pub struct Written {
-    stamps: Vec<Stamp>,
+pub struct DecodedRequest {
+    stamps: Vec<StoredSample>,
     exemplars: u64,
     families: u64,
     described: Vec<(String, Family)>,
@@ -100,21 +100,21 @@ pub fn identity<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
 }
 
 impl Series {
-    pub fn new(order: Order) -> Series {
+    pub fn new(order: OrderingRules) -> Series {
         Series { order, ..Series::default() }
     }
 
     /// Puts a request on its cards, as far as the order allows. Errors: the words of the receiver that is played; how many were stored.
-    pub fn store(&mut self, written: &Written) -> Result<(), (&'static str, u64)> {
-        let fits = |series: &Series, stamp: &Stamp| series.judge(stamp);
+    pub fn store(&mut self, written: &DecodedRequest) -> Result<(), (&'static str, u64)> {
+        let fits = |series: &Series, stamp: &StoredSample| series.judge(stamp);
         let bad = written.stamps.iter().find_map(|stamp| fits(self, stamp).err());
-        if let (Order::Prometheus, Some(why)) = (self.order, bad) {
+        if let (OrderingRules::Prometheus, Some(why)) = (self.order, bad) {
             self.counts.refused += 1;
             return Err((why, 0));
         }
         let mut stored = 0;
         for stamp in &written.stamps {
-            if self.order == Order::Any || self.judge(stamp).is_ok() {
+            if self.order == OrderingRules::Any || self.judge(stamp).is_ok() {
                 self.put(stamp);
                 stored += 1;
             }
@@ -123,7 +123,7 @@ impl Series {
         self.counts.families += written.families;
         self.families.extend(written.described.iter().cloned());
         match (self.order, bad) {
-            (Order::Mimir, Some(why)) => {
+            (OrderingRules::Mimir, Some(why)) => {
                 self.counts.refused += 1;
                 Err((why, stored))
             }
@@ -131,7 +131,7 @@ impl Series {
         }
     }
 
-    fn judge(&self, stamp: &Stamp) -> Result<(), &'static str> {
+    fn judge(&self, stamp: &StoredSample) -> Result<(), &'static str> {
         match self.cards.get(&stamp.series).and_then(|card| card.0.last()) {
             Some((newest, _)) if stamp.at_ms < *newest => Err("out of order sample"),
             Some((newest, bits)) if stamp.at_ms == *newest && stamp.bits != *bits => {
@@ -141,7 +141,7 @@ impl Series {
         }
     }
 
-    fn put(&mut self, stamp: &Stamp) {
+    fn put(&mut self, stamp: &StoredSample) {
         let counts = &mut self.counts;
         let card = &mut self.cards.entry(stamp.series).or_default().0;
         counts.series += u64::from(card.is_empty());
@@ -170,8 +170,8 @@ impl Series {
 }
 
 /// Reads a request of either protocol. Errors: labels that are not sorted, come twice or are empty, too; receivers refuse those.
-pub fn read(two: bool, bytes: &[u8]) -> Result<Written, Malformed> {
-    let mut written = Written::default();
+pub fn read(two: bool, bytes: &[u8]) -> Result<DecodedRequest, Malformed> {
+    let mut written = DecodedRequest::default();
     let symbols: Vec<&str> = match two {
         true => messages(bytes, 4).map(|text| str_of(text?)).collect::<Result<_, _>>()?,
         false => Vec::new(),
@@ -200,7 +200,7 @@ pub fn read(two: bool, bytes: &[u8]) -> Result<Written, Malformed> {
                     _ => {}
                 }
             }
-            written.stamps.push(Stamp { series, at_ms, bits, histogram: false });
+            written.stamps.push(StoredSample { series, at_ms, bits, histogram: false });
             written.samples += 1;
         }
         for histogram in messages(one, histograms) {
@@ -212,7 +212,7 @@ pub fn read(two: bool, bytes: &[u8]) -> Result<Written, Malformed> {
             let mut hasher = DefaultHasher::new();
             hasher.write(histogram);
             let at_ms = at.ok_or(Malformed)?;
-            written.stamps.push(Stamp { series, at_ms, bits: hasher.finish(), histogram: true });
+            written.stamps.push(StoredSample { series, at_ms, bits: hasher.finish(), histogram: true });
             written.histograms += 1;
         }
         written.exemplars += messages(one, exemplars).count() as u64;
@@ -282,23 +282,23 @@ fn by_number<'a>(series: &[u8], symbols: &[&'a str]) -> Result<Vec<(&'a str, &'a
 mod tests {
     use super::*;
 
-    fn written(stamps: &[(u64, i64, u64)]) -> Written {
-        let stamp = |(series, at_ms, bits): &(u64, i64, u64)| Stamp {
+    fn written(stamps: &[(u64, i64, u64)]) -> DecodedRequest {
+        let stamp = |(series, at_ms, bits): &(u64, i64, u64)| StoredSample {
             series: *series,
             at_ms: *at_ms,
             bits: *bits,
             histogram: false,
         };
-        Written { stamps: stamps.iter().map(stamp).collect(), ..Written::default() }
+        DecodedRequest { stamps: stamps.iter().map(stamp).collect(), ..DecodedRequest::default() }
     }
 
     #[test]
     fn each_receiver_is_as_strict_as_the_one_it_plays() {
         let late = written(&[(1, 5, 0), (2, 20, 7)]);
         for (order, answer, samples) in [
-            (Order::Any, Ok(()), 3),
-            (Order::Prometheus, Err(("out of order sample", 0)), 1),
-            (Order::Mimir, Err(("out of order sample", 1)), 2),
+            (OrderingRules::Any, Ok(()), 3),
+            (OrderingRules::Prometheus, Err(("out of order sample", 0)), 1),
+            (OrderingRules::Mimir, Err(("out of order sample", 1)), 2),
         ] {
             let mut series = Series { order, ..Series::default() };
             assert_eq!(series.store(&written(&[(1, 10, 1)])), Ok(()));

@@ -10,7 +10,7 @@ use super::loki::{self, Verdict};
 use super::otlp::{self, Refusal};
 use super::profile::Ingested;
 use super::pyroscope::{self, Pushed};
-use super::record::Lane;
+use super::record::RecordKind;
 use crate::wire;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
@@ -44,7 +44,7 @@ fn not_sniffed(mut answer: Answer) -> Answer {
 }
 
 fn refused(shared: &Shared, kind: Kind, status: u16) -> StatusCode {
-    *shared.record().door(kind.name()).refused.entry(status).or_default() += 1;
+    *shared.record().listener(kind.name()).refused.entry(status).or_default() += 1;
     StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
@@ -62,7 +62,7 @@ fn status(code: u16, text: &str) -> Vec<u8> {
 pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> Answer {
     let (kind, lane, now) = (Kind::Loki, request.lane, now());
     let streams = match lane {
-        Lane::Loki => decode::streams(&request.bytes).map_err(|malformed| malformed.to_string()),
+        RecordKind::Loki => decode::streams(&request.bytes).map_err(|malformed| malformed.to_string()),
         _ => otlp_streams(request, now.0),
     };
     let limits = shared.settings().loki;
@@ -80,15 +80,15 @@ pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> Answe
     }
     record.add_unreported(verdict.unreported);
     if verdict.stored.iter().flatten().any(|is_stored| *is_stored) {
-        let door = record.door(kind.name());
-        door.wire_bytes += wire_bytes;
-        door.decoded_bytes += request.bytes.len() as u64;
+        let listener = record.listener(kind.name());
+        listener.wire_bytes += wire_bytes;
+        listener.decoded_bytes += request.bytes.len() as u64;
         decode::store_streams(&mut record, &shared.faults, (kind.name(), lane), &streams, &verdict.stored);
     }
     drop(record);
     match (verdict.status, lane) {
         (0, _) => done(StatusCode::NO_CONTENT),
-        (code, Lane::Loki) => not_sniffed(plain(refused(shared, kind, code), &format!("{}\n", verdict.text))),
+        (code, RecordKind::Loki) => not_sniffed(plain(refused(shared, kind, code), &format!("{}\n", verdict.text))),
         // A sender by OTLP does not retry 500.
         (code, _) => {
             let code = refused(shared, kind, if code == 500 { 503 } else { code });
@@ -131,7 +131,7 @@ pub(super) fn otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, request: &D
         };
     }
     let judged = otlp::unmarshal(request.lane, &request.bytes).and_then(|()| match request.lane {
-        Lane::OtlpTraces => otlp::spans(&request.bytes),
+        RecordKind::OtlpTraces => otlp::spans(&request.bytes),
         _ => Ok(()),
     });
     match judged {
@@ -197,9 +197,9 @@ pub(super) fn profiles(shared: &Shared, pushed: &[Pushed], wire_bytes: u64) -> A
         false => shared.pyroscope().push(&settings.pyroscope, pushed, now()),
     };
     let mut record = shared.record();
-    let door = record.door(kind.name());
-    door.wire_bytes += wire_bytes;
-    door.records += stored.len() as u64;
+    let listener = record.listener(kind.name());
+    listener.wire_bytes += wire_bytes;
+    listener.records += stored.len() as u64;
     record.discard("profiles", (pushed.len() - stored.len()) as u64);
     record.profiles.add(stored);
     drop(record);
@@ -219,9 +219,9 @@ pub(super) fn ingest(shared: &Shared, pushed: Option<&Pushed>, ingested: Ingeste
         return not_sniffed(typed(refused(shared, kind, 422), "application/json", body.into_bytes()));
     }
     let mut record = shared.record();
-    let door = record.door(kind.name());
-    door.wire_bytes += ingested.body.len() as u64;
-    door.records += 1;
+    let listener = record.listener(kind.name());
+    listener.wire_bytes += ingested.body.len() as u64;
+    listener.records += 1;
     record.profiles.ingest(ingested);
     drop(record);
     done(StatusCode::OK)

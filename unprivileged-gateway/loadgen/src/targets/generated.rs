@@ -14,7 +14,7 @@ const BOUNDS: [&str; FAMILY - 2] = ["0.005", "0.01", "0.025", "0.05", "0.1", "0.
 
 /// How a series' value goes on.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Pace {
+enum ValueKind {
     /// So many a second.
     Counter(u32),
     /// Up and down around a mean.
@@ -24,14 +24,14 @@ enum Pace {
 }
 
 /// The form: text before each number, and how the number goes on.
-pub struct Form {
-    blanks: Vec<(Box<str>, Pace)>,
+pub struct BodyTemplate {
+    blanks: Vec<(Box<str>, ValueKind)>,
     bytes: usize,
 }
 
-impl Form {
+impl BodyTemplate {
     /// A form with exactly `series` series.
-    pub fn new(series: usize) -> Form {
+    pub fn new(series: usize) -> BodyTemplate {
         let mut blanks = Vec::with_capacity(series);
         let mut text = String::new();
         let mut add = |text: &mut String, pace| {
@@ -50,7 +50,7 @@ impl Form {
                         let (handler, code) = (HANDLERS[i % 4], CODES[i / 4]);
                         let _ = write!(text, "{name}{{handler=\"{handler}\",code=\"{code}\",method=\"GET\"}} ");
                         // Errors are rare: a third of the counters stands still.
-                        add(&mut text, Pace::Counter(if code == "500" { 0 } else { 1 + pace(i) }));
+                        add(&mut text, ValueKind::Counter(if code == "500" { 0 } else { 1 + pace(i) }));
                     }
                 }
                 1 => {
@@ -58,9 +58,11 @@ impl Form {
                     let _ = write!(text, "# HELP {name} How long requests took.\n# TYPE {name} histogram\n");
                     for (i, bound) in BOUNDS.iter().enumerate() {
                         let _ = write!(text, "{name}_bucket{{le=\"{bound}\"}} ");
-                        add(&mut text, Pace::Bucket(1 + i as u32));
+                        add(&mut text, ValueKind::Bucket(1 + i as u32));
                     }
-                    for (part, pace) in [("sum", Pace::Counter(3)), ("count", Pace::Bucket(BOUNDS.len() as u32))] {
+                    for (part, pace) in
+                        [("sum", ValueKind::Counter(3)), ("count", ValueKind::Bucket(BOUNDS.len() as u32))]
+                    {
                         let _ = write!(text, "{name}_{part} ");
                         add(&mut text, pace);
                     }
@@ -70,13 +72,13 @@ impl Form {
                     let _ = write!(text, "# HELP {name} Connections of a pool.\n# TYPE {name} gauge\n");
                     for i in 0..FAMILY {
                         let _ = write!(text, "{name}{{pool=\"shard-{i:02}\",state=\"busy\"}} ");
-                        add(&mut text, Pace::Gauge);
+                        add(&mut text, ValueKind::Gauge);
                     }
                 }
             }
         }
         let bytes = blanks.iter().map(|(text, _)| text.len() + 12).sum();
-        Form { blanks, bytes }
+        BodyTemplate { blanks, bytes }
     }
 
     /// The body of one target, `age_s` seconds after the start, as text 0.0.4.
@@ -86,9 +88,9 @@ impl Form {
             body.push_str(text);
             let seed = (target as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(i as u64 * 7_919) >> 7;
             let value = match pace {
-                Pace::Counter(pace) => seed % 1_000_000 + age_s * u64::from(*pace),
-                Pace::Gauge => seed % 50 + (age_s + seed) % 13,
-                Pace::Bucket(share) => (target as u64 % 1_000 + age_s) * u64::from(*share),
+                ValueKind::Counter(pace) => seed % 1_000_000 + age_s * u64::from(*pace),
+                ValueKind::Gauge => seed % 50 + (age_s + seed) % 13,
+                ValueKind::Bucket(share) => (target as u64 % 1_000 + age_s) * u64::from(*share),
             };
             let _ = writeln!(body, "{value}");
         }
@@ -107,13 +109,13 @@ mod tests {
     #[test]
     fn a_body_has_as_many_different_series_as_asked_for_and_counters_only_rise() {
         for series in [1, 12, 100, 500] {
-            let form = Form::new(series);
+            let form = BodyTemplate::new(series);
             let (first, later) = (form.fill(7, 0), form.fill(7, 30));
             let names: std::collections::HashSet<_> =
                 first.lines().filter(|l| !l.starts_with('#')).map(|l| l.rsplit_once(' ').unwrap().0).collect();
             assert_eq!(names.len(), series);
             let falls = form.blanks.iter().zip(values(&first).into_iter().zip(values(&later)));
-            assert!(falls.into_iter().all(|((_, pace), (a, b))| *pace == Pace::Gauge || a <= b));
+            assert!(falls.into_iter().all(|((_, pace), (a, b))| *pace == ValueKind::Gauge || a <= b));
             assert_ne!(first, later);
             assert_ne!(first, form.fill(8, 0));
         }

@@ -11,14 +11,14 @@ mod requests;
 pub use requests::{Report, Scraper};
 
 use bytes::Bytes;
-use generated::Form;
+use generated::BodyTemplate;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use requests::Visits;
+use requests::RequestLog;
 use script::Script;
 use std::convert::Infallible;
 use std::io;
@@ -49,37 +49,37 @@ pub struct Options {
     pub control: Option<SocketAddr>,
 }
 
-struct Street {
-    form: Form,
+struct TargetServer {
+    form: BodyTemplate,
     count: usize,
     gzip: bool,
     scripts: Vec<Script>,
     begun: Instant,
-    visits: Visits,
+    visits: RequestLog,
 }
 
 /// Targets that answer until this is dropped.
 pub struct Targets {
-    street: Arc<Street>,
+    fixture: Arc<TargetServer>,
     port: u16,
     pub control: Option<SocketAddr>,
     _tasks: JoinSet<()>,
 }
 
 /// The address of generated target `i`.
-fn house(i: usize) -> Ipv4Addr {
+fn generated_address(i: usize) -> Ipv4Addr {
     let [_, a, b, c] = (i as u32).to_be_bytes();
     Ipv4Addr::new(127, 16 + a, b, c)
 }
 
 /// The address of script `i`.
-fn stage(i: usize) -> Ipv4Addr {
+fn script_address(i: usize) -> Ipv4Addr {
     let [_, _, b, c] = (i as u32 + 1).to_be_bytes();
     Ipv4Addr::new(127, 2, b, c)
 }
 
 impl Targets {
-    /// Opens the doors. Errors: a port that is taken, more than [`COUNT_MAX`] targets, a control address off loopback.
+    /// Opens the listeners. Errors: a port that is taken, more than [`COUNT_MAX`] targets, a control address off loopback.
     pub async fn start(options: Options) -> io::Result<Targets> {
         if options.count > COUNT_MAX {
             return Err(io::Error::other(format!("{} targets are more than {COUNT_MAX}", options.count)));
@@ -92,11 +92,11 @@ impl Targets {
         socket.bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, options.port))).map_err(refused)?;
         let listener = socket.listen(BACKLOG)?;
         let port = listener.local_addr()?.port();
-        let street = Arc::new(Street {
-            form: Form::new(options.series),
+        let fixture = Arc::new(TargetServer {
+            form: BodyTemplate::new(options.series),
             count: options.count,
             gzip: options.gzip,
-            visits: Visits::default(),
+            visits: RequestLog::default(),
             scripts: options.scripts,
             begun: Instant::now(),
         });
@@ -106,30 +106,30 @@ impl Targets {
             Some(at) => {
                 let listener = TcpListener::bind(at).await?;
                 let bound = listener.local_addr()?;
-                tasks.spawn(serve(listener, street.clone(), true));
+                tasks.spawn(serve(listener, fixture.clone(), true));
                 Some(bound)
             }
             None => None,
         };
-        tasks.spawn(serve(listener, street.clone(), false));
-        Ok(Targets { street, port, control, _tasks: tasks })
+        tasks.spawn(serve(listener, fixture.clone(), false));
+        Ok(Targets { fixture, port, control, _tasks: tasks })
     }
 
     /// `127.16.0.0:PORT` and so on, in the order of their numbers.
     pub fn generated(&self) -> impl Iterator<Item = SocketAddr> {
-        (0..self.street.count).map(|i| SocketAddr::from((house(i), self.port)))
+        (0..self.fixture.count).map(|i| SocketAddr::from((generated_address(i), self.port)))
     }
 
     /// Name and address of every script.
     pub fn scripts(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
-        let scripts = self.street.scripts.iter().enumerate();
-        scripts.map(|(i, script)| (script.name.as_str(), SocketAddr::from((stage(i), self.port))))
+        let scripts = self.fixture.scripts.iter().enumerate();
+        scripts.map(|(i, script)| (script.name.as_str(), SocketAddr::from((script_address(i), self.port))))
     }
 
     /// All targets as a `file_sd` list; those of a script carry the label `script`.
     pub fn file_sd(&self) -> serde_json::Value {
         let mut groups = Vec::new();
-        if self.street.count > 0 {
+        if self.fixture.count > 0 {
             groups.push(serde_json::json!({ "targets": self.generated().collect::<Vec<_>>() }));
         }
         groups.extend(
@@ -140,21 +140,21 @@ impl Targets {
 
     /// Forgets who has come.
     pub fn forget(&self) {
-        self.street.visits.forget();
+        self.fixture.visits.forget();
     }
 
     /// Who has come. `interval`: what the scrapers were told; zero leaves lateness out.
     pub fn report(&self, interval: Duration) -> Report {
-        self.street.report(interval)
+        self.fixture.report(interval)
     }
 }
 
-async fn serve(listener: TcpListener, street: Arc<Street>, control: bool) {
+async fn serve(listener: TcpListener, fixture: Arc<TargetServer>, control: bool) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((socket, _)) => drop(connections.spawn(connection(socket, street.clone(), control))),
+                Ok((socket, _)) => drop(connections.spawn(connection(socket, fixture.clone(), control))),
                 // Out of descriptors, most likely: give the closing ones a moment.
                 Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
             },
@@ -163,15 +163,15 @@ async fn serve(listener: TcpListener, street: Arc<Street>, control: bool) {
     }
 }
 
-async fn connection(socket: TcpStream, street: Arc<Street>, control: bool) {
+async fn connection(socket: TcpStream, fixture: Arc<TargetServer>, control: bool) {
     let _ = socket.set_nodelay(true);
     let Ok(dialled) = socket.local_addr() else { return };
     let service = service_fn(move |request: Request<Incoming>| {
-        let street = street.clone();
+        let fixture = fixture.clone();
         async move {
             Ok::<_, Infallible>(match control {
-                true => street.control(&request),
-                false => street.answer(dialled.ip(), &request).await,
+                true => fixture.control(&request),
+                false => fixture.answer(dialled.ip(), &request).await,
             })
         }
     });
@@ -185,7 +185,7 @@ fn plain(status: StatusCode, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     response
 }
 
-impl Street {
+impl TargetServer {
     async fn answer(&self, dialled: IpAddr, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         let headers = request.headers();
         let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok()).unwrap_or_default();
@@ -197,13 +197,13 @@ impl Street {
             let Some(script) = number.checked_sub(1).and_then(|i| self.scripts.get(i)) else {
                 return plain(StatusCode::NOT_FOUND, "no script plays here\n");
             };
-            let scene = script.scene(self.visits.note(scraper, dialled, self.begun.elapsed()));
-            tokio::time::sleep(scene.delay).await;
-            let mut response = plain(StatusCode::OK, scene.body.clone());
+            let step = script.step(self.visits.note(scraper, dialled, self.begun.elapsed()));
+            tokio::time::sleep(step.delay).await;
+            let mut response = plain(StatusCode::OK, step.body.clone());
             // Scripts are read before anybody listens, but a status of 99 is a number, too.
-            *response.status_mut() = StatusCode::from_u16(scene.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-            let content_type = scene.content_type.as_deref().and_then(|t| HeaderValue::from_str(t).ok());
-            label(response.headers_mut(), content_type, scene.gzip);
+            *response.status_mut() = StatusCode::from_u16(step.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            let content_type = step.content_type.as_deref().and_then(|t| HeaderValue::from_str(t).ok());
+            label(response.headers_mut(), content_type, step.gzip);
             return response;
         }
         let target = usize::from(kind.saturating_sub(16)) << 16 | number;
@@ -235,7 +235,7 @@ impl Street {
     }
 
     fn report(&self, interval: Duration) -> Report {
-        let scripts = self.scripts.iter().enumerate().map(|(i, script)| (stage(i), script.name.clone()));
+        let scripts = self.scripts.iter().enumerate().map(|(i, script)| (script_address(i), script.name.clone()));
         self.visits.report(interval, &scripts.collect())
     }
 }

@@ -33,16 +33,16 @@ pub struct Scraper {
 pub type Report = BTreeMap<String, Scraper>;
 
 #[derive(Default)]
-struct Visitor {
+struct ScraperRequests {
     requests: u64,
     times: Vec<Duration>,
 }
 
 #[derive(Default)]
-pub(super) struct Visits(Mutex<HashMap<String, HashMap<Ipv4Addr, Visitor>>>);
+pub(super) struct RequestLog(Mutex<HashMap<String, HashMap<Ipv4Addr, ScraperRequests>>>);
 
-impl Visits {
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, HashMap<Ipv4Addr, Visitor>>> {
+impl RequestLog {
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, HashMap<Ipv4Addr, ScraperRequests>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn each_scraper_has_a_count_of_its_own() {
-        let (visits, at) = (Visits::default(), Ipv4Addr::new(127, 2, 0, 1));
+        let (visits, at) = (RequestLog::default(), Ipv4Addr::new(127, 2, 0, 1));
         let seen: Vec<usize> = ["a", "b", "a"].map(|scraper| visits.note(scraper, at, Duration::ZERO)).into();
         assert_eq!(seen, [0, 0, 1]);
         let report = visits.report(Duration::ZERO, &HashMap::from([(at, "nasty".to_owned())]));

@@ -1,9 +1,9 @@
-//! A target that plays a part: its n-th answer is the n-th scene of a script.
+//! A target that plays a part: its n-th answer is the n-th step of a script.
 //!
-//! A script is a text file. A line `=== WORDS` begins a scene, what follows is the body, byte for byte:
+//! A script is a text file. A line `=== WORDS` begins a step, what follows is the body, byte for byte:
 //!
 //! ```text
-//! # Lines before the first scene are for people.
+//! # Lines before the first step are for people.
 //! === text
 //! up_since 1
 //! === 503
@@ -14,7 +14,7 @@
 //!
 //! Words: a status; `text`, `openmetrics` or `type=REST OF THE LINE` for the content type (without one there is none); `gzip`; `delay=NUMBERms`;
 //! `base64` for a body that is no text. `<+1500ms>` becomes a time after the start of the process, in the unit of the format. Each scraper
-//! (told by its user agent) sees the scenes in order, and the last one again and again. Limitation: one scraper must ask in turn.
+//! (told by its user agent) sees the steps in order, and the last one again and again. Limitation: one scraper must ask in turn.
 
 use crate::wire::base64_decode;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 
 /// One answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scene {
+pub struct ScriptedResponse {
     pub status: u16,
     pub content_type: Option<String>,
     pub gzip: bool,
@@ -40,19 +40,19 @@ pub struct Scene {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
     pub name: String,
-    scenes: Vec<Scene>,
+    steps: Vec<ScriptedResponse>,
 }
 
 impl Script {
     /// Reads a script. `start_ms`: what times in bodies count from, Unix milliseconds. Errors: the line and what it should have been.
     pub fn read(name: &str, text: &str, start_ms: i64) -> Result<Script, String> {
-        let mut scenes = Vec::new();
+        let mut steps = Vec::new();
         let mut open: Option<(usize, &str, String)> = None;
         for (number, line) in text.split_inclusive('\n').enumerate() {
             match (line.strip_prefix("=== "), &mut open) {
                 (Some(words), _) => {
                     if let Some((at, words, body)) = open.replace((number + 1, words.trim(), String::new())) {
-                        scenes.push(scene(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
+                        steps.push(step(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
                     }
                 }
                 (None, Some((_, _, body))) => body.push_str(line),
@@ -60,38 +60,39 @@ impl Script {
             }
         }
         let Some((at, words, body)) = open else { return Err(format!("{name}: no line begins with `=== `")) };
-        scenes.push(scene(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
-        Ok(Script { name: name.to_owned(), scenes })
+        steps.push(step(words, &body, start_ms).map_err(|e| format!("{name}, line {at}: {e}"))?);
+        Ok(Script { name: name.to_owned(), steps })
     }
 
-    /// How many different scenes there are.
+    /// How many different steps there are.
     pub fn count(&self) -> usize {
-        self.scenes.len()
+        self.steps.len()
     }
 
-    /// The scene of a scraper's n-th request, counted from 0.
-    pub fn scene(&self, n: usize) -> &Scene {
-        &self.scenes[n.min(self.scenes.len() - 1)]
+    /// The step of a scraper's n-th request, counted from 0.
+    pub fn step(&self, n: usize) -> &ScriptedResponse {
+        &self.steps[n.min(self.steps.len() - 1)]
     }
 }
 
-fn scene(words: &str, body: &str, start_ms: i64) -> Result<Scene, String> {
-    let mut scene = Scene { status: 200, content_type: None, gzip: false, delay: Duration::ZERO, body: Bytes::new() };
+fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, String> {
+    let mut step =
+        ScriptedResponse { status: 200, content_type: None, gzip: false, delay: Duration::ZERO, body: Bytes::new() };
     let (words, content_type) = match words.split_once("type=") {
         Some((words, content_type)) => (words, Some(content_type.to_owned())),
         None => (words, None),
     };
-    scene.content_type = content_type;
+    step.content_type = content_type;
     let mut base64 = false;
     for word in words.split_whitespace() {
         match (word, word.parse(), word.strip_prefix("delay=").and_then(|d| d.strip_suffix("ms"))) {
-            (_, Ok(status), _) => scene.status = status,
+            (_, Ok(status), _) => step.status = status,
             (_, _, Some(delay)) => {
-                scene.delay = Duration::from_millis(delay.parse().map_err(|e| format!("{word}: {e}"))?)
+                step.delay = Duration::from_millis(delay.parse().map_err(|e| format!("{word}: {e}"))?)
             }
-            ("text", ..) => scene.content_type = Some(TEXT.into()),
-            ("openmetrics", ..) => scene.content_type = Some(OPENMETRICS.into()),
-            ("gzip", ..) => scene.gzip = true,
+            ("text", ..) => step.content_type = Some(TEXT.into()),
+            ("openmetrics", ..) => step.content_type = Some(OPENMETRICS.into()),
+            ("gzip", ..) => step.gzip = true,
             ("base64", ..) => base64 = true,
             _ => {
                 return Err(format!("`{word}` is no status, text, openmetrics, type=..., gzip, base64 or delay=...ms"));
@@ -102,11 +103,11 @@ fn scene(words: &str, body: &str, start_ms: i64) -> Result<Scene, String> {
         let letters: Vec<u8> = body.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
         base64_decode(&letters).ok_or("the body is not base64")?
     } else {
-        let seconds = scene.content_type.as_ref().is_some_and(|t| t.starts_with("application/openmetrics-text"));
+        let seconds = step.content_type.as_ref().is_some_and(|t| t.starts_with("application/openmetrics-text"));
         times(body, start_ms, seconds)?.into_bytes()
     };
-    scene.body = if scene.gzip { gzip(&raw).into() } else { raw.into() };
-    Ok(scene)
+    step.body = if step.gzip { gzip(&raw).into() } else { raw.into() };
+    Ok(step)
 }
 
 /// Puts times where `<+NUMBERms>` or `<-NUMBERms>` stands.
@@ -139,15 +140,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scenes_come_in_order_with_their_words_and_the_last_one_stays() {
+    fn steps_come_in_order_with_their_words_and_the_last_one_stays() {
         let text = "for people\n=== text\na 1 <+1500ms>\n=== 503 delay=20ms\n=== openmetrics\na 1 <-500ms>\n# EOF\n=== type=x/y; a=b\n";
         let script = Script::read("s", text, 10_000).unwrap();
         assert_eq!(script.count(), 4);
-        assert_eq!((&script.scene(0).body[..], script.scene(0).status), (&b"a 1 11500\n"[..], 200));
-        assert_eq!((script.scene(1).status, script.scene(1).delay.as_millis()), (503, 20));
-        assert_eq!(&script.scene(2).body[..], b"a 1 9.500\n# EOF\n");
-        assert_eq!(script.scene(3).content_type.as_deref(), Some("x/y; a=b"));
-        assert_eq!(script.scene(99), script.scene(3));
+        assert_eq!((&script.step(0).body[..], script.step(0).status), (&b"a 1 11500\n"[..], 200));
+        assert_eq!((script.step(1).status, script.step(1).delay.as_millis()), (503, 20));
+        assert_eq!(&script.step(2).body[..], b"a 1 9.500\n# EOF\n");
+        assert_eq!(script.step(3).content_type.as_deref(), Some("x/y; a=b"));
+        assert_eq!(script.step(99), script.step(3));
     }
 
     #[test]

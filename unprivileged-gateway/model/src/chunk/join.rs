@@ -4,13 +4,13 @@
 //! oldest leaving first. A container's piece tagged `P` waits in the same way for its `F`, each of its two outputs on its own, across a
 //! rotation too.
 //!
-//! Nothing here knows a clock: time passes when a frame says so ([`Joiner::pass`]), so the same frames give the same lines
+//! Nothing here knows a clock: time passes when a frame says so ([`LineAssembler::advance_time`]), so the same frames give the same lines
 //! whenever they are read. Frames that other gateways held for a while tell the time of back then: it passes for their own
-//! lines only. Whoever reads on after a stop must begin at [`Joiner::needs`], not at the frame behind the last.
+//! lines only. Whoever reads on after a stop must begin at [`LineAssembler::first_needed_frame`], not at the frame behind the last.
 //! Limitation: a line that was closed unfinished comes out in pieces, and a reader that begins in the middle of an endless one
 //! cuts it elsewhere.
 
-use super::Source;
+use super::LogFileInfo;
 use crate::cri::{self, Stream};
 use crate::envelope::FileRef;
 use std::borrow::Cow;
@@ -28,12 +28,12 @@ const MAKE_ROOM_TO: usize = 3;
 
 /// One frame of file bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Piece<'a> {
+pub struct FileChunk<'a> {
     pub seq: u64,
     /// Unix nanoseconds, by the clock `whose`.
     pub received_at: u64,
     /// Which gateway received it; 0: this one.
-    pub whose: u64,
+    pub clock_id: u64,
     pub file: &'a FileRef,
     /// As known at receipt.
     pub enrichment: &'a [(String, String)],
@@ -43,45 +43,45 @@ pub struct Piece<'a> {
 /// A line without its line feed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line<'a> {
-    pub source: Arc<Source>,
+    pub source: Arc<LogFileInfo>,
     /// Unix nanoseconds: the runtime's time of the last piece, else receive time + the line's number in its chunk.
     pub at: u64,
     pub stream: Option<Stream>,
     pub text: Cow<'a, [u8]>,
-    /// What was longer than the tray keeps is gone from its end.
+    /// What was longer than the buffer keeps is gone from its end.
     pub cut: bool,
 }
 
-/// The tray. Cloning it is cheap: what waits is shared until it changes.
+/// The buffer. Cloning it is cheap: what waits is shared until it changes.
 #[derive(Clone)]
-pub struct Joiner {
+pub struct LineAssembler {
     /// Bytes of an open line that are kept.
     line_bytes: usize,
     /// Bytes that all open lines together may take.
-    room: usize,
-    open: BTreeMap<String, Arc<Open>>,
+    open_bytes_max: usize,
+    open: BTreeMap<String, Arc<OpenLines>>,
     bytes: usize,
     ready: VecDeque<Line<'static>>,
 }
 
 /// What waits of one container or file.
 #[derive(Clone)]
-struct Open {
-    source: Arc<Source>,
+struct OpenLines {
+    source: Arc<LogFileInfo>,
     /// The clock by which it grows old.
-    whose: u64,
+    clock_id: u64,
     /// Where in the file the next byte should come from.
     next: u64,
     /// A line whose end has not been read.
-    raw: Option<Held>,
+    raw: Option<PartialLine>,
     /// Lines of which more pieces follow, by output.
-    parts: [Option<Held>; 2],
+    parts: [Option<PartialLine>; 2],
     /// The file has ended and another one continues it.
     handed: bool,
 }
 
 #[derive(Clone)]
-struct Held {
+struct PartialLine {
     /// The frame in which it began.
     seq: u64,
     received_at: u64,
@@ -91,9 +91,9 @@ struct Held {
     cut: bool,
 }
 
-impl Held {
-    fn new((seq, received_at): (u64, u64)) -> Held {
-        Held { seq, received_at, at: 0, bytes: Vec::new(), cut: false }
+impl PartialLine {
+    fn new((seq, received_at): (u64, u64)) -> PartialLine {
+        PartialLine { seq, received_at, at: 0, bytes: Vec::new(), cut: false }
     }
 
     /// Returns how much longer it became.
@@ -107,8 +107,8 @@ impl Held {
     }
 }
 
-impl Open {
-    fn held(&self) -> impl Iterator<Item = &Held> {
+impl OpenLines {
+    fn held(&self) -> impl Iterator<Item = &PartialLine> {
         self.raw.iter().chain(self.parts.iter().flatten())
     }
 
@@ -121,31 +121,31 @@ impl Open {
     }
 }
 
-/// How far a frame has been read; [`Joiner::next`] goes on from here.
+/// How far a frame has been read; [`LineAssembler::next`] goes on from here.
 #[derive(Clone, Debug)]
 pub struct Walk {
-    source: Arc<Source>,
+    source: Arc<LogFileInfo>,
     key: String,
-    whose: u64,
+    clock_id: u64,
     /// In the frame's bytes.
     at: usize,
     line: u64,
     ended: bool,
 }
 
-impl Joiner {
+impl LineAssembler {
     /// `line_bytes`: of an open line, this much is kept. `room`: of all open lines together. Unit: bytes.
-    pub fn new(line_bytes: usize, room: usize) -> Joiner {
-        Joiner { line_bytes, room, open: BTreeMap::new(), bytes: 0, ready: VecDeque::new() }
+    pub fn new(line_bytes: usize, room: usize) -> LineAssembler {
+        LineAssembler { line_bytes, open_bytes_max: room, open: BTreeMap::new(), bytes: 0, ready: VecDeque::new() }
     }
 
     /// An empty one of the same kind.
-    pub fn fresh(&self) -> Joiner {
-        Joiner::new(self.line_bytes, self.room)
+    pub fn new_empty(&self) -> LineAssembler {
+        LineAssembler::new(self.line_bytes, self.open_bytes_max)
     }
 
     /// The first frame that must be read again for what waits now; none if nothing waits.
-    pub fn needs(&self) -> Option<u64> {
+    pub fn first_needed_frame(&self) -> Option<u64> {
         self.open.values().flat_map(|open| open.held()).map(|held| held.seq).min()
     }
 
@@ -155,12 +155,12 @@ impl Joiner {
     }
 
     /// Time has passed, by the clock `whose` (none: by all of them): closes what has been open for too long. Fetch the lines with
-    /// [`Joiner::closed`].
-    pub fn pass(&mut self, seq: u64, received_at: u64, whose: Option<u64>) {
-        let old = |held: &Held| received_at.saturating_sub(held.received_at) >= OPEN_NS;
-        let long = |held: &Held| seq.saturating_sub(held.seq) >= OPEN_FRAMES;
-        let tells = |open: &Open| whose.is_none_or(|whose| whose == open.whose);
-        let late = |open: &Open| open.held().any(|held| long(held) || tells(open) && old(held));
+    /// [`LineAssembler::closed`].
+    pub fn advance_time(&mut self, seq: u64, received_at: u64, whose: Option<u64>) {
+        let old = |held: &PartialLine| received_at.saturating_sub(held.received_at) >= OPEN_NS;
+        let long = |held: &PartialLine| seq.saturating_sub(held.seq) >= OPEN_FRAMES;
+        let tells = |open: &OpenLines| whose.is_none_or(|whose| whose == open.clock_id);
+        let late = |open: &OpenLines| open.held().any(|held| long(held) || tells(open) && old(held));
         if self.open.is_empty() || !self.open.values().any(|open| late(open)) {
             return;
         }
@@ -177,9 +177,9 @@ impl Joiner {
     }
 
     /// Begins with a frame.
-    pub fn begin(&mut self, piece: &Piece<'_>) -> Walk {
-        self.pass(piece.seq, piece.received_at, Some(piece.whose));
-        let source = Arc::new(Source::new(piece.file, piece.enrichment));
+    pub fn begin(&mut self, piece: &FileChunk<'_>) -> Walk {
+        self.advance_time(piece.seq, piece.received_at, Some(piece.clock_id));
+        let source = Arc::new(LogFileInfo::new(piece.file, piece.enrichment));
         let key = source.key(piece.file);
         let stays = self.open.get(&key).is_none_or(|open| {
             // The same file where it stopped, or the one that a rotation put in its place.
@@ -190,17 +190,17 @@ impl Joiner {
         if !stays {
             self.close(&key, &|_| true);
         }
-        Walk { source, key, whose: piece.whose, at: 0, line: 0, ended: false }
+        Walk { source, key, clock_id: piece.clock_id, at: 0, line: 0, ended: false }
     }
 
     /// The end of a file that is said once more, after a probe's restart: of an earlier one, or of the last one, whose open lines are
     /// the next file's already.
-    fn is_told_again(&self, piece: &Piece<'_>, open: &Open) -> bool {
+    fn is_told_again(&self, piece: &FileChunk<'_>, open: &OpenLines) -> bool {
         piece.file.end.is_some() && piece.raw.is_empty() && (open.handed || !open.source.is(piece.file))
     }
 
     /// The next line of the frame, or of what it closes. None: the frame is read.
-    pub fn next<'a>(&mut self, piece: &Piece<'a>, walk: &mut Walk) -> Option<Line<'a>> {
+    pub fn next<'a>(&mut self, piece: &FileChunk<'a>, walk: &mut Walk) -> Option<Line<'a>> {
         loop {
             if let Some(line) = self.ready.pop_front() {
                 return Some(line);
@@ -224,11 +224,13 @@ impl Joiner {
             walk.line += 1;
             let line = rest.get(..end).unwrap_or_default();
             let whole = match self.take(&walk.key, Slot::Raw) {
-                None => Whole { bytes: Cow::Borrowed(line), at, cut: false, began: (piece.seq, piece.received_at) },
+                None => {
+                    CompleteLine { bytes: Cow::Borrowed(line), at, cut: false, began: (piece.seq, piece.received_at) }
+                }
                 Some(mut held) => {
                     held.add(line, self.line_bytes, at);
                     let began = (held.seq, held.received_at);
-                    Whole { bytes: Cow::Owned(held.bytes), at, cut: held.cut, began }
+                    CompleteLine { bytes: Cow::Owned(held.bytes), at, cut: held.cut, began }
                 }
             };
             if let Some(line) = self.whole(walk, whole) {
@@ -238,7 +240,7 @@ impl Joiner {
     }
 
     /// A line that has its end. None: it is a piece of one that goes on.
-    fn whole<'a>(&mut self, walk: &Walk, mut whole: Whole<'a>) -> Option<Line<'a>> {
+    fn whole<'a>(&mut self, walk: &Walk, mut whole: CompleteLine<'a>) -> Option<Line<'a>> {
         if whole.bytes.last() == Some(&b'\r') {
             whole.bytes = slice(whole.bytes, |b| &b[..b.len() - 1]);
         }
@@ -270,11 +272,11 @@ impl Joiner {
         Some(Line { source, at, stream: Some(stream), text, cut })
     }
 
-    /// Lays bytes on the tray. `began`: frame and receive time of their first one.
+    /// Lays bytes on the buffer. `began`: frame and receive time of their first one.
     fn wait(&mut self, walk: &Walk, slot: Slot, began: (u64, u64), bytes: &[u8], at: u64) {
-        let fresh = || Open {
+        let fresh = || OpenLines {
             source: walk.source.clone(),
-            whose: walk.whose,
+            clock_id: walk.clock_id,
             next: 0,
             raw: None,
             parts: [None, None],
@@ -284,18 +286,18 @@ impl Joiner {
         (open.source, open.handed) = (walk.source.clone(), false);
         let place = slot.of(open);
         let before = place.as_ref().map_or(0, |_| OPEN_OVERHEAD_BYTES);
-        let held = place.get_or_insert_with(|| Held::new(began));
+        let held = place.get_or_insert_with(|| PartialLine::new(began));
         self.bytes += OPEN_OVERHEAD_BYTES - before + held.add(bytes, self.line_bytes, at);
-        if self.bytes > self.room {
+        if self.bytes > self.open_bytes_max {
             self.make_room();
         }
     }
 
-    fn held_mut(&mut self, key: &str, slot: Slot) -> Option<&mut Held> {
+    fn held_mut(&mut self, key: &str, slot: Slot) -> Option<&mut PartialLine> {
         slot.of(Arc::make_mut(self.open.get_mut(key)?)).as_mut()
     }
 
-    fn take(&mut self, key: &str, slot: Slot) -> Option<Held> {
+    fn take(&mut self, key: &str, slot: Slot) -> Option<PartialLine> {
         let entry = self.open.get_mut(key)?;
         slot.of_ref(entry)?;
         let open = Arc::make_mut(entry);
@@ -308,7 +310,7 @@ impl Joiner {
     }
 
     /// The frame is read: notes where the file goes on, and closes what will not.
-    fn end(&mut self, piece: &Piece<'_>, walk: &Walk) {
+    fn end(&mut self, piece: &FileChunk<'_>, walk: &Walk) {
         if self.open.get(&walk.key).is_some_and(|open| self.is_told_again(piece, open)) {
             return;
         }
@@ -328,7 +330,7 @@ impl Joiner {
     }
 
     /// Closes what `which` names of one entry, the rest of a line before the lines it belongs to.
-    fn close(&mut self, key: &str, which: &dyn Fn(&Held) -> bool) {
+    fn close(&mut self, key: &str, which: &dyn Fn(&PartialLine) -> bool) {
         for slot in [Slot::Raw, Slot::Part(Stream::Stdout), Slot::Part(Stream::Stderr)] {
             if self.open.get(key).and_then(|open| slot.of_ref(open)).is_some_and(which) {
                 self.close_slot(key, slot);
@@ -365,7 +367,7 @@ impl Joiner {
         }
         ages.sort();
         for (seq, _, key) in ages {
-            if self.bytes <= self.room / 4 * MAKE_ROOM_TO {
+            if self.bytes <= self.open_bytes_max / 4 * MAKE_ROOM_TO {
                 break;
             }
             self.close(&key, &|held| held.seq <= seq);
@@ -374,7 +376,7 @@ impl Joiner {
     }
 }
 
-/// Where on the tray.
+/// Where on the buffer.
 #[derive(Clone, Copy, PartialEq)]
 enum Slot {
     Raw,
@@ -382,14 +384,14 @@ enum Slot {
 }
 
 impl Slot {
-    fn of(self, open: &mut Open) -> &mut Option<Held> {
+    fn of(self, open: &mut OpenLines) -> &mut Option<PartialLine> {
         match self {
             Slot::Raw => &mut open.raw,
             Slot::Part(stream) => &mut open.parts[stream as usize],
         }
     }
 
-    fn of_ref(self, open: &Open) -> Option<&Held> {
+    fn of_ref(self, open: &OpenLines) -> Option<&PartialLine> {
         match self {
             Slot::Raw => open.raw.as_ref(),
             Slot::Part(stream) => open.parts[stream as usize].as_ref(),
@@ -397,7 +399,7 @@ impl Slot {
     }
 }
 
-struct Whole<'a> {
+struct CompleteLine<'a> {
     bytes: Cow<'a, [u8]>,
     at: u64,
     cut: bool,

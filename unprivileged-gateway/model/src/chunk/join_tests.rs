@@ -18,7 +18,7 @@ fn plain_file() -> FileRef {
 
 /// Feeds frames and shows what comes out: `stream|text`, with `!` behind what was cut.
 struct Feed {
-    joiner: Joiner,
+    joiner: LineAssembler,
     seq: u64,
     out: Vec<String>,
     times: Vec<u64>,
@@ -26,7 +26,7 @@ struct Feed {
 
 impl Feed {
     fn new(line_bytes: usize, room: usize) -> Feed {
-        Feed { joiner: Joiner::new(line_bytes, room), seq: 0, out: Vec::new(), times: Vec::new() }
+        Feed { joiner: LineAssembler::new(line_bytes, room), seq: 0, out: Vec::new(), times: Vec::new() }
     }
 
     fn feed(&mut self, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
@@ -35,7 +35,7 @@ impl Feed {
 
     fn feed_of(&mut self, whose: u64, received_at: u64, file: &FileRef, raw: &[u8]) -> &mut Feed {
         self.seq += 1;
-        let piece = Piece { seq: self.seq, received_at, whose, file, enrichment: &[], raw };
+        let piece = FileChunk { seq: self.seq, received_at, clock_id: whose, file, enrichment: &[], raw };
         let mut walk = self.joiner.begin(&piece);
         while let Some(line) = self.joiner.next(&piece, &mut walk) {
             let (out, at) = (show(&line), line.at);
@@ -47,7 +47,7 @@ impl Feed {
 
     fn pass(&mut self, received_at: u64) -> &mut Feed {
         self.seq += 1;
-        self.joiner.pass(self.seq, received_at, None);
+        self.joiner.advance_time(self.seq, received_at, None);
         while let Some(line) = self.joiner.closed() {
             self.out.push(show(&line));
         }
@@ -84,7 +84,7 @@ fn pieces_are_joined_by_output_and_carry_the_time_of_the_last() {
     assert_eq!(feed.out, ["stderr|x", "stdout|ab", "-|no record"]);
     let base = cri::time_ns(TIME.as_bytes()).unwrap();
     assert_eq!(feed.times, [base, base + 1, 50 + 3]);
-    assert_eq!(feed.joiner.needs(), None);
+    assert_eq!(feed.joiner.first_needed_frame(), None);
 }
 
 #[test]
@@ -102,10 +102,10 @@ fn a_line_that_does_not_end_is_closed_when_a_later_frame_is_five_seconds_on() {
     let mut on = pod_file(1, "0.log");
     on.offset = format!("{TIME} stdout P a\n").len() as u64;
     feed.pass(6 * SECOND - 1);
-    assert_eq!((feed.out.len(), feed.joiner.needs()), (0, Some(1)));
+    assert_eq!((feed.out.len(), feed.joiner.first_needed_frame()), (0, Some(1)));
     feed.feed(6 * SECOND, &on, format!("{TIME} stdout F b\n").as_bytes());
     assert_eq!(feed.out, ["stdout|a", "stdout|b"]);
-    assert_eq!(feed.joiner.needs(), None);
+    assert_eq!(feed.joiner.first_needed_frame(), None);
 }
 
 #[test]
@@ -313,7 +313,7 @@ proptest! {
         let stop = stop.index(frames.len() + 1);
         let mut whole = Feed::new(1000, 1_000_000);
         run(&mut whole, 0, stop);
-        let (needs, sent) = (whole.joiner.needs().map_or(stop, |seq| seq as usize - 1), whole.out.len());
+        let (needs, sent) = (whole.joiner.first_needed_frame().map_or(stop, |seq| seq as usize - 1), whole.out.len());
         run(&mut whole, stop, frames.len());
         let mut again = Feed::new(1000, 1_000_000);
         run(&mut again, needs, stop);

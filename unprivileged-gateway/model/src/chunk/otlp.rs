@@ -1,11 +1,11 @@
 //! Lines of files as an OTLP logs request, for destinations that speak nothing else.
 //!
-//! A translator who works page by page: lines of one source and output share a resource, and a page is handed over when it is
-//! as large as receivers take. Names are those of OpenTelemetry's conventions; bytes that are no UTF-8 become U+FFFD, since the
-//! form has room for text only where a body is a string. Pure: same lines, same bytes.
+//! Lines of one source and stream share a resource; a request is closed at the receiver's size limit. Names are those of
+//! OpenTelemetry's conventions; bytes that are no UTF-8 become U+FFFD, since the form has room for text only where a body is a string.
+//! Pure: same lines, same bytes.
 
 use super::join::Line;
-use super::{APP, FileLabels, HOST, Source, level};
+use super::{APP, FileLabels, HOST, LogFileInfo, level};
 use crate::cri::Stream;
 use crate::wire::{put_bytes, put_varint};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const RECORD_OVERHEAD_BYTES: usize = 96;
 /// Builds requests.
 #[derive(Default)]
 pub struct Requests {
-    group: Option<(Arc<Source>, Option<Stream>)>,
+    group: Option<(Arc<LogFileInfo>, Option<Stream>)>,
     /// `ScopeLogs` of the open group.
     records: Vec<u8>,
     /// Finished `ResourceLogs` of the open request.
@@ -103,7 +103,7 @@ fn number(level: &str) -> u64 {
     }
 }
 
-fn resource(source: &Source, stream: Option<Stream>, labels: &FileLabels) -> Vec<u8> {
+fn resource(source: &LogFileInfo, stream: Option<Stream>, labels: &FileLabels) -> Vec<u8> {
     let mut out = Vec::new();
     let is_written = |name: &str| source.written.iter().any(|(written, _)| crate::process::is_same(written, name));
     let mut add = |name: &str, value: &str| {
@@ -160,12 +160,12 @@ mod tests {
     use prost::Message;
     use std::borrow::Cow;
 
-    fn source(root: &str, path: &str) -> Arc<Source> {
+    fn source(root: &str, path: &str) -> Arc<LogFileInfo> {
         let known = [("host.name".to_owned(), "h1".to_owned())];
-        Arc::new(Source::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &known))
+        Arc::new(LogFileInfo::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &known))
     }
 
-    fn line<'a>(source: &Arc<Source>, stream: Option<Stream>, at: u64, text: &'a [u8]) -> Line<'a> {
+    fn line<'a>(source: &Arc<LogFileInfo>, stream: Option<Stream>, at: u64, text: &'a [u8]) -> Line<'a> {
         Line { source: source.clone(), at, stream, text: Cow::Borrowed(text), cut: false }
     }
 

@@ -1,8 +1,7 @@
 //! What a scraped body says, read where it lies.
 //!
-//! Two interpreters at one table: [`text`] reads aloud line by line (Prometheus' text format, and OpenMetrics, which is stricter),
-//! [`protobuf`] family by family. Both hand out slices of the body and keep no notes, so a series costs no allocation. They say no
-//! where Prometheus says no, since half a scrape is worse than none. What they do not do: remember, relabel, write ([`crate::scrape`]).
+//! [`text`] reads by line and [`protobuf`] by family. Both return slices of the body, so a series costs no allocation, and refuse what
+//! Prometheus refuses. State and relabelling are in [`crate::scrape`].
 //!
 //! Names beyond `[a-zA-Z0-9_:]` are legal in the newer formats; here every other character becomes an underscore.
 
@@ -14,7 +13,7 @@ use std::borrow::Cow;
 
 /// Why a body cannot be read, and the byte at which that shows. The whole scrape fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct ParseError {
     pub what: &'static str,
     pub at: usize,
 }
@@ -22,7 +21,7 @@ pub struct Fault {
 /// Bytes of a line that an error message quotes.
 const EXCERPT_BYTES: usize = 80;
 
-impl Fault {
+impl ParseError {
     /// For people: `line 12: a value is missing: "up{job="x"}"`.
     pub fn in_text(self, body: &[u8]) -> String {
         let at = self.at.min(body.len());
@@ -60,9 +59,9 @@ mod tests {
     #[test]
     fn a_fault_names_its_line_and_quotes_it() {
         let body = b"a 1\nb{c=\"d\"\ne 1\n";
-        let fault = Fault { what: "odd", at: 8 };
+        let fault = ParseError { what: "odd", at: 8 };
         assert_eq!(fault.in_text(body), r#"line 2: odd: "b{c=\"d\"""#);
-        assert_eq!(Fault { what: "odd", at: 99 }.in_text(body), r#"line 4: odd: """#);
+        assert_eq!(ParseError { what: "odd", at: 99 }.in_text(body), r#"line 4: odd: """#);
         let long = "x".repeat(100);
         assert!(fault.in_text(long.as_bytes()).ends_with("xxx\"..."));
     }

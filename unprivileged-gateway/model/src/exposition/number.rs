@@ -1,8 +1,8 @@
 //! Numbers as expositions write them, with the verdict of Go's `strconv.ParseFloat`.
 //!
-//! A cashier who knows the common coins by touch: [`leading`] weighs short decimals with one multiplication, which is exact as long as
-//! digits and power of ten are both exact doubles (Clinger's fast path). Whatever is longer, rarer or odd goes to [`whole`], which asks
-//! the standard library and then forbids what Go forbids.
+//! [`leading`] parses short decimals with one multiplication, which is exact as long as digits and power of ten are both exact doubles
+//! (Clinger's fast path). Whatever is longer, rarer or odd goes to [`whole`], which asks the standard library and then forbids what Go
+//! forbids.
 
 /// The largest power of ten that a double holds exactly, and all below it.
 const POWERS: [f64; 23] = [

@@ -6,9 +6,9 @@
 //! Only this form carries native histograms, and beside each value the time at which counting began. A histogram that has both kinds of
 //! buckets is read as both. Limitation: a wrong length is noticed at the family it breaks, not at the field.
 
-use super::{Fault, number, plain_name};
+use super::{ParseError, number, plain_name};
 use crate::series::{Count, Histogram, Reset, Type, deltas, double, doubles, span, unzigzag, varint};
-use crate::wire::{self, Fault as Broken, Fields, Value};
+use crate::wire::{self, Fields, Value, WireError as Broken};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -66,7 +66,7 @@ pub struct Family<'a> {
 }
 
 /// The families of a body; after an error nothing more comes. One without metrics is left out.
-pub fn families(body: &[u8]) -> impl Iterator<Item = Result<Family<'_>, Fault>> {
+pub fn families(body: &[u8]) -> impl Iterator<Item = Result<Family<'_>, ParseError>> {
     let mut rest = body;
     std::iter::from_fn(move || {
         while !rest.is_empty() {
@@ -77,7 +77,7 @@ pub fn families(body: &[u8]) -> impl Iterator<Item = Result<Family<'_>, Fault>> 
                 Ok(Some(family)) => return Some(Ok(family)),
                 Err(what) => {
                     rest = &[];
-                    return Some(Err(Fault { what, at }));
+                    return Some(Err(ParseError { what, at }));
                 }
             }
         }
@@ -133,7 +133,7 @@ pub struct Exemplar<'a> {
 
 /// A quantile of a summary, or a cumulative bucket of a histogram.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Step<'a> {
+pub struct CumulativePoint<'a> {
     /// The quantile, or the bucket's upper bound.
     pub bound: f64,
     pub value: f64,
@@ -157,7 +157,7 @@ pub struct Metric<'a> {
     /// Of a summary or histogram.
     pub count: f64,
     pub sum: f64,
-    pub steps: Vec<Step<'a>>,
+    pub steps: Vec<CumulativePoint<'a>>,
     /// The native part of a histogram; says so if [`Metric::is_native`].
     pub native: Histogram,
     pub exemplars: Vec<Exemplar<'a>>,
@@ -228,7 +228,7 @@ impl<'a> Metric<'a> {
                 (1, value) => self.count = varint(value)? as f64,
                 (2, value) => self.sum = double(value)?,
                 (3, Value::Bytes(raw)) => {
-                    let mut step = Step::default();
+                    let mut step = CumulativePoint::default();
                     for field in Fields(raw) {
                         match field? {
                             (1, value) => step.bound = double(value)?,
@@ -332,9 +332,9 @@ fn timestamp(raw: &[u8]) -> Result<i64, Broken> {
     Ok(at_ms)
 }
 
-fn bucket(value: Value<'_>) -> Result<Step<'_>, Broken> {
+fn bucket(value: Value<'_>) -> Result<CumulativePoint<'_>, Broken> {
     let Value::Bytes(raw) = value else { return Err(Broken::Type) };
-    let mut step = Step::default();
+    let mut step = CumulativePoint::default();
     let mut float = 0.0;
     for field in Fields(raw) {
         match field? {

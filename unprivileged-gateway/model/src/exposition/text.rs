@@ -1,6 +1,6 @@
 //! Text expositions, line by line: Prometheus' format (0.0.4, 1.0.0) and OpenMetrics (0.0.1, 1.0.0).
 //!
-//! [`Lines::line`] parses a line fully; OpenMetrics is stricter about blanks and needs `# EOF`. [`Lines::expected`] compares it with a
+//! [`Lines::line`] parses a line fully; OpenMetrics is stricter about blanks and needs `# EOF`. [`Lines::read_known_series`] compares it with a
 //! series that was parsed before, and then reads only the value. Verdicts are those of Prometheus' own readers (table in
 //! `tests/expositions.txt`).
 //!
@@ -8,7 +8,7 @@
 
 mod comment;
 
-use super::{Fault, number, plain_name};
+use super::{ParseError, number, plain_name};
 use crate::series::{NAME, Type};
 use memchr::memchr;
 use std::borrow::Cow;
@@ -89,7 +89,7 @@ pub struct Lines<'a> {
     exemplar: Vec<(Span, Span)>,
 }
 
-type Read<T> = Result<T, Fault>;
+type Read<T> = Result<T, ParseError>;
 
 impl<'a> Lines<'a> {
     pub fn new(body: &'a [u8], strict: bool) -> Lines<'a> {
@@ -104,7 +104,7 @@ impl<'a> Lines<'a> {
 
     /// If the next line begins with a series of `length` bytes that `known` recognises: what stands behind it. None: nothing was read.
     #[inline]
-    pub fn expected(&mut self, length: usize, known: impl FnOnce(&[u8]) -> bool) -> Read<Option<Point>> {
+    pub fn read_known_series(&mut self, length: usize, known: impl FnOnce(&[u8]) -> bool) -> Read<Option<Point>> {
         let Some((raw, behind)) = self.body[self.at..].split_at_checked(length) else { return Ok(None) };
         // A name may be the beginning of a longer one, and braces may follow after blanks.
         let [b' ', next, ..] = behind else { return Ok(None) };
@@ -119,7 +119,7 @@ impl<'a> Lines<'a> {
     pub fn line(&mut self) -> Read<Option<Line<'a>>> {
         loop {
             let begin = self.at;
-            self.blanks();
+            self.skip_whitespace();
             match self.peek() {
                 None if self.strict => return self.fault("the body does not end with \"# EOF\""),
                 // A zero byte ends the text for Prometheus, too.
@@ -174,11 +174,11 @@ impl<'a> Lines<'a> {
     }
 
     fn fault<T>(&self, what: &'static str) -> Read<T> {
-        Err(Fault { what, at: self.at })
+        Err(ParseError { what, at: self.at })
     }
 
     /// Steps over blanks where they mean nothing.
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while !self.strict && matches!(self.peek(), Some(b' ' | b'\t')) {
             self.at += 1;
         }
@@ -232,7 +232,7 @@ impl<'a> Lines<'a> {
             return self.fault("this is neither a series nor a comment");
         }
         let mut to = self.at;
-        self.blanks();
+        self.skip_whitespace();
         if self.eat(b'{') {
             let mut labels = std::mem::take(&mut self.labels);
             let read = self.braces(&mut labels, Some(&mut named));
@@ -251,7 +251,7 @@ impl<'a> Lines<'a> {
     /// for an exemplar.
     fn braces(&mut self, labels: &mut Vec<(Span, Span)>, mut named: Option<&mut bool>) -> Read<()> {
         loop {
-            self.blanks();
+            self.skip_whitespace();
             if self.eat(b'}') {
                 return Ok(());
             }
@@ -262,7 +262,7 @@ impl<'a> Lines<'a> {
             if name.from == name.to {
                 return self.fault("a label's name is missing or has characters that need quotes");
             }
-            self.blanks();
+            self.skip_whitespace();
             if name.quoted && matches!(self.peek(), Some(b',' | b'}')) {
                 match named.as_deref_mut() {
                     Some(named) if !*named => (*named, self.name) = (true, name),
@@ -272,12 +272,12 @@ impl<'a> Lines<'a> {
                 if !self.eat(b'=') {
                     return self.fault("\"=\" is missing behind a label's name");
                 }
-                self.blanks();
+                self.skip_whitespace();
                 if self.peek() != Some(b'"') {
                     return self.fault("a label's value does not begin with a quote");
                 }
                 labels.push((name, self.quoted("a label's value does not end", !self.strict)?));
-                self.blanks();
+                self.skip_whitespace();
             }
             // The older book forgives a comma that is missing between labels.
             if !self.eat(b',') && self.strict && self.peek() != Some(b'}') {
@@ -318,7 +318,7 @@ impl<'a> Lines<'a> {
             }
             return if self.eat(b'\n') { Ok(point) } else { self.fault("a line does not end where it should") };
         }
-        self.blanks();
+        self.skip_whitespace();
         let from = self.at;
         while matches!(self.peek(), Some(b'0'..=b'9')) {
             self.at += 1;
@@ -327,7 +327,7 @@ impl<'a> Lines<'a> {
             let digits = std::str::from_utf8(&self.body[from..self.at]).unwrap_or_default();
             let Ok(at_ms) = digits.parse() else { return self.fault("this time has too many digits") };
             point.at_ms = Some(at_ms);
-            self.blanks();
+            self.skip_whitespace();
         }
         if self.peek().is_some() && !self.eat(b'\n') {
             return self.fault("behind the value there may only be a time in whole milliseconds");
@@ -343,7 +343,7 @@ impl<'a> Lines<'a> {
                 return self.fault(missing);
             }
         } else {
-            self.blanks();
+            self.skip_whitespace();
         }
         let rest = &self.body[self.at..];
         if let Some((value, length)) = number::leading(rest)
@@ -368,7 +368,7 @@ impl<'a> Lines<'a> {
         let at = self.at;
         let seconds = self.number(wrong, wrong)?;
         if !seconds.is_finite() {
-            return Err(Fault { what: wrong, at });
+            return Err(ParseError { what: wrong, at });
         }
         Ok((seconds * MS) as i64)
     }

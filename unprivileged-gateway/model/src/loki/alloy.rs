@@ -2,14 +2,14 @@
 //!
 //! For dashboards and alerts that were written against those. Everything is in the line, nothing in structured metadata;
 //! labels are few, and hints (`loki.attribute.labels`, `loki.resource.labels`, `loki.format`) on resource or record choose
-//! more. Rules: alloy-parity 2.1. This is a compatibility mode: each record is taken apart and put together anew, at several
+//! more. This is a compatibility mode: each record is taken apart and put together again, at several
 //! times the price of a body line.
 
 use super::label::{Labels, label_name};
 use super::logfmt;
 use super::resource::{NESTED_LABEL_BYTES_MAX, POD_LABELS, job};
-use super::value::{Any, Odd, Pairs, hex, int, json, json_string, map_pairs, sort_pairs, text};
-use super::{Limits, Offence, Options, entry};
+use super::value::{Any, EncodeError, Pairs, hex, int, json, json_string, map_pairs, sort_pairs, text};
+use super::{LimitViolation, Limits, Options, entry};
 use crate::otlp;
 use crate::wire::{Fields, Value};
 use std::collections::BTreeMap;
@@ -20,9 +20,9 @@ const TENANT: &[u8] = b"loki.tenant";
 const FORMAT: &[u8] = b"loki.format";
 
 /// What Alloy would have pushed for one record.
-pub(super) struct Made {
+pub(super) struct AlloyEntry {
     pub(super) labels: String,
-    pub(super) offence: Option<Offence>,
+    pub(super) offence: Option<LimitViolation>,
     pub(super) line: Vec<u8>,
     pub(super) cut: bool,
     /// Unix nanoseconds.
@@ -46,7 +46,7 @@ pub(super) fn make(
     scope: &[u8],
     received_at: u64,
     options: &Options,
-) -> Result<Made, Odd> {
+) -> Result<AlloyEntry, EncodeError> {
     let record = otlp::merged_log_record(record)?;
     let scope = otlp::merged_scope(scope)?;
     let mut parts = read(&record, resource, &scope)?;
@@ -88,10 +88,10 @@ pub(super) fn make(
     }
     labels.under(&options.external_labels);
     let (labels, offence) = labels.finish(limits);
-    Ok(Made { labels, offence, line, cut, timestamp: parts.record.timestamp(received_at) })
+    Ok(AlloyEntry { labels, offence, line, cut, timestamp: parts.record.timestamp(received_at) })
 }
 
-fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, Odd> {
+fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Parts<'a>, EncodeError> {
     let mut fields = entry::Record::default();
     let (mut body, mut attributes) = (Any::Empty, Vec::new());
     for field in Fields(record) {
@@ -114,9 +114,9 @@ fn read<'a>(record: &'a [u8], resource: &'a [u8], scope: &'a [u8]) -> Result<Par
 }
 
 /// Labels by their raw names; later steps override earlier ones.
-fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Odd> {
+fn labels(parts: &Parts, limits: &Limits) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, EncodeError> {
     let mut labels = BTreeMap::from([(b"exporter".to_vec(), b"OTLP".to_vec())]);
-    let string = |pairs: &Pairs, key: &[u8]| -> Result<Vec<u8>, Odd> {
+    let string = |pairs: &Pairs, key: &[u8]| -> Result<Vec<u8>, EncodeError> {
         let mut value = Vec::new();
         text(&mut value, Any::parse(find(pairs, key).unwrap_or(&[]))?, NESTED_LABEL_BYTES_MAX)?;
         Ok(value)
@@ -157,7 +157,12 @@ fn level_name(number: i32) -> Vec<u8> {
 }
 
 /// Makes labels of the attributes that a hint names.
-fn promote(labels: &mut BTreeMap<Vec<u8>, Vec<u8>>, hint: &[u8], pairs: &Pairs, limits: &Limits) -> Result<(), Odd> {
+fn promote(
+    labels: &mut BTreeMap<Vec<u8>, Vec<u8>>,
+    hint: &[u8],
+    pairs: &Pairs,
+    limits: &Limits,
+) -> Result<(), EncodeError> {
     let mut names: Vec<Vec<u8>> = Vec::new();
     match Any::parse(hint)? {
         Any::List(list) => {
@@ -186,7 +191,7 @@ fn promote(labels: &mut BTreeMap<Vec<u8>, Vec<u8>>, hint: &[u8], pairs: &Pairs, 
 }
 
 /// The attribute of that name, or what its dotted parts lead to through nested maps.
-fn reach<'a>(pairs: &Pairs<'a>, name: &[u8]) -> Result<Option<Any<'a>>, Odd> {
+fn reach<'a>(pairs: &Pairs<'a>, name: &[u8]) -> Result<Option<Any<'a>>, EncodeError> {
     if let Some(any) = find(pairs, name) {
         return Ok(Some(Any::parse(any)?));
     }
@@ -207,7 +212,7 @@ fn find<'a>(pairs: &Pairs<'a>, key: &[u8]) -> Option<&'a [u8]> {
     pairs.iter().rev().find(|p| p.0 == key).map(|p| p.1)
 }
 
-fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), Odd> {
+fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     out.push(b'{');
     let key = |out: &mut Vec<u8>, name: &str| {
         if out.last() != Some(&b'{') {
@@ -257,7 +262,7 @@ fn json_line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), Odd> {
     Ok(())
 }
 
-fn json_map(out: &mut Vec<u8>, pairs: &Pairs, max: usize) -> Result<(), Odd> {
+fn json_map(out: &mut Vec<u8>, pairs: &Pairs, max: usize) -> Result<(), EncodeError> {
     out.push(b'{');
     for (i, (key, any)) in pairs.iter().enumerate() {
         if out.len() > max {

@@ -6,9 +6,11 @@
 //! attributes.
 
 use super::Limits;
-use super::entry::{ENTRY, Record, Shared, Tools, Weight, cut, id_pair, is_set, patch_timestamp, reserve_timestamp};
+use super::entry::{
+    ENTRY, EncoderCaches, EntrySize, Record, ScopeContext, cut, id_pair, is_set, patch_timestamp, reserve_timestamp,
+};
 use super::metadata::{attribute, plain_pair, strongest};
-use super::value::{Any, Odd, text};
+use super::value::{Any, EncodeError, text};
 use crate::otlp;
 use crate::wire::{Fields, Value, close, open};
 
@@ -17,10 +19,10 @@ use crate::wire::{Fields, Value, close, open};
 pub(super) fn entry(
     out: &mut Vec<u8>,
     record: &[u8],
-    shared: &Shared,
-    tools: &mut Tools,
+    shared: &ScopeContext,
+    tools: &mut EncoderCaches,
     limits: &Limits,
-) -> Result<Weight, Odd> {
+) -> Result<EntrySize, EncodeError> {
     let record = otlp::merged_log_record(record)?;
     let (mut fields, mut body, mut own) = (Record::default(), None, Vec::new());
     for field in Fields(&record) {
@@ -43,7 +45,7 @@ pub(super) fn entry(
     }
     let pairs = strongest(&[&shared.resource.rendered, &shared.scope.rendered, &own]);
     let mut weight =
-        Weight { entries: pairs.entries(), size: pairs.size, cut: false, at: fields.timestamp(shared.received_at) };
+        EntrySize { entries: pairs.entries(), size: pairs.size, cut: false, at: fields.timestamp(shared.received_at) };
 
     let start = open(out, ENTRY);
     let stamp = reserve_timestamp(out);

@@ -1,17 +1,20 @@
 //! The encoder: which records of a request go into which stream, and what becomes of the rest.
 //!
 //! Three loops in one another, as the request is nested: resources, scopes, records. Each passes on what it has worked out
-//! once ([`Known`], then [`Shared`]) and can stop between two records and go on from there.
+//! once ([`EncodedResource`], then [`ScopeContext`]) and can stop between two records and go on from there.
 
-use super::entry::{self, Shared, Tools, Weight};
-use super::metadata::Level;
-use super::resource::{self, AtReceipt, ByHash, Cache, Known};
+use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
+use super::metadata::MetadataLevel;
+use super::resource::{self, ByHash, Cache, EncodedResource, ResourceEnrichment};
 use super::stream::Stream;
-use super::value::Odd;
-use super::{Added, Limits, Line, Offence, Offender, Options, Place, Push, alloy, duplicate_fields, fit};
-use crate::envelope::Sidecar;
+use super::value::EncodeError;
+use super::{
+    EncodeResult, LimitViolation, Limits, Line, Options, Push, RejectedRecord, ResumePoint, alloy, duplicate_fields,
+    fit,
+};
+use crate::envelope::IntakeMetadata;
 use crate::snappy::Snappy;
-use crate::wire::{Fault, Fields, Value, put_varint};
+use crate::wire::{Fields, Value, WireError, put_varint};
 use crate::{Malformed, otlp};
 use std::sync::Arc;
 
@@ -22,17 +25,17 @@ pub(super) mod file_lines;
 pub struct Encoder {
     options: Options,
     cache: Cache,
-    tools: Tools,
+    tools: EncoderCaches,
     snappy: Snappy,
     streams: Vec<Stream>,
     /// Parts of streams that are as large as a push may be; the rest of each is in `streams`.
     full: Vec<Stream>,
     by_labels: ByHash<usize>,
     /// Cleared streams whose buffers are used again.
-    spare: Vec<Stream>,
-    scope: Level,
+    free_streams: Vec<Stream>,
+    scope: MetadataLevel,
     bytes: usize,
-    stamps: Vec<file_lines::Stamp>,
+    stamps: Vec<file_lines::FileStreamHeader>,
     push_bytes: usize,
 }
 
@@ -65,22 +68,22 @@ impl Default for Packing<'_> {
 const SPARE_STREAMS: usize = 32;
 
 /// One request on its way in.
-struct Job<'a> {
+struct RequestContext<'a> {
     seq: u64,
-    sidecar: &'a Sidecar,
+    intake_meta: &'a IntakeMetadata,
     /// Hash of what is known of the whole frame.
     seed: u64,
     /// Known of the resource at hand.
     tied: &'a [u8],
     until_bytes: usize,
-    added: Added,
+    added: EncodeResult,
     /// Bytes that the offenders hold; they count as if they were in the push.
     offenders_bytes: usize,
 }
 
-impl<'a> Job<'a> {
-    fn known(&self) -> AtReceipt<'a> {
-        AtReceipt { enrichment: &self.sidecar.enrichment, tied: self.tied }
+impl<'a> RequestContext<'a> {
+    fn known(&self) -> ResourceEnrichment<'a> {
+        ResourceEnrichment { enrichment: &self.intake_meta.enrichment, tied: self.tied }
     }
 }
 
@@ -89,13 +92,13 @@ impl Encoder {
         Encoder {
             options,
             cache: Cache::default(),
-            tools: Tools::default(),
+            tools: EncoderCaches::default(),
             snappy: Snappy::default(),
             streams: Vec::new(),
             full: Vec::new(),
             by_labels: ByHash::default(),
-            spare: Vec::new(),
-            scope: Level::default(),
+            free_streams: Vec::new(),
+            scope: MetadataLevel::default(),
             bytes: 0,
             stamps: Vec::new(),
             push_bytes: usize::MAX,
@@ -114,16 +117,31 @@ impl Encoder {
     }
 
     /// Adds a whole `ExportLogsServiceRequest`, however large it becomes. Never panics, whatever the bytes.
-    pub fn add(&mut self, seq: u64, sidecar: &Sidecar, request: &[u8]) -> Added {
-        self.add_from(seq, sidecar, request, Place::default(), usize::MAX)
+    pub fn add(&mut self, seq: u64, intake_meta: &IntakeMetadata, request: &[u8]) -> EncodeResult {
+        self.add_from(seq, intake_meta, request, ResumePoint::default(), usize::MAX)
     }
 
-    /// Adds a request from `from` on until [`Encoder::bytes`] reaches `until_bytes`; then [`Added::next`] says where to
+    /// Adds a request from `from` on until [`Encoder::bytes`] reaches `until_bytes`; then [`EncodeResult::next`] says where to
     /// go on. An empty encoder always takes at least one record.
-    pub fn add_from(&mut self, seq: u64, sidecar: &Sidecar, request: &[u8], from: Place, until_bytes: usize) -> Added {
-        let seed = resource::enrichment_seed(sidecar);
+    pub fn add_from(
+        &mut self,
+        seq: u64,
+        intake_meta: &IntakeMetadata,
+        request: &[u8],
+        from: ResumePoint,
+        until_bytes: usize,
+    ) -> EncodeResult {
+        let seed = resource::enrichment_seed(intake_meta);
         let until_bytes = until_bytes.max(1);
-        let mut job = Job { seq, sidecar, seed, tied: &[], until_bytes, added: Added::default(), offenders_bytes: 0 };
+        let mut job = RequestContext {
+            seq,
+            intake_meta,
+            seed,
+            tied: &[],
+            until_bytes,
+            added: EncodeResult::default(),
+            offenders_bytes: 0,
+        };
         match self.request(&mut job, request, from) {
             Ok(next) => job.added.next = next,
             Err(odd) => job.added.malformed = Some(locate(request, odd)),
@@ -140,8 +158,13 @@ impl Encoder {
         self.full.is_empty() && self.streams.iter().all(|s| s.count == 0)
     }
 
-    fn request(&mut self, job: &mut Job, request: &[u8], from: Place) -> Result<Option<Place>, Odd> {
-        let mut fields = Fields(request.get(from.resource..).ok_or(Fault::Short)?);
+    fn request(
+        &mut self,
+        job: &mut RequestContext,
+        request: &[u8],
+        from: ResumePoint,
+    ) -> Result<Option<ResumePoint>, EncodeError> {
+        let mut fields = Fields(request.get(from.resource..).ok_or(WireError::Short)?);
         let (mut inner, mut nth) = ((from.scope, from.record), from.nth);
         loop {
             let resource = request.len() - fields.0.len();
@@ -150,13 +173,13 @@ impl Encoder {
                 Some(field) => match field? {
                     (1, Value::Bytes(b)) => {
                         let (scope, record) = std::mem::take(&mut inner);
-                        job.tied = job.sidecar.resources.of(nth);
+                        job.tied = job.intake_meta.resources.of(nth);
                         if let Some((scope, record)) = self.resource_logs(job, b, scope, record)? {
-                            return Ok(Some(Place { nth, resource, scope, record }));
+                            return Ok(Some(ResumePoint { nth, resource, scope, record }));
                         }
                         nth += 1;
                     }
-                    (1, _) => return Err(Fault::Type.into()),
+                    (1, _) => return Err(WireError::Type.into()),
                     _ => {}
                 },
             }
@@ -165,15 +188,15 @@ impl Encoder {
 
     fn resource_logs(
         &mut self,
-        job: &mut Job,
+        job: &mut RequestContext,
         b: &[u8],
         from: usize,
         record: usize,
-    ) -> Result<Option<(usize, usize)>, Odd> {
+    ) -> Result<Option<(usize, usize)>, EncodeError> {
         let mut merged = Vec::new();
         let resource = singular(b, &mut merged)?;
         let known = self.cache.get(resource, job.known(), job.seed, &self.options)?;
-        let mut fields = Fields(b.get(from..).ok_or(Fault::Short)?);
+        let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut record = record;
         loop {
             let scope = b.len() - fields.0.len();
@@ -185,21 +208,27 @@ impl Encoder {
                             return Ok(Some((scope, record)));
                         }
                     }
-                    (2, _) => return Err(Fault::Type.into()),
+                    (2, _) => return Err(WireError::Type.into()),
                     _ => {}
                 },
             }
         }
     }
 
-    fn scope_logs(&mut self, job: &mut Job, b: &[u8], known: &Arc<Known>, from: usize) -> Result<Option<usize>, Odd> {
+    fn scope_logs(
+        &mut self,
+        job: &mut RequestContext,
+        b: &[u8],
+        known: &Arc<EncodedResource>,
+        from: usize,
+    ) -> Result<Option<usize>, EncodeError> {
         let mut merged = Vec::new();
         let scope = singular(b, &mut merged)?;
         let mut level = std::mem::take(&mut self.scope);
         let done = render_scope(&mut level, scope, &self.options.limits).and_then(|()| {
             let filtered = known.metadata.overridden_by(&level).then(|| known.metadata.without(&level));
             let resource = filtered.as_ref().unwrap_or(&known.metadata);
-            let shared = Shared::new(resource, &level, job.sidecar.received_at);
+            let shared = ScopeContext::new(resource, &level, job.intake_meta.received_at);
             self.records(job, b, known, scope, &shared, from)
         });
         self.scope = level;
@@ -208,14 +237,14 @@ impl Encoder {
 
     fn records(
         &mut self,
-        job: &mut Job,
+        job: &mut RequestContext,
         b: &[u8],
-        known: &Arc<Known>,
+        known: &Arc<EncodedResource>,
         scope: &[u8],
-        shared: &Shared,
+        shared: &ScopeContext,
         from: usize,
-    ) -> Result<Option<usize>, Odd> {
-        let mut fields = Fields(b.get(from..).ok_or(Fault::Short)?);
+    ) -> Result<Option<usize>, EncodeError> {
+        let mut fields = Fields(b.get(from..).ok_or(WireError::Short)?);
         let mut stream = None;
         loop {
             let at = b.len() - fields.0.len();
@@ -223,7 +252,7 @@ impl Encoder {
                 None => return Ok(None),
                 Some(field) => match field? {
                     (2, Value::Bytes(record)) => record,
-                    (2, _) => return Err(Fault::Type.into()),
+                    (2, _) => return Err(WireError::Type.into()),
                     _ => continue,
                 },
             };
@@ -235,7 +264,7 @@ impl Encoder {
                 Line::AlloyJson => self.alloy_record(job, record, known, scope),
             };
             if let Err((offence, labels, line)) = offence {
-                let offender = Offender {
+                let offender = RejectedRecord {
                     seq: job.seq,
                     reason: offence.reason,
                     detail: offence.detail,
@@ -255,10 +284,10 @@ impl Encoder {
     #[inline]
     fn body_record(
         &mut self,
-        added: &mut Added,
+        added: &mut EncodeResult,
         record: &[u8],
-        known: &Arc<Known>,
-        shared: &Shared,
+        known: &Arc<EncodedResource>,
+        shared: &ScopeContext,
         stream: &mut Option<usize>,
     ) -> Result<(), Refused> {
         let index = match *stream {
@@ -271,7 +300,7 @@ impl Encoder {
         let before = stream.entries.len();
         let out = &mut stream.entries;
         let mut weight = entry::entry(out, record, shared, tools, limits);
-        if weight == Err(Odd::Twice) {
+        if weight == Err(EncodeError::DuplicateField) {
             out.truncate(before);
             weight = duplicate_fields::entry(out, record, shared, tools, limits);
         }
@@ -301,8 +330,14 @@ impl Encoder {
     }
 
     /// One record whose line holds everything. See [`alloy`].
-    fn alloy_record(&mut self, job: &mut Job, record: &[u8], known: &Known, scope: &[u8]) -> Result<(), Refused> {
-        let received_at = job.sidecar.received_at;
+    fn alloy_record(
+        &mut self,
+        job: &mut RequestContext,
+        record: &[u8],
+        known: &EncodedResource,
+        scope: &[u8],
+    ) -> Result<(), Refused> {
+        let received_at = job.intake_meta.received_at;
         let made = alloy::make(record, &known.enriched, scope, received_at, &self.options)
             .map_err(|odd| (offence(Some(odd), known), known.labels.clone(), Vec::new()))?;
         let labels: Arc<str> = made.labels.into();
@@ -336,7 +371,7 @@ impl Encoder {
         {
             return index;
         }
-        let mut stream = self.spare.pop().unwrap_or_default();
+        let mut stream = self.free_streams.pop().unwrap_or_default();
         (stream.labels, stream.hash) = (labels.clone(), hash);
         self.bytes += labels.len();
         self.streams.push(stream);
@@ -349,7 +384,7 @@ impl Encoder {
         let Some(stream) = self.streams.get_mut(index).filter(|stream| stream.raw_bytes() >= self.push_bytes) else {
             return;
         };
-        let mut next = self.spare.pop().unwrap_or_default();
+        let mut next = self.free_streams.pop().unwrap_or_default();
         (next.labels, next.hash) = (stream.labels.clone(), stream.hash);
         self.full.push(std::mem::replace(stream, next));
     }
@@ -389,9 +424,9 @@ impl Encoder {
         self.by_labels.clear();
         self.tools.severities.forget_long();
         for mut stream in self.full.drain(..).chain(self.streams.drain(..)) {
-            if self.spare.len() < SPARE_STREAMS {
+            if self.free_streams.len() < SPARE_STREAMS {
                 stream.clear();
-                self.spare.push(stream);
+                self.free_streams.push(stream);
             }
         }
         pushes
@@ -399,9 +434,9 @@ impl Encoder {
 }
 
 /// Why a record is in no push, with its labels and its line.
-type Refused = (Offence, Arc<str>, Vec<u8>);
+type Refused = (LimitViolation, Arc<str>, Vec<u8>);
 
-impl Weight {
+impl EntrySize {
     fn fits(&self, limits: &Limits) -> bool {
         self.entries <= limits.metadata_entries && self.size <= limits.metadata_bytes
     }
@@ -409,14 +444,14 @@ impl Weight {
 
 /// `odd`: why the record could not be read, if that is the reason.
 #[cold]
-fn offence(odd: Option<Odd>, known: &Known) -> Offence {
+fn offence(odd: Option<EncodeError>, known: &EncodedResource) -> LimitViolation {
     let detail = match (odd, &known.offence) {
-        (Some(Odd::Fault(fault)), _) => fault.text(),
-        (Some(Odd::Twice), _) => "a singular field appears twice",
+        (Some(EncodeError::Fault(fault)), _) => fault.text(),
+        (Some(EncodeError::DuplicateField), _) => "a singular field appears twice",
         (None, Some(offence)) => return offence.clone(),
         (None, None) => "the record cannot be written",
     };
-    Offence { reason: "malformed", detail: detail.to_owned() }
+    LimitViolation { reason: "malformed", detail: detail.to_owned() }
 }
 
 /// Lays streams side by side under one length.
@@ -440,7 +475,7 @@ fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
 /// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it stands. If it is there more than once, all laid end to end in
 /// `merged`: that is how protobuf merges messages.
 #[inline]
-fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], Fault> {
+fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireError> {
     let mut found: Option<&[u8]> = None;
     for field in Fields(b) {
         match field? {
@@ -453,7 +488,7 @@ fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], Fault>
                     merged.extend_from_slice(b);
                 }
             },
-            (1, _) => return Err(Fault::Type),
+            (1, _) => return Err(WireError::Type),
             _ => {}
         }
     }
@@ -462,10 +497,10 @@ fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], Fault>
 
 /// Attributes of a scope, and its name and version as `scope_name` and `scope_version`.
 #[inline]
-fn render_scope(level: &mut Level, scope: &[u8], limits: &Limits) -> Result<(), Odd> {
+fn render_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Result<(), EncodeError> {
     level.clear();
     match read_scope(level, scope, limits) {
-        Err(Odd::Twice) => {
+        Err(EncodeError::DuplicateField) => {
             level.clear();
             read_scope(level, &otlp::merged_scope(scope)?, limits)?;
         }
@@ -475,14 +510,14 @@ fn render_scope(level: &mut Level, scope: &[u8], limits: &Limits) -> Result<(), 
     Ok(())
 }
 
-fn read_scope(level: &mut Level, scope: &[u8], limits: &Limits) -> Result<(), Odd> {
+fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Result<(), EncodeError> {
     let (mut name, mut version): (&[u8], &[u8]) = (&[], &[]);
     for field in Fields(scope) {
         match field? {
             (1, Value::Bytes(b)) => name = b,
             (2, Value::Bytes(b)) => version = b,
             (3, Value::Bytes(kv)) => level.attribute(kv, limits.metadata_bytes)?,
-            (1..=3, _) => return Err(Fault::Type.into()),
+            (1..=3, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }
@@ -496,13 +531,13 @@ fn read_scope(level: &mut Level, scope: &[u8], limits: &Limits) -> Result<(), Od
 
 /// Where a request that turned out malformed is damaged. Reads it once more, since the hot path keeps no positions.
 #[cold]
-fn locate(request: &[u8], odd: Odd) -> Malformed {
+fn locate(request: &[u8], odd: EncodeError) -> Malformed {
     let what = match odd {
-        Odd::Fault(fault) => fault.text(),
-        Odd::Twice => "a singular field appears twice",
+        EncodeError::Fault(fault) => fault.text(),
+        EncodeError::DuplicateField => "a singular field appears twice",
     };
     let unknown = Malformed { part: "ExportLogsServiceRequest", what, at: 0 };
-    otlp::check(otlp::Request::Logs, request).err().unwrap_or(unknown)
+    otlp::check(otlp::RequestKind::Logs, request).err().unwrap_or(unknown)
 }
 
 #[cfg(test)]

@@ -14,19 +14,19 @@ fn request(attribute: &str, value: &str) -> Vec<u8> {
 #[test]
 fn memory_does_not_grow_with_the_number_of_resources() {
     let mut encoder = Encoder::new(Options::default());
-    let sidecar = Sidecar::default();
+    let intake_meta = IntakeMetadata::default();
     for n in 0..20_000 {
         let value = format!("{n:0>500}");
-        let added = encoder.add(n, &sidecar, &request("host.name", &value));
+        let added = encoder.add(n, &intake_meta, &request("host.name", &value));
         assert_eq!(added.entries, 1);
         encoder.finish(&Packing::default());
     }
     assert!(encoder.cache.bytes() < 5 << 20, "{}", encoder.cache.bytes());
     // One that is too large to keep still goes out.
-    let added = encoder.add(1, &sidecar, &request("host.name", &"x".repeat(1 << 20)));
+    let added = encoder.add(1, &intake_meta, &request("host.name", &"x".repeat(1 << 20)));
     assert_eq!((added.entries, added.cut), (1, 1));
     assert!(encoder.cache.bytes() < 5 << 20, "{}", encoder.cache.bytes());
-    assert!(encoder.spare.len() <= SPARE_STREAMS);
+    assert!(encoder.free_streams.len() <= SPARE_STREAMS);
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn the_same_bytes_from_two_pods_are_two_streams() {
     let mut encoder = Encoder::new(Options::default());
     for pod in ["a", "b", "a"] {
         let enrichment = vec![("k8s.pod.name".to_owned(), pod.to_owned())];
-        let sidecar = Sidecar { enrichment, ..Sidecar::default() };
-        encoder.add(1, &sidecar, &request("service.name", "s"));
+        let intake_meta = IntakeMetadata { enrichment, ..IntakeMetadata::default() };
+        encoder.add(1, &intake_meta, &request("service.name", "s"));
     }
     let pushes = encoder.finish(&Packing::default());
     let [push] = &pushes[..] else { panic!("one push") };
@@ -56,9 +56,9 @@ fn a_request_that_grows_without_measure_is_taken_in_bounded_pushes() {
     put_bytes(&mut resource_logs, 2, &scope_logs);
     put_bytes(&mut bytes, 1, &resource_logs);
     let mut encoder = Encoder::new(Options::default());
-    let (mut place, mut entries, mut pushes) = (Some(Place::default()), 0, 0);
+    let (mut place, mut entries, mut pushes) = (Some(ResumePoint::default()), 0, 0);
     while let Some(from) = place {
-        let added = encoder.add_from(1, &Sidecar::default(), &bytes, from, 1 << 20);
+        let added = encoder.add_from(1, &IntakeMetadata::default(), &bytes, from, 1 << 20);
         (place, entries, pushes) = (added.next, entries + added.entries, pushes + 1);
         assert!(encoder.bytes() < (1 << 20) + 8_192);
         assert!(encoder.finish(&Packing::default()).iter().all(|p| p.raw_bytes < (1 << 20) + 9_000));
@@ -75,14 +75,14 @@ fn a_record_that_cannot_be_read_is_an_offender_and_its_neighbours_go_out() {
     put_bytes(&mut resource_logs, 2, &scope_logs);
     put_bytes(&mut bytes, 1, &resource_logs);
     let mut encoder = Encoder::new(Options::default());
-    let added = encoder.add(1, &Sidecar::default(), &bytes);
+    let added = encoder.add(1, &IntakeMetadata::default(), &bytes);
     let reasons: Vec<_> = added.offenders.iter().map(|o| (o.reason, &o.detail[..])).collect();
-    let short = ("malformed", Fault::Short.text());
-    assert_eq!((added.entries, reasons), (2, vec![short, ("malformed", Fault::Type.text())]));
+    let short = ("malformed", WireError::Short.text());
+    assert_eq!((added.entries, reasons), (2, vec![short, ("malformed", WireError::Type.text())]));
     assert_eq!(added.malformed, None);
 
     bytes.push(0x0a); // and now the request itself is cut off
-    let added = encoder.add(2, &Sidecar::default(), &bytes);
+    let added = encoder.add(2, &IntakeMetadata::default(), &bytes);
     assert_eq!((added.entries, added.offenders.len()), (2, 2));
     assert!(added.malformed.is_some());
 }
@@ -100,7 +100,7 @@ fn a_push_holds_as_much_as_it_may_and_its_largest_stream_is_the_last() {
         put_bytes(&mut resource_logs, 1, &resource);
         put_bytes(&mut resource_logs, 2, &scope_logs);
         put_bytes(&mut bytes, 1, &resource_logs);
-        encoder.add(1, &Sidecar::default(), &bytes);
+        encoder.add(1, &IntakeMetadata::default(), &bytes);
         lines.insert(service, records);
     }
     let alone = |stream: Filled<'_>| stream.labels.contains("late");

@@ -8,13 +8,13 @@
 //! ```
 //!
 //! Limitation: a record in which something appears twice cannot be put right while it streams by; it is given up
-//! ([`Odd::Twice`]) and [`super::duplicate_fields`] does it again, slowly.
+//! ([`EncodeError::DuplicateField`]) and [`super::duplicate_fields`] does it again, slowly.
 
 use super::Limits;
-use super::metadata::{Bits, Level, PAIR, Pair, attribute, lone_string, plain_pair};
+use super::metadata::{Bits, MetadataLevel, PAIR, Pair, attribute, lone_string, plain_pair};
 use super::severity::{FieldNames, Severities};
-use super::value::{Any, Odd, hex, text};
-use crate::wire::{Fault, Fields, Value, close, len_key, open, put_bytes, put_varint, varint_len};
+use super::value::{Any, EncodeError, hex, text};
+use crate::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
 
 /// Stands at the end of a line that was cut.
 pub const CUT_MARKER: &[u8] = b"...[cut]";
@@ -25,27 +25,27 @@ pub(super) const ENTRY: u8 = 2;
 const NAMES_MAX: usize = 256;
 
 /// What all records of a scope have in common.
-pub(super) struct Shared<'a> {
+pub(super) struct ScopeContext<'a> {
     /// Without what the scope overrides.
-    pub(super) resource: &'a Level,
-    pub(super) scope: &'a Level,
+    pub(super) resource: &'a MetadataLevel,
+    pub(super) scope: &'a MetadataLevel,
     bits: Bits,
     pub(super) received_at: u64,
 }
 
-impl<'a> Shared<'a> {
-    pub(super) fn new(resource: &'a Level, scope: &'a Level, received_at: u64) -> Shared<'a> {
+impl<'a> ScopeContext<'a> {
+    pub(super) fn new(resource: &'a MetadataLevel, scope: &'a MetadataLevel, received_at: u64) -> ScopeContext<'a> {
         let mut bits = resource.names.bits;
         for &hash in &scope.names.hashes {
             bits.set(hash);
         }
-        Shared { resource, scope, bits, received_at }
+        ScopeContext { resource, scope, bits, received_at }
     }
 }
 
 /// What the encoder lends to every record.
 #[derive(Default)]
-pub(super) struct Tools {
+pub(super) struct EncoderCaches {
     pub(super) severities: Severities,
     pub(super) fields: FieldNames,
     /// Hashes of the names of this record's attributes.
@@ -54,7 +54,7 @@ pub(super) struct Tools {
 
 /// What an entry weighs.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Weight {
+pub(super) struct EntrySize {
     /// Pairs of structured metadata, and the bytes of their names and values.
     pub(super) entries: usize,
     pub(super) size: usize,
@@ -79,7 +79,7 @@ pub(super) struct Record<'a> {
 impl<'a> Record<'a> {
     /// Takes a field that is not written at once. Errors: a known field with a wire type that is not its own.
     #[inline(always)]
-    pub(super) fn take(&mut self, field: (u32, Value<'a>)) -> Result<(), Fault> {
+    pub(super) fn take(&mut self, field: (u32, Value<'a>)) -> Result<(), WireError> {
         match field {
             (1, Value::Fixed64(v)) => self.time = v,
             (2, Value::Varint(v)) => self.number = v as i32,
@@ -89,7 +89,7 @@ impl<'a> Record<'a> {
             (10, Value::Bytes(v)) => self.span_id = v,
             (11, Value::Fixed64(v)) => self.observed = v,
             (12, Value::Bytes(v)) => self.event_name = v,
-            (1..=3 | 5 | 6 | 8..=12, _) => return Err(Fault::Type),
+            (1..=3 | 5 | 6 | 8..=12, _) => return Err(WireError::Type),
             _ => {}
         }
         Ok(())
@@ -114,23 +114,23 @@ pub(super) fn is_set(id: &[u8]) -> bool {
 
 /// Appends the entry of one record.
 ///
-/// Errors: what was appended so far must be truncated by the caller; [`Odd::Twice`] sends the record to the slow path.
+/// Errors: what was appended so far must be truncated by the caller; [`EncodeError::DuplicateField`] sends the record to the slow path.
 #[inline]
 pub(super) fn entry(
     out: &mut Vec<u8>,
     record: &[u8],
-    shared: &Shared,
-    tools: &mut Tools,
+    shared: &ScopeContext,
+    tools: &mut EncoderCaches,
     limits: &Limits,
-) -> Result<Weight, Odd> {
+) -> Result<EntrySize, EncodeError> {
     let mut fields = Record::default();
-    let mut weight = Weight {
+    let mut weight = EntrySize {
         entries: shared.resource.entries() + shared.scope.entries(),
         size: shared.resource.size + shared.scope.size,
         cut: false,
         at: 0,
     };
-    let mut names = Seen { bits: shared.bits, shared, own: &mut tools.seen };
+    let mut names = MetadataNames { bits: shared.bits, shared, own: &mut tools.seen };
     names.own.clear();
     let mut body = false;
     let start = open(out, ENTRY);
@@ -140,7 +140,7 @@ pub(super) fn entry(
             // Every known encoder writes the body before the attributes, but metadata may as well precede the line.
             (5, Value::Bytes(any)) => {
                 if std::mem::replace(&mut body, true) {
-                    return Err(Odd::Twice);
+                    return Err(EncodeError::DuplicateField);
                 }
                 weight.cut = line(out, any, limits.line_bytes)?;
             }
@@ -163,17 +163,17 @@ pub(super) fn entry(
 }
 
 /// Names met so far: those that came with the scope, and the record's own.
-struct Seen<'a> {
+struct MetadataNames<'a> {
     bits: Bits,
-    shared: &'a Shared<'a>,
+    shared: &'a ScopeContext<'a>,
     own: &'a mut Vec<u64>,
 }
 
-impl Seen<'_> {
+impl MetadataNames<'_> {
     #[inline(always)]
-    fn add(&mut self, hash: u64) -> Result<(), Odd> {
+    fn add(&mut self, hash: u64) -> Result<(), EncodeError> {
         if self.bits.set(hash) && self.holds(hash) || self.own.len() >= NAMES_MAX {
-            return Err(Odd::Twice);
+            return Err(EncodeError::DuplicateField);
         }
         self.own.push(hash);
         Ok(())
@@ -190,10 +190,10 @@ impl Seen<'_> {
 fn own_fields(
     out: &mut Vec<u8>,
     fields: &Record,
-    names: &mut Seen,
+    names: &mut MetadataNames,
     (severities, known): (&mut Severities, &FieldNames),
-    weight: &mut Weight,
-) -> Result<(), Odd> {
+    weight: &mut EntrySize,
+) -> Result<(), EncodeError> {
     let severity = severities.get(fields.number, fields.text);
     for &name in severity.names.iter().take(severity.entries) {
         names.add(name)?;
@@ -231,7 +231,7 @@ pub(super) fn id_pair(out: &mut Vec<u8>, name: &str, id: &[u8]) {
 
 /// Appends the line; true if it had to be cut.
 #[inline(always)]
-fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, Odd> {
+fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeError> {
     if let Some(line) = lone_string(any)
         && line.len() <= max
     {
@@ -242,7 +242,7 @@ fn line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, Odd> {
 }
 
 #[cold]
-fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, Odd> {
+fn long_line(out: &mut Vec<u8>, any: &[u8], max: usize) -> Result<bool, EncodeError> {
     let any = Any::parse(any)?;
     let at = open(out, 2);
     text(out, any, max)?;

@@ -1,17 +1,16 @@
-//! Lines of files on their way into a push: the shorter road beside that of OTLP records.
+//! Lines of files on their way into a push: the shorter path beside that of OTLP records.
 //!
-//! A stamp pad for a shelf: label text and metadata of a file are set once, when its first line comes, and pressed onto every
-//! line of the same chunk. Nothing is remembered beyond the last few files, and what is remembered changes no byte.
+//! A file's labels and metadata are rendered once and reused for its lines. The cache holds a few files and does not affect the output.
 
 use super::Encoder;
-use crate::chunk::Source;
+use crate::chunk::LogFileInfo;
 use crate::chunk::join::Line;
 use crate::chunk::level;
 use crate::cri::Stream;
 use crate::loki::entry::{ENTRY, cut, patch_timestamp, reserve_timestamp};
 use crate::loki::label::Labels;
-use crate::loki::metadata::{Level, Pair, plain_pair};
-use crate::loki::{Limits, Offence, Options, fit, label, metadata, resource};
+use crate::loki::metadata::{MetadataLevel, Pair, plain_pair};
+use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resource};
 use crate::wire::{close, open, put_bytes};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -38,26 +37,26 @@ pub struct RefusedLine {
 }
 
 /// What all lines of one file and output have in common, ready to be written.
-pub(super) struct Stamp {
-    source: Arc<Source>,
+pub(super) struct FileStreamHeader {
+    source: Arc<LogFileInfo>,
     stream: Option<Stream>,
     labels: Arc<str>,
     hash: u64,
-    metadata: Level,
+    metadata: MetadataLevel,
     /// Whether there is room for the level of each line.
     has_level: bool,
-    offence: Option<Offence>,
+    offence: Option<LimitViolation>,
 }
 
 impl Encoder {
     /// Adds one line of a file. It is written as it is, whatever [`super::Line`] says: it has no attributes to put into it.
     pub fn add_line(&mut self, line: &Line<'_>) -> LineAdded {
         let place = self.stamp(line);
-        let Some(Stamp { labels, hash, offence, .. }) = self.stamps.get(place) else {
+        let Some(FileStreamHeader { labels, hash, offence, .. }) = self.stamps.get(place) else {
             return LineAdded::Entry { cut: false };
         };
         let (labels, hash) = (labels.clone(), *hash);
-        if let Some(Offence { reason, detail }) = offence.clone() {
+        if let Some(LimitViolation { reason, detail }) = offence.clone() {
             return LineAdded::Refused(RefusedLine { reason, detail, labels });
         }
         let index = self.stream(&labels, hash);
@@ -76,7 +75,7 @@ impl Encoder {
 
     /// The place of a line's stamp, cut if it is not there.
     fn stamp(&mut self, line: &Line<'_>) -> usize {
-        let is = |stamp: &Stamp| {
+        let is = |stamp: &FileStreamHeader| {
             stamp.stream == line.stream && (Arc::ptr_eq(&stamp.source, &line.source) || stamp.source == line.source)
         };
         if let Some(known) = self.stamps.iter().position(is) {
@@ -90,7 +89,7 @@ impl Encoder {
     }
 }
 
-fn make(line: &Line<'_>, options: &Options) -> Stamp {
+fn make(line: &Line<'_>, options: &Options) -> FileStreamHeader {
     let (pairs, shared) = options.files.of(&line.source, line.stream);
     let mut labels = Labels::default();
     for (name, value) in &pairs {
@@ -98,7 +97,7 @@ fn make(line: &Line<'_>, options: &Options) -> Stamp {
     }
     labels.under(&options.external_labels);
     let (labels, offence) = labels.finish(&options.limits);
-    let mut metadata = Level::default();
+    let mut metadata = MetadataLevel::default();
     for (name, value) in &shared {
         metadata.plain(&String::from_utf8_lossy(&label::metadata_name(name.as_bytes())), value.as_bytes());
     }
@@ -118,7 +117,7 @@ fn make(line: &Line<'_>, options: &Options) -> Stamp {
         }
     }
     let hash = resource::labels_hash(&labels);
-    Stamp {
+    FileStreamHeader {
         source: line.source.clone(),
         stream: line.stream,
         labels: labels.into(),
@@ -133,7 +132,7 @@ fn make(line: &Line<'_>, options: &Options) -> Stamp {
 const LEVEL_BYTES: usize = 24;
 
 /// Appends the entry; true if the line was cut.
-fn entry(out: &mut Vec<u8>, line: &Line<'_>, stamp: &Stamp, max: usize) -> bool {
+fn entry(out: &mut Vec<u8>, line: &Line<'_>, stamp: &FileStreamHeader, max: usize) -> bool {
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
@@ -164,12 +163,12 @@ mod tests {
 
     const PATH: &str = "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log";
 
-    fn source(root: &str, path: &str) -> Arc<Source> {
+    fn source(root: &str, path: &str) -> Arc<LogFileInfo> {
         let known = [("app".to_owned(), "cart".to_owned()), ("k8s.node.name".to_owned(), "n1".to_owned())];
-        Arc::new(Source::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &known))
+        Arc::new(LogFileInfo::new(&FileRef { root: root.into(), path: path.into(), ..FileRef::default() }, &known))
     }
 
-    fn line<'a>(source: &Arc<Source>, at: u64, text: &'a [u8]) -> Line<'a> {
+    fn line<'a>(source: &Arc<LogFileInfo>, at: u64, text: &'a [u8]) -> Line<'a> {
         let stream = (source.root == "pods").then_some(Stream::Stdout);
         Line { source: source.clone(), at, stream, text: Cow::Borrowed(text), cut: false }
     }

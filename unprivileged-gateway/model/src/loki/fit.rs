@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 const OWN: [&[u8]; 6] =
     [b"trace_id", b"span_id", b"detected_level", b"event_name", b"severity_text", b"severity_number"];
 
-/// Writes the entry that begins at `start` anew with metadata that fits.
+/// Writes the entry that begins at `start` again with metadata that fits.
 #[cold]
 pub(super) fn fit(out: &mut Vec<u8>, start: usize, limits: &Limits) {
     let Some(Ok((_, Value::Bytes(content)))) = Fields(&out[start..]).next() else { return };

@@ -3,7 +3,7 @@
 //! A stream's labels are text: `{exporter="OTLP", job="shop/cart"}`, names sorted, values quoted as Go quotes. Equal sets
 //! must be equal text, since the text is what a stream is found, sharded and named by in Loki's answers.
 
-use super::{Limits, Offence};
+use super::{LimitViolation, Limits};
 use std::collections::BTreeMap;
 
 /// A set of labels on its way to become text; sorted, a name once, no value empty (an empty label is no label).
@@ -29,7 +29,7 @@ impl Labels {
     }
 
     /// The text, and the first limit it breaks.
-    pub(super) fn finish(self, limits: &Limits) -> (String, Option<Offence>) {
+    pub(super) fn finish(self, limits: &Limits) -> (String, Option<LimitViolation>) {
         let offence = self.offence(limits);
         let mut text = String::from("{");
         for (name, value) in &self.0 {
@@ -44,12 +44,12 @@ impl Labels {
         (text, offence)
     }
 
-    fn offence(&self, limits: &Limits) -> Option<Offence> {
+    fn offence(&self, limits: &Limits) -> Option<LimitViolation> {
         // Loki adds this one where it is missing, and so does not count it.
         let counted = self.0.keys().filter(|name| *name != "service_name").count();
         if counted > limits.label_names {
             let detail = format!("{counted} labels, the limit is {}", limits.label_names);
-            return Some(Offence { reason: "max_label_names_per_series", detail });
+            return Some(LimitViolation { reason: "max_label_names_per_series", detail });
         }
         self.0.iter().find_map(|(name, value)| {
             let (reason, bytes, limit) = if name.len() > limits.label_name_bytes {
@@ -60,7 +60,7 @@ impl Labels {
                 return None;
             };
             let start = name.get(..name.floor_char_boundary(64)).unwrap_or("");
-            Some(Offence { reason, detail: format!("label {start}: {bytes} bytes, the limit is {limit}") })
+            Some(LimitViolation { reason, detail: format!("label {start}: {bytes} bytes, the limit is {limit}") })
         })
     }
 }

@@ -5,14 +5,14 @@
 
 use super::alloy::Parts;
 use super::entry::is_set;
-use super::value::{Any, Odd, Pairs, hex, int, json_string, map_pairs, text};
-use crate::wire::{Fault, Fields, NESTING_MAX, Value};
+use super::value::{Any, EncodeError, Pairs, hex, int, json_string, map_pairs, text};
+use crate::wire::{Fields, NESTING_MAX, Value, WireError};
 
 /// Keys and values, in order.
 type Keyvals = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Appends the line; stops soon after `max` bytes.
-pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), Odd> {
+pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), EncodeError> {
     let mut keyvals = Keyvals::new();
     let room = &mut max.saturating_add(1);
     match parts.body {
@@ -52,7 +52,7 @@ pub(super) fn line(out: &mut Vec<u8>, parts: &Parts, max: usize) -> Result<(), O
     Ok(())
 }
 
-fn prefixed(keyvals: &mut Keyvals, prefix: &str, pairs: &Pairs, room: &mut usize) -> Result<(), Odd> {
+fn prefixed(keyvals: &mut Keyvals, prefix: &str, pairs: &Pairs, room: &mut usize) -> Result<(), EncodeError> {
     for (key, any) in pairs {
         let key = [prefix.as_bytes(), key].concat();
         flatten(keyvals, &key, Any::parse(any)?, NESTING_MAX, room)?;
@@ -69,8 +69,8 @@ fn set(keyvals: &mut Keyvals, key: &str, value: Vec<u8>) {
 }
 
 /// `room`: bytes that may still be made; nested keys repeat their prefix, so that little input could become much.
-fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, room: &mut usize) -> Result<(), Odd> {
-    let levels = levels.checked_sub(1).ok_or(Fault::Depth)?;
+fn flatten(keyvals: &mut Keyvals, key: &[u8], any: Any, levels: u32, room: &mut usize) -> Result<(), EncodeError> {
+    let levels = levels.checked_sub(1).ok_or(WireError::Depth)?;
     let inner = |name: &[u8]| if key.is_empty() { name.to_vec() } else { [key, b"_", name].concat() };
     match any {
         _ if *room == 0 => {}

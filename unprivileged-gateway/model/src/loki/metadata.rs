@@ -6,7 +6,7 @@
 //! on resource and record pays the slow path for every record.
 
 use super::label::{clean, metadata_name};
-use super::value::{Any, Odd, key_value, text};
+use super::value::{Any, EncodeError, key_value, text};
 use crate::wire::{Fields, Value, close, len_key, open, put_bytes, put_varint, varint, varint_len};
 use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,7 +39,7 @@ pub(super) fn plain_pair(out: &mut Vec<u8>, name: &str, value: &[u8]) -> Pair {
 
 /// Appends the pair of one attribute. `max`: bytes after which nested values may stop.
 #[inline]
-pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair, Odd> {
+pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair, EncodeError> {
     let (name, any) = key_value(kv)?;
     // A string alone in its AnyValue is nearly all there is. Its length is known, so nothing needs patching.
     if let Some(value) = lone_string(any)
@@ -61,7 +61,7 @@ pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair
     any_attribute(out, name, any, max)
 }
 
-fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Result<Pair, Odd> {
+fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Result<Pair, EncodeError> {
     let name = metadata_name(name);
     let any = Any::parse(any)?;
     let pair = open(out, PAIR);
@@ -141,7 +141,7 @@ const KEPT_BYTES: usize = 64 << 10;
 
 /// A level's pairs, rendered once and copied into every record below it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Level {
+pub(super) struct MetadataLevel {
     pub(super) rendered: Vec<u8>,
     pub(super) names: Names,
     pub(super) size: usize,
@@ -149,8 +149,8 @@ pub(super) struct Level {
     twice: bool,
 }
 
-impl Level {
-    pub(super) fn attribute(&mut self, kv: &[u8], max: usize) -> Result<(), Odd> {
+impl MetadataLevel {
+    pub(super) fn attribute(&mut self, kv: &[u8], max: usize) -> Result<(), EncodeError> {
         let pair = attribute(&mut self.rendered, kv, max)?;
         self.count(pair);
         Ok(())
@@ -179,16 +179,16 @@ impl Level {
 
     /// Whether `stronger` has a name of this level.
     #[inline]
-    pub(super) fn overridden_by(&self, stronger: &Level) -> bool {
+    pub(super) fn overridden_by(&self, stronger: &MetadataLevel) -> bool {
         let mut bits = self.names.bits;
         stronger.names.hashes.iter().any(|&hash| bits.set(hash) && self.names.hashes.contains(&hash))
     }
 
     /// This level without what `stronger` overrides.
     #[cold]
-    pub(super) fn without(&self, stronger: &Level) -> Level {
+    pub(super) fn without(&self, stronger: &MetadataLevel) -> MetadataLevel {
         let theirs: HashSet<&[u8]> = pairs(&stronger.rendered).map(|(name, _, _)| name).collect();
-        let mut left = Level::default();
+        let mut left = MetadataLevel::default();
         for (name, value, whole) in pairs(&self.rendered).filter(|(name, _, _)| !theirs.contains(name)) {
             put_bytes(&mut left.rendered, PAIR, whole);
             left.count(Pair { hash: name_hash(name), size: name.len() + value.len() });
@@ -206,13 +206,13 @@ impl Level {
 }
 
 /// Puts levels of rendered pairs together, weakest first; of pairs with one name the last one stays.
-pub(super) fn strongest(levels: &[&[u8]]) -> Level {
+pub(super) fn strongest(levels: &[&[u8]]) -> MetadataLevel {
     let pairs = || levels.iter().flat_map(|level| pairs(level));
     let mut last = HashMap::new();
     for (i, (name, _, _)) in pairs().enumerate() {
         last.insert(name, i);
     }
-    let mut merged = Level::default();
+    let mut merged = MetadataLevel::default();
     for (i, (name, value, whole)) in pairs().enumerate() {
         if last.get(name) == Some(&i) {
             put_bytes(&mut merged.rendered, PAIR, whole);

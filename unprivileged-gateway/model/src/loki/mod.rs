@@ -26,7 +26,7 @@ pub(crate) mod value;
 use crate::Malformed;
 use crate::chunk::FileLabels;
 use crate::wire::put_bytes;
-use resource::Known;
+use resource::EncodedResource;
 use std::sync::Arc;
 
 pub use encoder::file_lines::{LineAdded, RefusedLine};
@@ -88,7 +88,7 @@ pub struct Options {
 
 /// A limit that a record breaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Offence {
+pub(crate) struct LimitViolation {
     /// Loki's name for it, as in `loki_discarded_samples_total{reason}`.
     reason: &'static str,
     detail: String,
@@ -96,7 +96,7 @@ pub(crate) struct Offence {
 
 /// A record that the backend would not take. It is in no push; it belongs into quarantine.
 #[derive(Clone, Debug)]
-pub struct Offender {
+pub struct RejectedRecord {
     /// Of the frame it came in.
     pub seq: u64,
     /// Loki's name of the limit (`structured_metadata_too_large`, ...) or `malformed`.
@@ -107,12 +107,12 @@ pub struct Offender {
     pub labels: Arc<str>,
     /// Line as it would have been, cut where needed. Empty if the record could not be read.
     pub line: Vec<u8>,
-    known: Arc<Known>,
+    known: Arc<EncodedResource>,
     scope: Arc<[u8]>,
     record: Vec<u8>,
 }
 
-impl Offender {
+impl RejectedRecord {
     /// An `ExportLogsServiceRequest` that holds this record alone, under its scope as received and its resource, which has what was
     /// known of it at receipt. It can be sent again once the limit is raised.
     pub fn request(&self) -> Vec<u8> {
@@ -126,13 +126,13 @@ impl Offender {
     }
 
     fn weight(&self) -> usize {
-        size_of::<Offender>() + self.detail.len() + self.line.len() + self.record.len()
+        size_of::<RejectedRecord>() + self.detail.len() + self.line.len() + self.record.len()
     }
 }
 
 /// Where in a request to go on. Opaque; `Place::default()` is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct ResumePoint {
     /// How many `ResourceLogs` lie before it.
     nth: usize,
     /// Offsets: of the `ResourceLogs` in the request, of the `ScopeLogs` in that, of the record in that.
@@ -143,17 +143,17 @@ pub struct Place {
 
 /// What became of a request. Every record is counted once: in `entries` or in `offenders`.
 #[derive(Debug, Default)]
-pub struct Added {
+pub struct EncodeResult {
     /// Records that are in the push.
     pub entries: u32,
     /// How many of those have a line that was cut.
     pub cut: u32,
     /// Records over a limit, in order.
-    pub offenders: Vec<Offender>,
+    pub offenders: Vec<RejectedRecord>,
     /// The request could not be read beyond some point; what came before it is counted above and stays.
     pub malformed: Option<Malformed>,
     /// Set if the push was full before the request ended: finish it, then call [`Encoder::add_from`] from here.
-    pub next: Option<Place>,
+    pub next: Option<ResumePoint>,
 }
 
 /// One body for Loki's push endpoint.

@@ -1,6 +1,6 @@
 //! What Loki's answer to a push means for the entries in it.
 //!
-//! [`judge`] decides by the status: stored, partly stored, try again, too large or rejected. [`rejected`] finds the entries that an answer
+//! [`classify_response`] decides by the status: stored, partly stored, try again, too large or rejected. [`rejected`] finds the entries that an answer
 //! speaks of, so that only they are sent again or quarantined. Loki's text is foreign: it is searched for its known phrases and for label
 //! sets, never trusted to have a shape, and kept to [`TEXT_BYTES_MAX`]. Where a phrase is not known, the stream that the text names is meant,
 //! or the whole push.
@@ -18,7 +18,7 @@ pub const STREAMS_MAX: usize = 1_024;
 
 /// What to do with a push that was answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PushResponse {
     /// All of it is Loki's now: 2xx.
     Stored,
     /// Accepted and thrown away, since the operator of that Loki blocks ingestion (status 260).
@@ -44,27 +44,27 @@ pub enum Verdict {
 }
 
 /// Judges an answer by its status and text. `body` may be anything, also empty or cut short.
-pub fn judge(status: u16, body: &str) -> Verdict {
+pub fn classify_response(status: u16, body: &str) -> PushResponse {
     let body = bounded(body);
     let reason = if body.is_empty() { format!("status {status} without a text") } else { body.to_owned() };
     match status {
-        260 => Verdict::Blocked { reason },
-        200..=299 => Verdict::Stored,
-        400 => Verdict::PartlyStored { late: late_streams(body), reason },
-        413 => Verdict::Split { reason },
+        260 => PushResponse::Blocked { reason },
+        200..=299 => PushResponse::Stored,
+        400 => PushResponse::PartlyStored { late: late_streams(body), reason },
+        413 => PushResponse::Split { reason },
         // Between distributor and ingester messages have a limit of their own.
         500 if body.contains("received message larger than max")
             || body.contains("trying to send message larger than max") =>
         {
-            Verdict::Split { reason }
+            PushResponse::Split { reason }
         }
-        429 => Verdict::Retry { streams: limited_streams(body), reason },
+        429 => PushResponse::Retry { streams: limited_streams(body), reason },
         // Our credentials, our address or something in between: none of it says anything about the records, and a
         // backlog must not go to quarantine because a password expired.
         ..=199 | 300..=399 | 401 | 403 | 404 | 405 | 407 | 408 | 425 | 500.. => {
-            Verdict::Retry { streams: Vec::new(), reason }
+            PushResponse::Retry { streams: Vec::new(), reason }
         }
-        _ => Verdict::Refused { reason },
+        _ => PushResponse::Refused { reason },
     }
 }
 
@@ -350,39 +350,42 @@ mod tests {
         administrator to see if the limit can be increased',\nuser 'fake', total ignored: 1 out of 2 for stream: \
         {app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}";
 
-    fn plain(status: u16) -> Verdict {
-        judge(status, "text")
+    fn plain(status: u16) -> PushResponse {
+        classify_response(status, "text")
     }
 
     #[test]
     fn each_status_means_what_loki_means_by_it() {
         let reason = || "text".to_owned();
         for status in [200, 204] {
-            assert_eq!(plain(status), Verdict::Stored);
+            assert_eq!(plain(status), PushResponse::Stored);
         }
-        assert_eq!(plain(260), Verdict::Blocked { reason: reason() });
+        assert_eq!(plain(260), PushResponse::Blocked { reason: reason() });
         let inner =
             "rpc error: code = ResourceExhausted desc = grpc: received message larger than max (4297361 vs. 4194304)";
-        assert_eq!(judge(500, inner), Verdict::Split { reason: inner.into() });
-        assert_eq!(plain(400), Verdict::PartlyStored { reason: reason(), late: vec![] });
-        assert_eq!(plain(413), Verdict::Split { reason: reason() });
+        assert_eq!(classify_response(500, inner), PushResponse::Split { reason: inner.into() });
+        assert_eq!(plain(400), PushResponse::PartlyStored { reason: reason(), late: vec![] });
+        assert_eq!(plain(413), PushResponse::Split { reason: reason() });
         for status in [0, 101, 302, 401, 403, 404, 408, 429, 500, 502, 503, 504, 599, u16::MAX] {
-            assert_eq!(plain(status), Verdict::Retry { streams: vec![], reason: reason() }, "{status}");
+            assert_eq!(plain(status), PushResponse::Retry { streams: vec![], reason: reason() }, "{status}");
         }
         for status in [402, 406, 411, 415, 422, 431, 499] {
-            assert_eq!(plain(status), Verdict::Refused { reason: reason() }, "{status}");
+            assert_eq!(plain(status), PushResponse::Refused { reason: reason() }, "{status}");
         }
-        assert_eq!(judge(503, " \n"), Verdict::Retry { streams: vec![], reason: "status 503 without a text".into() });
+        assert_eq!(
+            classify_response(503, " \n"),
+            PushResponse::Retry { streams: vec![], reason: "status 503 without a text".into() }
+        );
     }
 
     #[test]
     fn a_429_that_names_streams_holds_back_those_alone() {
-        let Verdict::Retry { streams, .. } = judge(429, PER_STREAM) else { panic!("a retry") };
+        let PushResponse::Retry { streams, .. } = classify_response(429, PER_STREAM) else { panic!("a retry") };
         assert_eq!(streams, ["{app=\"a\\\"}b\", job=\"x\", service_name=\"x\"}", "{app=\"a\\\"}b\", job=\"x\"}"]);
         let text = "Maximum active stream limit exceeded when trying to create stream {hot=\"o1\"}, reduce the number of \
             active streams (reduce labels or reduce label values), user: 'fake'";
         for text in [text.to_owned(), text.to_lowercase()] {
-            let Verdict::Retry { streams, .. } = judge(429, &text) else { panic!("a retry") };
+            let PushResponse::Retry { streams, .. } = classify_response(429, &text) else { panic!("a retry") };
             assert_eq!(streams, ["{hot=\"o1\"}"]);
         }
     }
@@ -391,7 +394,7 @@ mod tests {
     fn a_429_of_the_tenant_names_no_stream() {
         let text = "Ingestion rate limit exceeded for user {a=\"b\"} (limit: 4194304 bytes/sec) while attempting to ingest \
             '4082' lines totaling '7820025' bytes, reduce log volume";
-        assert_eq!(judge(429, text), Verdict::Retry { streams: vec![], reason: text.into() });
+        assert_eq!(classify_response(429, text), PushResponse::Retry { streams: vec![], reason: text.into() });
     }
 
     #[test]
@@ -399,19 +402,22 @@ mod tests {
         let text = "entry with timestamp 2026-03-01 14:42:46 +0000 UTC ignored, reason: 'entry too far behind, entry timestamp \
             is: 2026-03-01T14:42:46Z, oldest acceptable timestamp is: 2026-03-01T15:42:46Z',\nuser 'fake', total ignored: 1 \
             out of 1 for stream: {job=\"a\"}";
-        assert_eq!(judge(400, text), Verdict::PartlyStored { reason: text.into(), late: vec!["{job=\"a\"}".into()] });
+        assert_eq!(
+            classify_response(400, text),
+            PushResponse::PartlyStored { reason: text.into(), late: vec!["{job=\"a\"}".into()] }
+        );
         let old = "entry for stream '{job=\"a\"}' has timestamp too old: 2023-02-03T01:38:05Z";
-        assert_eq!(judge(400, old), Verdict::PartlyStored { reason: old.into(), late: vec![] });
+        assert_eq!(classify_response(400, old), PushResponse::PartlyStored { reason: old.into(), late: vec![] });
     }
 
     #[test]
     fn a_text_without_end_is_cut_and_its_streams_are_bounded() {
         let one = "Per stream rate limit exceeded for stream '{n=\"0123\"}'";
         let many: String = (0..20_000).map(|n| one.replace("0123", &n.to_string())).collect();
-        let Verdict::Retry { streams, reason } = judge(429, &many) else { panic!("a retry") };
+        let PushResponse::Retry { streams, reason } = classify_response(429, &many) else { panic!("a retry") };
         assert!(streams.len() <= STREAMS_MAX && reason.len() <= TEXT_BYTES_MAX);
         assert!(
-            matches!(judge(429, &"é{".repeat(TEXT_BYTES_MAX)), Verdict::Retry { streams, .. } if streams.is_empty())
+            matches!(classify_response(429, &"é{".repeat(TEXT_BYTES_MAX)), PushResponse::Retry { streams, .. } if streams.is_empty())
         );
     }
 
@@ -480,11 +486,11 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         #[test]
-        fn nonsense_is_judged_without_panic(
+        fn invalid_data_is_judged_without_panic(
             status in prop_oneof![Just(400u16), Just(429), any::<u16>()],
             text in "([a-z{}=\",\\\\ '\u{e9}]|stream \\{a=\"|Per stream rate limit exceeded|too far behind){0,60}",
         ) {
-            judge(status, &text);
+            classify_response(status, &text);
             about(&text);
             about(&format!("{text}; 7 errors like: {text}"));
             stream_rate(&text);
@@ -496,7 +502,7 @@ mod tests {
             labels.set("app", value.as_bytes());
             let (pushed, _) = labels.finish(&Default::default());
             let text = format!("Per stream rate limit exceeded (limit: 3MB/sec) for stream '{pushed}' totaling 1B");
-            let Verdict::Retry { streams, .. } = judge(429, &text) else { panic!("a retry") };
+            let PushResponse::Retry { streams, .. } = classify_response(429, &text) else { panic!("a retry") };
             prop_assert_eq!(streams, [pushed]);
         }
     }

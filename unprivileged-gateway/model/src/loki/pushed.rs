@@ -3,7 +3,7 @@
 //! Only pushes that failed come here. Entries keep their order and their bytes, so a part holds exactly what the push held of it.
 
 use super::Push;
-use crate::wire::{Fault, Fields, Value, put_bytes};
+use crate::wire::{Fields, Value, WireError, put_bytes};
 use std::ops::Range;
 
 /// Largest push that is read; ours are smaller. Unit: bytes before compression.
@@ -110,7 +110,7 @@ impl Pushed {
     }
 }
 
-fn read(raw: &[u8]) -> Result<Vec<PushedStream>, Fault> {
+fn read(raw: &[u8]) -> Result<Vec<PushedStream>, WireError> {
     let place = |part: &[u8]| {
         let start = part.as_ptr() as usize - raw.as_ptr() as usize;
         start..start + part.len()
@@ -131,7 +131,7 @@ fn read(raw: &[u8]) -> Result<Vec<PushedStream>, Fault> {
     Ok(streams)
 }
 
-fn read_entry(content: &[u8]) -> Result<Entry, Fault> {
+fn read_entry(content: &[u8]) -> Result<Entry, WireError> {
     const SECOND_NS: u64 = 1_000_000_000;
     let mut entry = Entry::default();
     for field in Fields(content) {

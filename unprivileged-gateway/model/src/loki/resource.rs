@@ -8,12 +8,12 @@
 //! Limitation: a sender that puts a fresh id into every resource makes the cache useless, though never large.
 
 use super::label::Labels;
-use super::metadata::{Level, lone_string};
-use super::value::{Any, Odd, key_value, text};
-use super::{Line, Offence, Options};
-use crate::envelope::Sidecar;
+use super::metadata::{MetadataLevel, lone_string};
+use super::value::{Any, EncodeError, key_value, text};
+use super::{LimitViolation, Line, Options};
+use crate::envelope::IntakeMetadata;
 use crate::otlp;
-use crate::wire::{Fault, Fields, Value, put_bytes};
+use crate::wire::{Fields, Value, WireError, put_bytes};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const KNOWN_OVERHEAD_BYTES: usize = 512;
 /// A larger resource is rendered each time rather than kept.
 const KEPT_RESOURCE_BYTES: usize = GENERATION_BYTES / 8;
 
-/// Resource attributes that become stream labels (interface, "OTLP logs").
+/// Resource attributes that become stream labels.
 const LABELS: [(&str, &str); 6] = [
     ("service.name", "service_name"),
     ("service.namespace", "service_namespace"),
@@ -50,8 +50,8 @@ pub fn is_on_lines(added: &str) -> bool {
     ["k8s.deployment.name", "k8s.node.name"].contains(&added) || POD_LABELS.iter().any(|(name, _)| *name == added)
 }
 
-/// An entry of the system journal says by this attribute what its `job` is; its labels are those of interface.md's row "files,
-/// journal", and the name of its service is none of them.
+/// An entry of the system journal says by this attribute what its `job` is; its labels are `job`, `unit`, `hostname`,
+/// `level`, and the name of its service is none of them.
 pub const JOURNAL: &str = "bulkhead.journal";
 const JOURNAL_LABELS: [(&str, &str); 5] =
     [(JOURNAL, "job"), ("systemd.unit", "unit"), ("host.name", "hostname"), ("level", "level"), ("service.name", "")];
@@ -61,9 +61,9 @@ pub(super) const NESTED_LABEL_BYTES_MAX: usize = 64 << 10;
 
 /// The key is a hash already.
 #[derive(Default)]
-pub(crate) struct Already(u64);
+pub(crate) struct PassthroughHasher(u64);
 
-impl Hasher for Already {
+impl Hasher for PassthroughHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -75,11 +75,11 @@ impl Hasher for Already {
     }
 }
 
-pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<Already>>;
+pub(super) type ByHash<T> = HashMap<u64, T, BuildHasherDefault<PassthroughHasher>>;
 
 /// What the gateway knew when a resource came in.
 #[derive(Clone, Copy)]
-pub(super) struct AtReceipt<'a> {
+pub(super) struct ResourceEnrichment<'a> {
     /// Of the whole frame.
     pub(super) enrichment: &'a [(String, String)],
     /// Of the resource: attributes that it does not have itself.
@@ -88,7 +88,7 @@ pub(super) struct AtReceipt<'a> {
 
 /// A resource and what follows from it.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct EncodedResource {
     /// As received.
     pub(super) bytes: Box<[u8]>,
     enrichment: Vec<(String, String)>,
@@ -96,15 +96,15 @@ pub(super) struct Known {
     pub(super) labels: Arc<str>,
     pub(super) labels_hash: u64,
     /// Attributes that are not labels.
-    pub(super) metadata: Level,
+    pub(super) metadata: MetadataLevel,
     /// A `Resource` with what was known at receipt in front and nothing in it twice; empty unless lines need it.
     pub(super) enriched: Box<[u8]>,
     /// A limit that every record of this resource breaks.
-    pub(super) offence: Option<Offence>,
+    pub(super) offence: Option<LimitViolation>,
 }
 
-impl Known {
-    fn is(&self, bytes: &[u8], known: AtReceipt<'_>) -> bool {
+impl EncodedResource {
+    fn is(&self, bytes: &[u8], known: ResourceEnrichment<'_>) -> bool {
         *self.bytes == *bytes && *self.tied == *known.tied && self.enrichment == known.enrichment
     }
 
@@ -125,28 +125,28 @@ impl Known {
 /// Resources seen lately.
 #[derive(Default)]
 pub(super) struct Cache {
-    young: ByHash<Arc<Known>>,
-    old: ByHash<Arc<Known>>,
+    young: ByHash<Arc<EncodedResource>>,
+    old: ByHash<Arc<EncodedResource>>,
     young_bytes: usize,
 }
 
 /// Hash of what the gateway knew at receipt; once per request.
-pub(super) fn enrichment_seed(sidecar: &Sidecar) -> u64 {
-    sidecar.enrichment.iter().fold(0, |seed, (name, value)| {
+pub(super) fn enrichment_seed(intake_meta: &IntakeMetadata) -> u64 {
+    intake_meta.enrichment.iter().fold(0, |seed, (name, value)| {
         let seed = xxh3_64_with_seed(name.as_bytes(), seed.wrapping_add(1));
         xxh3_64_with_seed(value.as_bytes(), seed)
     })
 }
 
 impl Cache {
-    /// `seed` is [`enrichment_seed`] of the same sidecar.
+    /// `seed` is [`enrichment_seed`] of the same intake metadata.
     pub(super) fn get(
         &mut self,
         bytes: &[u8],
-        at_receipt: AtReceipt<'_>,
+        at_receipt: ResourceEnrichment<'_>,
         seed: u64,
         options: &Options,
-    ) -> Result<Arc<Known>, Odd> {
+    ) -> Result<Arc<EncodedResource>, EncodeError> {
         let seed = if at_receipt.tied.is_empty() { seed } else { xxh3_64_with_seed(at_receipt.tied, seed) };
         let key = xxh3_64_with_seed(bytes, seed);
         if let Some(known) = self.young.get(&key)
@@ -163,7 +163,7 @@ impl Cache {
     }
 
     #[cold]
-    fn keep(&mut self, key: u64, known: Arc<Known>) {
+    fn keep(&mut self, key: u64, known: Arc<EncodedResource>) {
         let weight = known.weight();
         if weight > KEPT_RESOURCE_BYTES {
             return;
@@ -186,11 +186,11 @@ impl Cache {
 
 /// Renders labels and metadata of a resource not seen before.
 #[cold]
-fn learn(bytes: &[u8], at_receipt: AtReceipt<'_>, options: &Options) -> Result<Known, Odd> {
+fn learn(bytes: &[u8], at_receipt: ResourceEnrichment<'_>, options: &Options) -> Result<EncodedResource, EncodeError> {
     let limits = &options.limits;
     let resource = otlp::merged_resource(bytes)?;
     let mut values: [Option<Vec<u8>>; LABELS.len()] = Default::default();
-    let mut metadata = Level::default();
+    let mut metadata = MetadataLevel::default();
     let mut attributes: Vec<&[u8]> = Vec::new();
     // What was known at receipt comes first and so is the weaker one, for labels and for metadata.
     for field in Fields(at_receipt.tied) {
@@ -203,7 +203,7 @@ fn learn(bytes: &[u8], at_receipt: AtReceipt<'_>, options: &Options) -> Result<K
     for field in Fields(&resource) {
         match field? {
             (1, Value::Bytes(kv)) => attributes.push(kv),
-            (1, _) => return Err(Fault::Type.into()),
+            (1, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }
@@ -234,7 +234,7 @@ fn learn(bytes: &[u8], at_receipt: AtReceipt<'_>, options: &Options) -> Result<K
     }
     labels.under(&options.external_labels);
     let (labels, offence) = labels.finish(limits);
-    Ok(Known {
+    Ok(EncodedResource {
         bytes: bytes.into(),
         enrichment: at_receipt.enrichment.to_vec(),
         tied: at_receipt.tied.into(),
@@ -260,7 +260,7 @@ pub(crate) fn job(namespace: &[u8], name: &[u8]) -> Vec<u8> {
     }
 }
 
-fn label_value(any: &[u8]) -> Result<Vec<u8>, Odd> {
+fn label_value(any: &[u8]) -> Result<Vec<u8>, EncodeError> {
     let mut value = Vec::new();
     match lone_string(any) {
         Some(s) => value.extend_from_slice(s),

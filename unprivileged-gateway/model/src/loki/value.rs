@@ -5,32 +5,32 @@
 //! the input, which [`crate::otlp::check`] bounds, and stops early once more has been written than anybody will keep.
 //!
 //! Limitation: protobuf allows a singular field to appear twice, and then the two are merged. No encoder does it; here
-//! it is only noticed ([`Odd::Twice`]) and the caller takes the slow path, which merges first.
+//! it is only noticed ([`EncodeError::DuplicateField`]) and the caller takes the slow path, which merges first.
 
-use crate::wire::{Fault, Fields, NESTING_MAX, Value};
+use crate::wire::{Fields, NESTING_MAX, Value, WireError};
 use std::io::Write;
 
 /// Why the fast path gave up on a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Odd {
-    Fault(Fault),
+pub(crate) enum EncodeError {
+    Fault(WireError),
     /// Legal but rare: something appears twice and has to be merged by the slow path.
-    Twice,
+    DuplicateField,
 }
 
-impl Odd {
+impl EncodeError {
     /// For people.
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Odd::Fault(fault) => fault.text(),
-            Odd::Twice => "a value is there twice",
+            EncodeError::Fault(fault) => fault.text(),
+            EncodeError::DuplicateField => "a value is there twice",
         }
     }
 }
 
-impl From<Fault> for Odd {
-    fn from(fault: Fault) -> Odd {
-        Odd::Fault(fault)
+impl From<WireError> for EncodeError {
+    fn from(fault: WireError) -> EncodeError {
+        EncodeError::Fault(fault)
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum Any<'a> {
 
 impl<'a> Any<'a> {
     #[inline]
-    pub(crate) fn parse(any: &'a [u8]) -> Result<Any<'a>, Odd> {
+    pub(crate) fn parse(any: &'a [u8]) -> Result<Any<'a>, EncodeError> {
         let mut found = None;
         for field in Fields(any) {
             let value = match field? {
@@ -62,11 +62,11 @@ impl<'a> Any<'a> {
                 (7, Value::Bytes(b)) => Any::Bytes(b),
                 // An index into a dictionary that only profiles carry: there is nothing it could mean here.
                 (8, Value::Varint(_)) => Any::Empty,
-                (1..=8, _) => return Err(Fault::Type.into()),
+                (1..=8, _) => return Err(WireError::Type.into()),
                 _ => continue,
             };
             if found.replace(value).is_some() {
-                return Err(Odd::Twice);
+                return Err(EncodeError::DuplicateField);
             }
         }
         Ok(found.unwrap_or(Any::Empty))
@@ -75,14 +75,14 @@ impl<'a> Any<'a> {
 
 /// Key and value of a `KeyValue`.
 #[inline]
-pub(crate) fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), Odd> {
+pub(crate) fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), EncodeError> {
     let (mut key, mut value): (&[u8], Option<&[u8]>) = (&[], None);
     for field in Fields(kv) {
         match field? {
             (1, Value::Bytes(b)) => key = b,
             (2, Value::Bytes(b)) if value.is_none() => value = Some(b),
-            (2, Value::Bytes(_)) => return Err(Odd::Twice),
-            (1 | 2, _) => return Err(Fault::Type.into()),
+            (2, Value::Bytes(_)) => return Err(EncodeError::DuplicateField),
+            (1 | 2, _) => return Err(WireError::Type.into()),
             _ => {}
         }
     }
@@ -90,7 +90,7 @@ pub(crate) fn key_value(kv: &[u8]) -> Result<(&[u8], &[u8]), Odd> {
 }
 
 /// Appends the string form of `any`. Strings and bytes are written whole; JSON stops soon after `max` bytes.
-pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), Odd> {
+pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), EncodeError> {
     match any {
         Any::Empty => {}
         Any::Text(s) => out.extend_from_slice(s),
@@ -106,7 +106,7 @@ pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), Odd> {
 /// Appends compact JSON. `html`: also escape `<`, `>` and `&`, as Go's `json.Marshal` does.
 ///
 /// Once more than `max` bytes are written the rest is left out; the caller cuts there anyway.
-pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Result<(), Odd> {
+pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Result<(), EncodeError> {
     let stop_at = out.len().saturating_add(max);
     Json { out, stop_at, html }.value(any, NESTING_MAX)
 }
@@ -130,7 +130,7 @@ impl Json<'_> {
         self.out.len() > self.stop_at
     }
 
-    fn value(&mut self, any: Any, levels: u32) -> Result<(), Odd> {
+    fn value(&mut self, any: Any, levels: u32) -> Result<(), EncodeError> {
         match any {
             Any::Empty => self.out.extend_from_slice(b"null"),
             Any::Text(s) => self.string(s),
@@ -144,14 +144,14 @@ impl Json<'_> {
                 base64(self.out, b);
                 self.out.push(b'"');
             }
-            Any::List(b) => self.list(b, levels.checked_sub(1).ok_or(Fault::Depth)?)?,
-            Any::Map(b) => self.map(b, levels.checked_sub(1).ok_or(Fault::Depth)?)?,
+            Any::List(b) => self.list(b, levels.checked_sub(1).ok_or(WireError::Depth)?)?,
+            Any::Map(b) => self.map(b, levels.checked_sub(1).ok_or(WireError::Depth)?)?,
             scalar => text(self.out, scalar, usize::MAX)?,
         }
         Ok(())
     }
 
-    fn list(&mut self, list: &[u8], levels: u32) -> Result<(), Odd> {
+    fn list(&mut self, list: &[u8], levels: u32) -> Result<(), EncodeError> {
         self.out.push(b'[');
         let mut first = true;
         for field in Fields(list) {
@@ -169,7 +169,7 @@ impl Json<'_> {
         Ok(())
     }
 
-    fn map(&mut self, map: &[u8], levels: u32) -> Result<(), Odd> {
+    fn map(&mut self, map: &[u8], levels: u32) -> Result<(), EncodeError> {
         let mut pairs = map_pairs(map)?;
         sort_pairs(&mut pairs, map.len());
         self.out.push(b'{');
@@ -236,7 +236,7 @@ impl Json<'_> {
 pub(crate) type Pairs<'a> = Vec<(&'a [u8], &'a [u8])>;
 
 /// Keys and values of a `KeyValueList`, in the sender's order.
-pub(crate) fn map_pairs(map: &[u8]) -> Result<Pairs<'_>, Odd> {
+pub(crate) fn map_pairs(map: &[u8]) -> Result<Pairs<'_>, EncodeError> {
     let mut pairs = Vec::new();
     for field in Fields(map) {
         if let (1, Value::Bytes(kv)) = field? {

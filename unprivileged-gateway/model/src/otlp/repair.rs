@@ -3,8 +3,8 @@
 //! Invalid UTF-8 becomes U+FFFD and ids get OTLP's length ([`crate::ids`]). A record that cannot be decoded, and a span without a usable id,
 //! is left out and counted. Damage outside of a record cannot be repaired.
 
-use super::{Request, Shape, Type, check_message};
-use crate::wire::{self, Fault, LEN, NESTING_MAX, Value};
+use super::{MessageSchema, RequestKind, Type, check_message};
+use crate::wire::{self, LEN, NESTING_MAX, Value, WireError};
 
 /// The records that a repair left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl Repair {
 }
 
 /// The request, repaired; what it lacks is added to `repair`. None: it cannot be repaired, or would grow by more than `growth_max` bytes.
-pub fn repaired(kind: Request, request: &[u8], growth_max: usize, repair: &mut Repair) -> Option<Vec<u8>> {
+pub fn repaired(kind: RequestKind, request: &[u8], growth_max: usize, repair: &mut Repair) -> Option<Vec<u8>> {
     let mut copy =
         Copier { out: Vec::with_capacity(request.len() + 64), max: request.len().saturating_add(growth_max), repair };
     copy.message(request, kind.shape(), NESTING_MAX).ok().map(|_| copy.out)
@@ -39,14 +39,14 @@ struct Copier<'a> {
 
 impl Copier<'_> {
     /// False: the message lacks an id that it needs.
-    fn message(&mut self, bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<bool, Fault> {
+    fn message(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
         let (mut fields, mut ids) = (wire::Fields(bytes), 0);
         loop {
             let (before, start) = (fields.0, self.out.len());
             let Some((number, value)) = fields.next().transpose()? else { return Ok(ids & shape.ids == shape.ids) };
             match (shape.fields.get(number as usize), value) {
                 (Some(Type::Message(inner)), Value::Bytes(content)) => {
-                    match self.inner(content, inner, levels.checked_sub(1).ok_or(Fault::Depth)?)? {
+                    match self.inner(content, inner, levels.checked_sub(1).ok_or(WireError::Depth)?)? {
                         true => self.close(number, start),
                         false => self.out.truncate(start),
                     }
@@ -65,13 +65,13 @@ impl Copier<'_> {
                 _ => self.out.extend_from_slice(&before[..before.len() - fields.0.len()]),
             }
             if self.out.len() > self.max {
-                return Err(Fault::Text);
+                return Err(WireError::Text);
             }
         }
     }
 
     /// False: it is a record that is left out.
-    fn inner(&mut self, bytes: &[u8], shape: &'static Shape, levels: u32) -> Result<bool, Fault> {
+    fn inner(&mut self, bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<bool, WireError> {
         let start = self.out.len();
         match self.message(bytes, shape, levels) {
             copied if !shape.item => return copied,
@@ -85,14 +85,14 @@ impl Copier<'_> {
         Ok(false)
     }
 
-    fn text(&mut self, text: &[u8]) -> Result<(), Fault> {
+    fn text(&mut self, text: &[u8]) -> Result<(), WireError> {
         for chunk in text.utf8_chunks() {
             self.out.extend_from_slice(chunk.valid().as_bytes());
             if !chunk.invalid().is_empty() {
                 self.out.extend_from_slice("\u{fffd}".as_bytes());
             }
             if self.out.len() > self.max {
-                return Err(Fault::Text);
+                return Err(WireError::Text);
             }
         }
         Ok(())

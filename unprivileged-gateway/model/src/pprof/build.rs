@@ -53,7 +53,7 @@ pub struct Stack<'a> {
 
 /// What holds for the whole window.
 #[derive(Clone, Debug, Default)]
-pub struct Shape<'a> {
+pub struct ProfileHeader<'a> {
     /// Unix nanoseconds.
     pub time_ns: u64,
     pub duration_ns: u64,
@@ -81,7 +81,7 @@ impl Default for Limits {
 
 /// One pprof, not compressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct EncodedProfile {
     pub pprof: Vec<u8>,
     /// How often its stacks were met, all together.
     pub samples: u64,
@@ -101,20 +101,20 @@ const LOCATION_ID_BYTES_MAX: usize = 5;
 /// Shape: one sample a stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period.
 /// Errors: an index points nowhere, or the period is 0: a fault of whoever made the tables.
 pub fn build<'a>(
-    shape: &Shape<'_>,
+    shape: &ProfileHeader<'_>,
     tables: Tables<'_>,
     stacks: impl IntoIterator<Item = Stack<'a>>,
     limits: Limits,
-) -> Result<Vec<Piece>, Malformed> {
+) -> Result<Vec<EncodedProfile>, Malformed> {
     if shape.period_ns == 0 {
         return Err(bad("the period is 0", 0));
     }
     let mut pieces = Vec::new();
-    let mut open = Ledger::new(shape, tables);
+    let mut open = ProfileBuilder::new(shape, tables);
     for (at, stack) in stacks.into_iter().enumerate() {
         let full = open.stacks >= limits.samples || open.bytes() + open.cost(&stack, at)? > limits.bytes;
         if full && open.stacks > 0 {
-            pieces.push(std::mem::replace(&mut open, Ledger::new(shape, tables)).close());
+            pieces.push(std::mem::replace(&mut open, ProfileBuilder::new(shape, tables)).close());
         }
         open.add(&stack, at)?;
     }
@@ -129,7 +129,7 @@ fn bad(what: &'static str, at: usize) -> Malformed {
 }
 
 /// One pprof while it is written: a buffer a section, because a name is met in the middle of a sample.
-struct Ledger<'a> {
+struct ProfileBuilder<'a> {
     tables: Tables<'a>,
     period_ns: u64,
     head: Vec<u8>,
@@ -157,9 +157,9 @@ struct Ledger<'a> {
     scratch: Vec<u8>,
 }
 
-impl<'a> Ledger<'a> {
-    fn new(shape: &Shape<'_>, tables: Tables<'a>) -> Ledger<'a> {
-        let mut it = Ledger {
+impl<'a> ProfileBuilder<'a> {
+    fn new(shape: &ProfileHeader<'_>, tables: Tables<'a>) -> ProfileBuilder<'a> {
+        let mut it = ProfileBuilder {
             tables,
             period_ns: shape.period_ns,
             head: Vec::new(),
@@ -378,12 +378,12 @@ impl<'a> Ledger<'a> {
         self.next_string - 1
     }
 
-    fn close(self) -> Piece {
+    fn close(self) -> EncodedProfile {
         let mut pprof = Vec::with_capacity(self.bytes());
         for section in [self.head, self.samples, self.mappings, self.locations, self.functions, self.strings] {
             pprof.extend_from_slice(&section);
         }
-        Piece { pprof, samples: self.hits }
+        EncodedProfile { pprof, samples: self.hits }
     }
 }
 

@@ -3,7 +3,7 @@
 //! The last values are kept by the hash of stack and labels, 24 bytes each. A lower total means that the process has restarted, and all
 //! values count as new. The first profile after a start of the gateway has no difference.
 
-use super::{Foreign, Limits, bad};
+use super::{ExternalProfile, Limits, bad};
 use crate::Malformed;
 
 /// Types that one profile may have summed up: `alloc_objects` and `alloc_space`, `contentions` and `delay`.
@@ -15,19 +15,19 @@ type Values = [i64; SUMMED_MAX];
 
 /// What was counted when the last profile of a target was taken.
 #[derive(Clone, Debug, Default)]
-pub struct Before {
+pub struct PreviousProfile {
     /// By hash; none before the first profile.
     stacks: Option<Box<[(u64, Values)]>>,
 }
 
-impl Before {
+impl PreviousProfile {
     /// Writes `profile` with the difference to the last one for the types in `summed` (at most two), and remembers it. Of the first one
     /// these types are 0. Other types stay as they are. No profile if nothing is left.
     ///
     /// Errors: it is no whole pprof, or lacks a type; what was remembered stays.
     pub fn difference(
         &mut self,
-        profile: &Foreign<'_>,
+        profile: &ExternalProfile<'_>,
         summed: &[&str],
         limits: Limits,
     ) -> Result<Vec<Vec<u8>>, Malformed> {
@@ -72,7 +72,7 @@ impl Before {
     /// What came to each stack since the last profile; nothing for the first one.
     fn since(&self, now: &[(u64, Values)]) -> Vec<(u64, Values)> {
         let Some(before) = &self.stacks else { return Vec::new() };
-        // Beyond the last line of a full notebook nothing is known.
+        // Beyond the last line of a full state nothing is known.
         let end = before.last().filter(|_| before.len() >= STACKS_MAX).map_or(u64::MAX, |(hash, _)| *hash);
         let known = now.get(..now.partition_point(|(hash, _)| *hash <= end)).unwrap_or_default();
         let total = |all: &[(u64, Values)]| all.iter().fold(0_i64, |sum, (_, values)| sum.saturating_add(values[0]));

@@ -8,7 +8,7 @@
 
 use super::{Limits, bad, fault, repeated};
 use crate::Malformed;
-use crate::wire::{Fault, Fields, LEN, VARINT, Value, put_bytes, put_varint, varint_len};
+use crate::wire::{Fields, LEN, VARINT, Value, WireError, put_bytes, put_varint, varint_len};
 use std::collections::HashMap;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -40,7 +40,7 @@ impl<'a> Table<'a> {
 
 /// A pprof, not compressed; everything is borrowed.
 #[derive(Debug, Default)]
-pub struct Foreign<'a> {
+pub struct ExternalProfile<'a> {
     samples: Vec<&'a [u8]>,
     locations: Table<'a>,
     functions: Table<'a>,
@@ -52,10 +52,10 @@ pub struct Foreign<'a> {
     head: Vec<(u32, Value<'a>)>,
 }
 
-impl<'a> Foreign<'a> {
+impl<'a> ExternalProfile<'a> {
     /// Errors: it is no pprof, or has more than a million entries of one kind. Takes at most some ten times the memory of `bytes`.
-    pub fn open(bytes: &'a [u8]) -> Result<Foreign<'a>, Malformed> {
-        let mut it = Foreign::default();
+    pub fn open(bytes: &'a [u8]) -> Result<ExternalProfile<'a>, Malformed> {
+        let mut it = ExternalProfile::default();
         for field in Fields(bytes) {
             match field.map_err(fault)? {
                 (1, Value::Bytes(b)) => it.types.push(b),
@@ -64,7 +64,7 @@ impl<'a> Foreign<'a> {
                 (4, Value::Bytes(b)) => it.locations.add(b)?,
                 (5, Value::Bytes(b)) => it.functions.add(b)?,
                 (6, Value::Bytes(b)) => it.strings.push(b),
-                (1..=6, _) => return Err(fault(Fault::Type)),
+                (1..=6, _) => return Err(fault(WireError::Type)),
                 (number @ 7..=15, value) => it.head.push((number, value)),
                 _ => {}
             }
@@ -130,7 +130,7 @@ impl<'a> Foreign<'a> {
         self.locations.entries.iter().map(hash).collect()
     }
 
-    /// What a stack with its labels hashes to. `locations`: [`Foreign::location_hashes`].
+    /// What a stack with its labels hashes to. `locations`: [`ExternalProfile::location_hashes`].
     pub(super) fn stack_hash(&self, sample: usize, locations: &[u64]) -> Result<u64, Malformed> {
         let (mut ids, mut words) = (Vec::new(), Vec::new());
         for field in Fields(self.samples.get(sample).copied().unwrap_or_default()) {
@@ -151,7 +151,7 @@ impl<'a> Foreign<'a> {
         Ok(hash_of(&words))
     }
 
-    /// Writes samples anew, in as many profiles as the limits ask for. `values(i, v)` may change the values of sample `i`; a sample
+    /// Writes samples again, in as many profiles as the limits ask for. `values(i, v)` may change the values of sample `i`; a sample
     /// without any value but 0 is left out. No profile if nothing is left.
     pub fn write(
         &self,
@@ -159,7 +159,7 @@ impl<'a> Foreign<'a> {
         mut values: impl FnMut(usize, &mut Vec<i64>) -> Result<(), Malformed>,
     ) -> Result<Vec<Vec<u8>>, Malformed> {
         let mut parts = Vec::new();
-        let mut van = Van::new(self)?;
+        let mut van = PartWriter::new(self)?;
         let mut own = Vec::new();
         for (at, sample) in self.samples.iter().enumerate() {
             self.values(at, &mut own)?;
@@ -169,7 +169,7 @@ impl<'a> Foreign<'a> {
             }
             let full = van.samples >= limits.samples || van.bytes() + van.cost(sample)? > limits.bytes;
             if full && van.samples > 0 {
-                parts.push(std::mem::replace(&mut van, Van::new(self)?).close());
+                parts.push(std::mem::replace(&mut van, PartWriter::new(self)?).close());
             }
             van.sample(sample, &own)?;
         }
@@ -200,8 +200,8 @@ fn number(message: &[u8], field: u32) -> Result<u64, Malformed> {
 }
 
 /// One part while it is written: a buffer a section.
-struct Van<'f, 'a> {
-    of: &'f Foreign<'a>,
+struct PartWriter<'f, 'a> {
+    of: &'f ExternalProfile<'a>,
     samples: usize,
     head: Vec<u8>,
     sections: [Vec<u8>; 5],
@@ -220,9 +220,9 @@ const LOCATIONS: usize = 2;
 const FUNCTIONS: usize = 3;
 const STRINGS: usize = 4;
 
-impl<'f, 'a> Van<'f, 'a> {
-    fn new(of: &'f Foreign<'a>) -> Result<Van<'f, 'a>, Malformed> {
-        let mut van = Van {
+impl<'f, 'a> PartWriter<'f, 'a> {
+    fn new(of: &'f ExternalProfile<'a>) -> Result<PartWriter<'f, 'a>, Malformed> {
+        let mut van = PartWriter {
             of,
             samples: 0,
             head: Vec::new(),
@@ -267,7 +267,7 @@ impl<'f, 'a> Van<'f, 'a> {
                 put_number(&mut self.head, field, text);
             }
             (_, Value::Varint(plain)) => put_number(&mut self.head, field, plain),
-            _ => return Err(fault(Fault::Type)),
+            _ => return Err(fault(WireError::Type)),
         }
         Ok(())
     }
@@ -283,7 +283,7 @@ impl<'f, 'a> Van<'f, 'a> {
                 }
                 (1, _) => {}
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                _ => return Err(fault(Fault::Type)),
+                _ => return Err(fault(WireError::Type)),
             }
         }
         Ok(out)
@@ -350,7 +350,7 @@ impl<'f, 'a> Van<'f, 'a> {
                         put_bytes(&mut out, 4, &line);
                     }
                     (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                    _ => return Err(fault(Fault::Type)),
+                    _ => return Err(fault(WireError::Type)),
                 }
             }
             put_entry(&mut self.sections[LOCATIONS], 4, self.locations[place], &out);
@@ -367,7 +367,7 @@ impl<'f, 'a> Van<'f, 'a> {
                     put_number(&mut out, 1, function);
                 }
                 (field, Value::Varint(plain)) => put_number(&mut out, field, plain),
-                _ => return Err(fault(Fault::Type)),
+                _ => return Err(fault(WireError::Type)),
             }
         }
         Ok(out)

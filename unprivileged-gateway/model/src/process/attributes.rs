@@ -2,9 +2,9 @@
 //!
 //! Values are compared as text. Of a repeated attribute the first is read and all are changed.
 
-use super::edit::{Change, Failed, all, edit};
+use super::edit::{EditError, FieldEdit, all, edit};
 use crate::attributes::put;
-use crate::loki::value::{Any, Odd, key_value, text};
+use crate::loki::value::{Any, EncodeError, key_value, text};
 use crate::otlp::{merged_attribute, merged_value};
 use crate::wire::put_bytes;
 use std::borrow::Cow;
@@ -13,19 +13,19 @@ use std::borrow::Cow;
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// An `AnyValue` as text.
-pub(super) fn text_of(any: &[u8]) -> Result<Cow<'_, [u8]>, Failed> {
+pub(super) fn text_of(any: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let parsed = match Any::parse(any) {
         Ok(Any::Text(text)) => return Ok(Cow::Borrowed(text)),
-        Err(Odd::Twice) => return written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
+        Err(EncodeError::DuplicateField) => return written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
         parsed => parsed?,
     };
     match written(parsed) {
-        Err(Failed::Unreadable(_)) => written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
+        Err(EditError::Unreadable(_)) => written(Any::parse(&merged_value(any)?)?).map(Cow::Owned),
         text => text.map(Cow::Owned),
     }
 }
 
-fn written(any: Any<'_>) -> Result<Vec<u8>, Failed> {
+fn written(any: Any<'_>) -> Result<Vec<u8>, EditError> {
     let mut out = Vec::new();
     text(&mut out, any, TEXT_BYTES_MAX)?;
     Ok(out)
@@ -39,19 +39,19 @@ pub(super) fn any_text(text: &[u8]) -> Vec<u8> {
 }
 
 /// Name and value of a `KeyValue`.
-fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, Failed>) -> Result<T, Failed> {
+fn with_pair<T>(pair: &[u8], f: impl FnOnce(&[u8], &[u8]) -> Result<T, EditError>) -> Result<T, EditError> {
     match key_value(pair) {
-        Err(Odd::Twice) => {
+        Err(EncodeError::DuplicateField) => {
             let merged = merged_attribute(pair)?;
             let (name, value) = key_value(&merged)?;
             f(name, value)
         }
-        pair => pair.map_err(Failed::from).and_then(|(name, value)| f(name, value)),
+        pair => pair.map_err(EditError::from).and_then(|(name, value)| f(name, value)),
     }
 }
 
 /// The value of an attribute as text. None: there is none of this name.
-pub(super) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Option<Cow<'a, [u8]>>, Failed> {
+pub(super) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
     for pair in all(message, number) {
         match key_value(pair) {
             Ok((found, value)) if found == name.as_bytes() => return text_of(value).map(Some),
@@ -71,7 +71,7 @@ pub(super) fn get<'a>(message: &'a [u8], number: u8, name: &str) -> Result<Optio
 }
 
 /// Every attribute with its text.
-pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), Failed> {
+pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), EditError> {
     for pair in all(message, number) {
         with_pair(pair, |name, value| {
             f(name, &text_of(value)?);
@@ -82,7 +82,7 @@ pub(super) fn each(message: &[u8], number: u8, f: &mut dyn FnMut(&[u8], &[u8])) 
 }
 
 /// What becomes of an attribute.
-pub(super) enum Fate {
+pub(super) enum AttributeEdit {
     Keep,
     Drop,
     /// Another text.
@@ -91,34 +91,34 @@ pub(super) enum Fate {
     Name(String),
 }
 
-type Ask<'f> = dyn FnMut(&[u8], &[u8]) -> Result<Fate, Failed> + 'f;
+type Ask<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
 
 /// Asks about each attribute of a message, by name and value; None: nothing changes.
-pub(super) fn change(message: &[u8], number: u8, ask: &mut Ask<'_>) -> Result<Option<Vec<u8>>, Failed> {
+pub(super) fn change(message: &[u8], number: u8, ask: &mut Ask<'_>) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |found, pair| {
         if found != number {
-            return Ok(Change::Keep);
+            return Ok(FieldEdit::Keep);
         }
         with_pair(pair, |name, value| {
             let pair = |name: &[u8], value: &[u8]| {
                 let mut pair = Vec::with_capacity(name.len() + value.len() + 12);
                 put_bytes(&mut pair, 1, name);
                 put_bytes(&mut pair, 2, value);
-                Change::Put(pair)
+                FieldEdit::Put(pair)
             };
             Ok(match ask(name, value)? {
-                Fate::Keep => Change::Keep,
-                Fate::Drop => Change::Drop,
-                Fate::Value(text) => pair(name, &any_text(&text)),
-                Fate::Name(new) => pair(new.as_bytes(), value),
+                AttributeEdit::Keep => FieldEdit::Keep,
+                AttributeEdit::Drop => FieldEdit::Drop,
+                AttributeEdit::Value(text) => pair(name, &any_text(&text)),
+                AttributeEdit::Name(new) => pair(new.as_bytes(), value),
             })
         })
     })
 }
 
 /// Removes every attribute of these names.
-pub(super) fn without(message: &[u8], number: u8, goes: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, Failed> {
-    change(message, number, &mut |name, _| Ok(if goes(name) { Fate::Drop } else { Fate::Keep }))
+pub(super) fn without(message: &[u8], number: u8, goes: impl Fn(&[u8]) -> bool) -> Result<Option<Vec<u8>>, EditError> {
+    change(message, number, &mut |name, _| Ok(if goes(name) { AttributeEdit::Drop } else { AttributeEdit::Keep }))
 }
 
 /// A `KeyValue` with a text, under this number.

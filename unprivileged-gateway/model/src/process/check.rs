@@ -1,8 +1,8 @@
-//! Whether stages make sense, before anything passes through them: each mistake with its place and its cure.
+//! Whether stages make sense, before anything passes through them: each mistake with its place and its fix.
 
-use super::field::{Field, Tests};
+use super::field::{Conditions, Field};
 use super::redact::Redaction;
-use super::{Action, Compiled, Name, Over, Pairs, Stage, With, Work};
+use super::{Action, Compiled, Name, Pairs, Replacement, Stage, StageSignal, Work};
 use crate::relabel::{Budget, Pattern, Rules, Search};
 
 /// What is put in the place of a match may be so long. Unit: bytes.
@@ -12,7 +12,7 @@ const WRITTEN_BYTES_MAX: usize = 4096;
 
 /// A mistake in a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bad {
+pub struct StageError {
     /// Which stage; counts from 0.
     pub at: usize,
     /// Below the stage, such as `drop.line`.
@@ -22,8 +22,8 @@ pub struct Bad {
     pub help: String,
 }
 
-pub(super) fn compile(stages: &[Stage]) -> Result<Vec<Compiled>, Vec<Bad>> {
-    let mut judge = Judge { at: 0, bad: Vec::new(), budget: Budget::default() };
+pub(super) fn compile(stages: &[Stage]) -> Result<Vec<Compiled>, Vec<StageError>> {
+    let mut judge = StageValidator { at: 0, bad: Vec::new(), budget: Budget::default() };
     let compiled = stages.iter().enumerate().map(|(at, stage)| {
         judge.at = at;
         judge.stage(stage)
@@ -32,19 +32,19 @@ pub(super) fn compile(stages: &[Stage]) -> Result<Vec<Compiled>, Vec<Bad>> {
     if judge.bad.is_empty() { Ok(compiled) } else { Err(judge.bad) }
 }
 
-struct Judge {
+struct StageValidator {
     at: usize,
-    bad: Vec<Bad>,
+    bad: Vec<StageError>,
     budget: Budget,
 }
 
-impl Judge {
+impl StageValidator {
     fn bad(&mut self, path: &str, why: impl Into<String>, help: impl Into<String>) {
-        self.bad.push(Bad { at: self.at, path: path.to_owned(), why: why.into(), help: help.into() });
+        self.bad.push(StageError { at: self.at, path: path.to_owned(), why: why.into(), help: help.into() });
     }
 
     fn stage(&mut self, stage: &Stage) -> Compiled {
-        let chosen = self.tests(stage.over, "where", &stage.chosen);
+        let chosen = self.tests(stage.over, "where", &stage.selector);
         let work = match &stage.action {
             Action::Drop(pairs) => Work::Drop(self.tests(stage.over, "drop", pairs)),
             Action::Redact(pairs, with) => Work::Redact(self.redaction(stage.over, pairs, with)),
@@ -76,11 +76,11 @@ impl Judge {
             }
         };
         self.shared(stage);
-        Compiled { name: stage.name.clone(), over: stage.over, chosen, work }
+        Compiled { name: stage.name.clone(), over: stage.over, selector: chosen, work }
     }
 
-    fn tests(&mut self, over: Over, key: &str, pairs: &Pairs) -> Tests {
-        let mut tests = Tests::default();
+    fn tests(&mut self, over: StageSignal, key: &str, pairs: &Pairs) -> Conditions {
+        let mut tests = Conditions::default();
         if pairs.is_empty() && key != "where" {
             self.bad(
                 key,
@@ -100,11 +100,11 @@ impl Judge {
         tests
     }
 
-    fn foreign(&mut self, over: Over, path: &str, name: &str) {
+    fn foreign(&mut self, over: StageSignal, path: &str, name: &str) {
         let help = match over {
-            Over::Logs => "use `line`, `level`, or the name of a label or attribute",
-            Over::Traces => "use `name` (the span's), or the name of an attribute",
-            Over::Metrics => "use `name` (the metric's), or the name of a label or attribute",
+            StageSignal::Logs => "use `line`, `level`, or the name of a label or attribute",
+            StageSignal::Traces => "use `name` (the span's), or the name of an attribute",
+            StageSignal::Metrics => "use `name` (the metric's), or the name of a label or attribute",
         };
         self.bad(path, format!("is a field that {} do not have: `{name}`", over.name()), help);
     }
@@ -115,12 +115,12 @@ impl Judge {
         self.bad(path, format!("cannot be used: the regex `{excerpt}` {why}"), help);
     }
 
-    fn redaction(&mut self, over: Over, pairs: &Pairs, with: &With) -> Redaction {
+    fn redaction(&mut self, over: StageSignal, pairs: &Pairs, with: &Replacement) -> Redaction {
         let (mut lines, mut fields) = (Vec::new(), Vec::new());
         if pairs.is_empty() {
             self.bad("redact", "names no field", "write FIELD: REGEX, such as `line: '\\d{16}'`");
         }
-        if let With::Text(text) = with
+        if let Replacement::Text(text) = with
             && (text.len() > REPLACEMENT_BYTES_MAX || text.contains(['\n', '\r']))
         {
             self.bad("redact.with", "is longer than 32 bytes, or more than one line", "write a word, such as `***`");
@@ -167,10 +167,11 @@ impl Judge {
             Action::Redact(pairs, _) => pairs.iter().any(|(name, _)| name != "line"),
             _ => false,
         };
-        if stage.over != Over::Logs || !writes {
+        if stage.over != StageSignal::Logs || !writes {
             return;
         }
-        for (name, _) in stage.chosen.iter().filter(|(name, _)| ["line", "level", "stream"].contains(&name.as_str())) {
+        for (name, _) in stage.selector.iter().filter(|(name, _)| ["line", "level", "stream"].contains(&name.as_str()))
+        {
             let why =
                 format!("cannot choose where `{}` writes on what lines of a file have in common", stage.action.name());
             self.bad(&format!("where.{name}"), why, "choose by namespace, pod, container, app or another label");

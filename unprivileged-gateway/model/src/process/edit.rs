@@ -3,12 +3,12 @@
 //! [`edit`] asks about each field; what is kept is copied in long stretches, and a message in which everything was kept is not copied
 //! at all. Limitation: a change deep inside is copied once for each message around it.
 
-use crate::loki::value::Odd;
-use crate::wire::{Fault, Fields, Value, put_bytes};
+use crate::loki::value::EncodeError;
+use crate::wire::{Fields, Value, WireError, put_bytes};
 
 /// Why a request cannot be sent through the stages. Nothing of it was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failed {
+pub enum EditError {
     /// The sender's mistake; what [`crate::otlp::check`] took never fails so.
     #[error("it cannot be read: {0}")]
     Unreadable(&'static str),
@@ -17,21 +17,21 @@ pub enum Failed {
     TooLarge(usize),
 }
 
-impl From<Fault> for Failed {
-    fn from(fault: Fault) -> Failed {
-        Failed::Unreadable(fault.text())
+impl From<WireError> for EditError {
+    fn from(fault: WireError) -> EditError {
+        EditError::Unreadable(fault.text())
     }
 }
 
-impl From<Odd> for Failed {
-    fn from(odd: Odd) -> Failed {
-        Failed::Unreadable(odd.text())
+impl From<EncodeError> for EditError {
+    fn from(odd: EncodeError) -> EditError {
+        EditError::Unreadable(odd.text())
     }
 }
 
 /// What becomes of a field.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum FieldEdit {
     Keep,
     Drop,
     /// New content under the same number.
@@ -42,17 +42,17 @@ pub(super) enum Change {
     Moved(String, Vec<u8>),
 }
 
-impl From<Option<Vec<u8>>> for Change {
-    fn from(new: Option<Vec<u8>>) -> Change {
-        new.map_or(Change::Keep, Change::Put)
+impl From<Option<Vec<u8>>> for FieldEdit {
+    fn from(new: Option<Vec<u8>>) -> FieldEdit {
+        new.map_or(FieldEdit::Keep, FieldEdit::Put)
     }
 }
 
 /// Asks about each length-delimited field of a message; the others stay. None: nothing changes.
 pub(super) fn edit<'a>(
     message: &'a [u8],
-    mut ask: impl FnMut(u8, &'a [u8]) -> Result<Change, Failed>,
-) -> Result<Option<Vec<u8>>, Failed> {
+    mut ask: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
+) -> Result<Option<Vec<u8>>, EditError> {
     let mut fields = Fields(message);
     let (mut out, mut copied): (Option<Vec<u8>>, usize) = (None, 0);
     loop {
@@ -62,16 +62,16 @@ pub(super) fn edit<'a>(
         // No field of OTLP or remote write that anybody asks about has a number beyond 15.
         let Some(number) = u8::try_from(number).ok().filter(|number| *number < 16) else { continue };
         let change = ask(number, content)?;
-        if matches!(change, Change::Keep) {
+        if matches!(change, FieldEdit::Keep) {
             continue;
         }
         let out = out.get_or_insert_with(|| Vec::with_capacity(message.len()));
         out.extend_from_slice(message.get(copied..from).unwrap_or_default());
         copied = message.len() - fields.0.len();
         match change {
-            Change::Put(content) | Change::Moved(_, content) => put_bytes(out, number, &content),
-            Change::Fields(fields) => out.extend_from_slice(&fields),
-            Change::Keep | Change::Drop => {}
+            FieldEdit::Put(content) | FieldEdit::Moved(_, content) => put_bytes(out, number, &content),
+            FieldEdit::Fields(fields) => out.extend_from_slice(&fields),
+            FieldEdit::Keep | FieldEdit::Drop => {}
         }
     }
     if let Some(out) = &mut out {
@@ -84,9 +84,9 @@ pub(super) fn edit<'a>(
 pub(super) fn edit_each<'a>(
     message: &'a [u8],
     wanted: u8,
-    mut ask: impl FnMut(&'a [u8]) -> Result<Change, Failed>,
-) -> Result<Option<Vec<u8>>, Failed> {
-    edit(message, |number, content| if number == wanted { ask(content) } else { Ok(Change::Keep) })
+    mut ask: impl FnMut(&'a [u8]) -> Result<FieldEdit, EditError>,
+) -> Result<Option<Vec<u8>>, EditError> {
+    edit(message, |number, content| if number == wanted { ask(content) } else { Ok(FieldEdit::Keep) })
 }
 
 /// The length-delimited fields with this number.

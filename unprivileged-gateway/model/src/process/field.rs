@@ -2,7 +2,7 @@
 //!
 //! Kubernetes' names are written in two ways, as labels and as attributes; either finds both. A missing field is the empty text.
 
-use super::Over;
+use super::StageSignal;
 use crate::relabel::{Budget, Pattern, Search};
 use std::borrow::Cow;
 
@@ -58,10 +58,10 @@ impl Field {
     }
 
     /// Whether records of a signal have it.
-    pub(super) fn is_of(&self, over: Over) -> bool {
+    pub(super) fn is_of(&self, over: StageSignal) -> bool {
         match self {
-            Field::Line | Field::Level => over == Over::Logs,
-            Field::Name => over != Over::Logs,
+            Field::Line | Field::Level => over == StageSignal::Logs,
+            Field::Name => over != StageSignal::Logs,
             Field::Known { .. } => true,
         }
     }
@@ -87,9 +87,9 @@ enum Expression {
 
 /// Fields with what each must match; none: always true.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tests(Vec<(Field, Expression)>);
+pub(super) struct Conditions(Vec<(Field, Expression)>);
 
-impl Tests {
+impl Conditions {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

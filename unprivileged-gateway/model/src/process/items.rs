@@ -3,9 +3,9 @@
 //! Log records and spans are children of their scope, data points of a metric. Of a repeated resource, scope or data field the last
 //! counts.
 
-use super::Over;
+use super::StageSignal;
 use super::attributes::{get, text_of};
-use super::edit::{Change, Failed, all, edit, edit_each, last};
+use super::edit::{EditError, FieldEdit, all, edit, edit_each, last};
 use super::field::Field;
 use crate::loki::severity::level;
 use crate::wire::{Fields, Value, put_bytes};
@@ -22,8 +22,8 @@ pub(super) struct Shared<'a> {
 }
 
 /// A log record, a span or a data point.
-pub(super) struct Item<'a> {
-    pub(super) over: Over,
+pub(super) struct RecordView<'a> {
+    pub(super) over: StageSignal,
     pub(super) content: &'a [u8],
     /// The number of its attributes.
     pub(super) attributes: u8,
@@ -35,18 +35,18 @@ pub(super) struct Item<'a> {
 }
 
 /// A message after its walk.
-pub(super) enum Edited {
+pub(super) enum EditResult {
     Same,
     New(Vec<u8>),
     /// The last record in it has fallen.
     Gone,
 }
 
-impl<'a> Item<'a> {
-    pub(super) fn get(&self, field: &Field) -> Result<Cow<'a, [u8]>, Failed> {
+impl<'a> RecordView<'a> {
+    pub(super) fn get(&self, field: &Field) -> Result<Cow<'a, [u8]>, EditError> {
         Ok(match field {
             Field::Line => return body(self.content),
-            Field::Name if self.over == Over::Metrics => last(self.metric, 1).into(),
+            Field::Name if self.over == StageSignal::Metrics => last(self.metric, 1).into(),
             Field::Name => last(self.content, 5).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
             Field::Known { attribute, also, .. } => {
@@ -61,7 +61,7 @@ impl<'a> Item<'a> {
     }
 
     /// The record's own, else its scope's, else its resource's, else what is known of that.
-    fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, Failed> {
+    fn attribute(&self, name: &str) -> Result<Option<Cow<'a, [u8]>>, EditError> {
         let Shared { resource, known, scope } = self.shared;
         for (message, number) in [(self.content, self.attributes), (scope, 3), (resource, 1), (known, 1)] {
             if let Some(value) = get(message, number, name)? {
@@ -74,9 +74,9 @@ impl<'a> Item<'a> {
     /// Of spans: the same for all of a trace. Of data points: the same for all of a series. Of a log record: its own.
     pub(super) fn hash(&self) -> u64 {
         match self.over {
-            Over::Logs => xxh3_64(self.content),
-            Over::Traces => xxh3_64(last(self.content, 1)),
-            Over::Metrics => {
+            StageSignal::Logs => xxh3_64(self.content),
+            StageSignal::Traces => xxh3_64(last(self.content, 1)),
+            StageSignal::Metrics => {
                 let mut hash = Xxh3::new();
                 let labels = all(self.content, self.attributes);
                 for part in [self.shared.resource, last(self.metric, 1)].into_iter().chain(labels) {
@@ -90,7 +90,7 @@ impl<'a> Item<'a> {
 }
 
 /// The text of a log record. A body that stands there in pieces is one.
-fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, Failed> {
+fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let mut parts = all(record, 5);
     match (parts.next(), parts.next()) {
         (None, _) => Ok(Cow::Borrowed(&[])),
@@ -103,7 +103,7 @@ fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, Failed> {
 }
 
 /// Empty: the record says nothing of it.
-fn severity(record: &[u8]) -> Result<&'static str, Failed> {
+fn severity(record: &[u8]) -> Result<&'static str, EditError> {
     let (mut number, mut text): (i32, &[u8]) = (0, &[]);
     for field in Fields(record) {
         match field? {
@@ -115,48 +115,52 @@ fn severity(record: &[u8]) -> Result<&'static str, Failed> {
     Ok(if number == 0 && text.is_empty() { "" } else { level(number, text) })
 }
 
-type Ask<'f> = &'f mut dyn FnMut(&Item<'_>) -> Result<Change, Failed>;
+type Ask<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>;
 
 /// Asks about every record of a `Resource{Logs,Spans,Metrics}`. What is emptied by it goes too.
-pub(super) fn walk(over: Over, content: &[u8], known: &[u8], ask: Ask<'_>) -> Result<Edited, Failed> {
+pub(super) fn walk(over: StageSignal, content: &[u8], known: &[u8], ask: Ask<'_>) -> Result<EditResult, EditError> {
     let shared = Shared::of(content, known);
     inside(content, 2, &mut |scope| {
         let shared = Shared { scope: last(scope, 1), ..shared };
         inside(scope, 2, &mut |record| {
-            if over == Over::Metrics {
+            if over == StageSignal::Metrics {
                 return metric(record, shared, ask);
             }
-            let attributes = if over == Over::Logs { 6 } else { 9 };
-            ask(&Item { over, content: record, attributes, metric: &[], counts: true, shared })
+            let attributes = if over == StageSignal::Logs { 6 } else { 9 };
+            ask(&RecordView { over, content: record, attributes, metric: &[], counts: true, shared })
         })
         .map(change)
     })
 }
 
-fn change(edited: Edited) -> Change {
+fn change(edited: EditResult) -> FieldEdit {
     match edited {
-        Edited::Same => Change::Keep,
-        Edited::New(new) => Change::Put(new),
-        Edited::Gone => Change::Drop,
+        EditResult::Same => FieldEdit::Keep,
+        EditResult::New(new) => FieldEdit::Put(new),
+        EditResult::Gone => FieldEdit::Drop,
     }
 }
 
 /// Asks about the parts of a message that have this number; it goes when the last of them does.
-fn inside(message: &[u8], wanted: u8, ask: &mut dyn FnMut(&[u8]) -> Result<Change, Failed>) -> Result<Edited, Failed> {
+fn inside(
+    message: &[u8],
+    wanted: u8,
+    ask: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
+) -> Result<EditResult, EditError> {
     let (mut kept, mut gone) = (false, false);
     let new = edit(message, |number, part| {
         if number != wanted {
-            return Ok(Change::Keep);
+            return Ok(FieldEdit::Keep);
         }
         let change = ask(part)?;
-        let falls = matches!(change, Change::Drop);
+        let falls = matches!(change, FieldEdit::Drop);
         (kept, gone) = (kept | !falls, gone | falls);
         Ok(change)
     })?;
     Ok(match new {
-        _ if gone && !kept => Edited::Gone,
-        Some(new) => Edited::New(new),
-        None => Edited::Same,
+        _ if gone && !kept => EditResult::Gone,
+        Some(new) => EditResult::New(new),
+        None => EditResult::Same,
     })
 }
 
@@ -170,7 +174,7 @@ fn points(number: u8) -> Option<u8> {
     }
 }
 
-fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<Change, Failed> {
+fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<FieldEdit, EditError> {
     // What came last is what the metric is, together with the run of the same before it.
     let (mut chosen, mut run) = (0, 0);
     let asked = Fields(metric).filter_map(|field| match field {
@@ -187,18 +191,18 @@ fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<Change, Fai
     let new = edit(metric, |number, data| {
         let counts = number == chosen && at >= run;
         at += 1;
-        let Some(attributes) = points(number) else { return Ok(Change::Keep) };
+        let Some(attributes) = points(number) else { return Ok(FieldEdit::Keep) };
         let edited = inside(data, 1, &mut |point| {
-            let item = Item { over: Over::Metrics, content: point, attributes, metric, counts, shared };
+            let item = RecordView { over: StageSignal::Metrics, content: point, attributes, metric, counts, shared };
             Ok(match ask(&item)? {
-                Change::Moved(name, point) => {
+                FieldEdit::Moved(name, point) => {
                     if counts {
                         moved.push((number, name, point));
                     }
-                    Change::Drop
+                    FieldEdit::Drop
                 }
                 change => {
-                    let falls = matches!(change, Change::Drop);
+                    let falls = matches!(change, FieldEdit::Drop);
                     (kept, gone) = (kept | counts & !falls, gone | counts & falls);
                     change
                 }
@@ -209,25 +213,30 @@ fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<Change, Fai
     if !moved.is_empty() {
         return renamed(metric, new.filter(|_| kept), moved);
     }
-    Ok(if gone && !kept { Change::Drop } else { new.into() })
+    Ok(if gone && !kept { FieldEdit::Drop } else { new.into() })
 }
 
 /// What is left of a metric, and one more for each new name that its points have got.
-fn renamed(metric: &[u8], left: Option<Vec<u8>>, mut moved: Vec<(u8, String, Vec<u8>)>) -> Result<Change, Failed> {
+fn renamed(
+    metric: &[u8],
+    left: Option<Vec<u8>>,
+    mut moved: Vec<(u8, String, Vec<u8>)>,
+) -> Result<FieldEdit, EditError> {
     let mut out = Vec::with_capacity(2 * metric.len());
     left.iter().for_each(|left| put_bytes(&mut out, 2, left));
     moved.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     for same in moved.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
         let [(number, name, _), ..] = same else { continue };
         let data = all(metric, *number).last().unwrap_or_default();
-        let mut data = edit_each(data, 1, |_| Ok(Change::Drop))?.unwrap_or_default();
+        let mut data = edit_each(data, 1, |_| Ok(FieldEdit::Drop))?.unwrap_or_default();
         same.iter().for_each(|(.., point)| put_bytes(&mut data, 1, point));
         let mut one = Vec::with_capacity(metric.len());
         put_bytes(&mut one, 1, name.as_bytes());
-        let rest = edit(metric, |n, _| Ok(if n == 1 || points(n).is_some() { Change::Drop } else { Change::Keep }))?;
+        let rest =
+            edit(metric, |n, _| Ok(if n == 1 || points(n).is_some() { FieldEdit::Drop } else { FieldEdit::Keep }))?;
         one.extend_from_slice(&rest.unwrap_or_default());
         put_bytes(&mut one, *number, &data);
         put_bytes(&mut out, 2, &one);
     }
-    Ok(Change::Fields(out))
+    Ok(FieldEdit::Fields(out))
 }

@@ -1,14 +1,14 @@
 //! Applies the stages to chunks of log files.
 //!
-//! A changed chunk keeps its range in the file ([`crate::envelope::FileRef::len`]); [`Passed::labels`] apply to all its lines. Partial
+//! A changed chunk keeps its range in the file ([`crate::envelope::FileRef::len`]); [`ProcessedLines::labels`] apply to all its lines. Partial
 //! records (`P`) are matched as one line and written back as the same number of records. Where a chunk ends within a line, the decision
-//! to keep or drop it holds for the rest ([`Open`]).
+//! to keep or drop it holds for the rest ([`ContinuedLines`]).
 //!
 //! Limitation: a secret that spans two chunks is not redacted.
 
-use super::edit::Failed;
+use super::edit::EditError;
 use super::field::Field;
-use super::{Chain, Compiled, Dropped, Over, Pairs, Work, add};
+use super::{Compiled, DropCounts, Pairs, StagePipeline, StageSignal, Work, add};
 use crate::chunk::level;
 use crate::cri::{self, Stream};
 use crate::labels::Labels;
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Bytes of a file with what is known of them.
 #[derive(Clone, Copy, Debug)]
-pub struct Piece<'a> {
+pub struct FileChunk<'a> {
     pub raw: &'a [u8],
     /// Of the first byte, in the file.
     pub offset: u64,
@@ -30,30 +30,30 @@ pub struct Piece<'a> {
     /// Labels of its lines, and what else is known of them.
     pub known: &'a [(String, String)],
     /// Of the piece before it.
-    pub open: Open,
+    pub open: ContinuedLines,
 }
 
 /// What was decided of a line that goes on in the next piece: the one without a line end, and that of each output of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Open {
-    raw: Option<Fate>,
-    parts: [Option<Fate>; 2],
+pub struct ContinuedLines {
+    raw: Option<LineDecision>,
+    parts: [Option<LineDecision>; 2],
 }
 
-impl Open {
+impl ContinuedLines {
     /// In the file that a rotation puts in the place of this one: a line without its end has none there.
-    pub fn handed_on(self) -> Open {
-        Open { raw: None, ..self }
+    pub fn handed_on(self) -> ContinuedLines {
+        ContinuedLines { raw: None, ..self }
     }
 
     /// Nothing goes on.
     pub fn is_none(&self) -> bool {
-        *self == Open::default()
+        *self == ContinuedLines::default()
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum LineDecision {
     Kept,
     /// By this stage.
     Fallen(usize),
@@ -61,13 +61,13 @@ enum Fate {
 
 /// What a piece has become.
 #[derive(Debug, Default, PartialEq)]
-pub struct Passed {
+pub struct ProcessedLines {
     /// None: the bytes that came. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
     /// What the stages wrote on all lines: a name with an empty value is a label that they are not to have.
     pub labels: Pairs,
-    pub dropped: Dropped,
-    pub open: Open,
+    pub dropped: DropCounts,
+    pub open: ContinuedLines,
 }
 
 /// A line of the piece: a record of a runtime, or a piece of one, or simply a line.
@@ -82,22 +82,22 @@ struct Record {
 /// What to do with a stretch of the piece.
 type Edit = (Range<usize>, Vec<u8>);
 
-impl Chain {
+impl StagePipeline {
     /// Sends bytes of a log file through the stages for logs. Errors: they would grow beyond `max` bytes.
-    pub fn lines(&self, piece: &Piece<'_>, max: usize) -> Result<Passed, Failed> {
+    pub fn lines(&self, piece: &FileChunk<'_>, max: usize) -> Result<ProcessedLines, EditError> {
         let (views, labels) = self.headings(piece.known);
-        let mut desk = Desk {
+        let mut context = LineProcessor {
             chain: self,
             piece,
             views,
             max,
             edits: Vec::new(),
-            passed: Passed::default(),
+            passed: ProcessedLines::default(),
             relabelled: RefCell::default(),
             grown: 0,
         };
-        desk.read()?;
-        let Desk { mut edits, mut passed, .. } = desk;
+        context.read()?;
+        let LineProcessor { mut edits, mut passed, .. } = context;
         passed.labels = labels;
         if !edits.is_empty() {
             edits.sort_by_key(|(range, _)| range.start);
@@ -119,10 +119,10 @@ impl Chain {
         let mut views = Vec::with_capacity(self.stages.len());
         for stage in &self.stages {
             views.push(now.clone());
-            if stage.over != Over::Logs {
+            if stage.over != StageSignal::Logs {
                 continue;
             }
-            for (name, value) in stage.heading(&now) {
+            for (name, value) in stage.file_labels(&now) {
                 for pairs in [&mut now, &mut written] {
                     pairs.retain(|(known, _)| *known != name);
                     pairs.push((name.clone(), value.clone()));
@@ -144,14 +144,14 @@ fn known<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &
 
 impl Compiled {
     /// What this stage writes above the lines.
-    fn heading(&self, now: &[(String, String)]) -> Pairs {
+    fn file_labels(&self, now: &[(String, String)]) -> Pairs {
         let value = |field: &Field| Cow::Borrowed(known(now, field).map_or("", |(_, value)| value).as_bytes());
         let look = |field: &Field| Ok::<_, std::convert::Infallible>(value(field));
         let writes = match &self.work {
             Work::Redact(redaction) => !redaction.fields.is_empty(),
             work => matches!(work, Work::Set(_) | Work::Delete(_) | Work::Rename(_) | Work::Relabel(_)),
         };
-        if !writes || !matches!(self.chosen.pass(look), Ok(true)) {
+        if !writes || !matches!(self.selector.pass(look), Ok(true)) {
             return Pairs::new();
         }
         let named = |name: &str| known(now, &Field::new(name)).map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -200,22 +200,22 @@ fn labels_of(known: &[(String, String)], stream: Option<Stream>) -> (Labels, BTr
     (labels.finish(), names)
 }
 
-struct Desk<'a> {
-    chain: &'a Chain,
-    piece: &'a Piece<'a>,
+struct LineProcessor<'a> {
+    chain: &'a StagePipeline,
+    piece: &'a FileChunk<'a>,
     /// By stage: what is known of all lines.
     views: Vec<Pairs>,
     max: usize,
     edits: Vec<Edit>,
-    passed: Passed,
+    passed: ProcessedLines,
     /// By stage and output: whether relabelling keeps its lines. It sees nothing of the line itself.
     relabelled: RefCell<BTreeMap<(usize, Option<Stream>), bool>>,
     /// Bytes of what was put in.
     grown: usize,
 }
 
-impl Desk<'_> {
-    fn read(&mut self) -> Result<(), Failed> {
+impl LineProcessor<'_> {
+    fn read(&mut self) -> Result<(), EditError> {
         let (raw, mut open) = (self.piece.raw, self.piece.open);
         let mut waiting: [Vec<Record>; 2] = Default::default();
         let mut at = 0;
@@ -261,7 +261,12 @@ impl Desk<'_> {
     }
 
     /// One line, in as many pieces as it came in.
-    fn decide(&mut self, pieces: &[Record], stream: Option<Stream>, before: Option<Fate>) -> Result<Fate, Failed> {
+    fn decide(
+        &mut self,
+        pieces: &[Record],
+        stream: Option<Stream>,
+        before: Option<LineDecision>,
+    ) -> Result<LineDecision, EditError> {
         let raw = self.piece.raw;
         let slice = |range: &Range<usize>| raw.get(range.clone()).unwrap_or_default();
         let text: Cow<'_, [u8]> = match pieces {
@@ -270,7 +275,7 @@ impl Desk<'_> {
         };
         let place = pieces.first().map_or(0, |piece| piece.whole.start) as u64;
         let new = match before {
-            Some(Fate::Fallen(stage)) => Err(stage),
+            Some(LineDecision::Fallen(stage)) => Err(stage),
             _ => self.through(&text, stream, self.piece.offset.wrapping_add(place), before.is_some())?,
         };
         match new {
@@ -280,13 +285,13 @@ impl Desk<'_> {
                 let alone = ended == 0 && memchr::memchr(b'\n', raw).is_none();
                 add(&mut self.passed.dropped, stage, u32::try_from(ended.max(alone.into())).unwrap_or(u32::MAX));
                 self.edits.extend(pieces.iter().map(|piece| (piece.whole.clone(), Vec::new())));
-                return Ok(Fate::Fallen(stage));
+                return Ok(LineDecision::Fallen(stage));
             }
             Ok(None) => {}
             Ok(Some(new)) => {
                 self.grown += new.len();
                 if self.grown > self.max {
-                    return Err(Failed::TooLarge(self.max));
+                    return Err(EditError::TooLarge(self.max));
                 }
                 let mut rest = &new[..];
                 for (at, piece) in pieces.iter().enumerate() {
@@ -297,7 +302,7 @@ impl Desk<'_> {
                 }
             }
         }
-        Ok(Fate::Kept)
+        Ok(LineDecision::Kept)
     }
 
     /// `Err`: it falls, by this stage. `begun`: the line's beginning is written down, so it can only be blacked out.
@@ -307,13 +312,13 @@ impl Desk<'_> {
         stream: Option<Stream>,
         place: u64,
         begun: bool,
-    ) -> Result<Result<Option<Vec<u8>>, usize>, Failed> {
+    ) -> Result<Result<Option<Vec<u8>>, usize>, EditError> {
         let mut now = Cow::Borrowed(text);
-        for (at, stage) in self.chain.stages(Over::Logs) {
+        for (at, stage) in self.chain.stages(StageSignal::Logs) {
             let view = self.views.get(at).map_or(&[][..], Vec::as_slice);
             let new = {
                 let get = |field: &Field| {
-                    Ok::<_, Failed>(Cow::Borrowed(match field {
+                    Ok::<_, EditError>(Cow::Borrowed(match field {
                         Field::Line => &now[..],
                         Field::Level => level::detect(&now).unwrap_or_default().as_bytes(),
                         field if field.is(b"stream") => stream.map_or("", Stream::name).as_bytes(),
@@ -321,7 +326,7 @@ impl Desk<'_> {
                     }))
                 };
                 let falls = match &stage.work {
-                    _ if !stage.chosen.pass(get)? => continue,
+                    _ if !stage.selector.pass(get)? => continue,
                     Work::Drop(tests) => !begun && tests.pass(get)?,
                     Work::Sample(below) => !begun && xxh3_64_with_seed(&now, place) >= *below,
                     Work::Relabel(rules) => {

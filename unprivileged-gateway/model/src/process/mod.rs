@@ -2,10 +2,10 @@
 //!
 //! Stages run in order and count their drops. An unchanged request is not copied.
 //!
-//! [`Chain::new`] compiles the stages or says all that is wrong with them; [`otlp`], [`lines`] and [`series`] send the three forms of
+//! [`StagePipeline::new`] compiles the stages or says all that is wrong with them; [`otlp`], [`lines`] and [`series`] send the three forms of
 //! records through. Pure: the same bytes and the same stages give the same bytes, on every node.
 //!
-//! Limitation: each stage walks the request anew, so ten stages cost ten walks.
+//! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
 mod attributes;
 mod check;
@@ -18,29 +18,29 @@ mod redact;
 mod relabel;
 pub mod series;
 
-pub use check::Bad;
-pub use edit::Failed;
-pub use redact::{Hasher, With};
+pub use check::StageError;
+pub use edit::EditError;
+pub use redact::{Hasher, Replacement};
 
 use crate::relabel::{Rule, Rules};
-use field::Tests;
+use field::Conditions;
 pub(crate) use field::{as_attribute, is_same};
 use redact::Redaction;
 
 /// Whose records a stage is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Over {
+pub enum StageSignal {
     Logs,
     Traces,
     Metrics,
 }
 
-impl Over {
+impl StageSignal {
     pub const fn name(self) -> &'static str {
         match self {
-            Over::Logs => "logs",
-            Over::Traces => "traces",
-            Over::Metrics => "metrics",
+            StageSignal::Logs => "logs",
+            StageSignal::Traces => "traces",
+            StageSignal::Metrics => "metrics",
         }
     }
 }
@@ -51,9 +51,9 @@ pub type Pairs = Vec<(String, String)>;
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub name: String,
-    pub over: Over,
+    pub over: StageSignal,
     /// Field and expression; all must match. Empty: every record.
-    pub chosen: Pairs,
+    pub selector: Pairs,
     pub action: Action,
 }
 
@@ -63,7 +63,7 @@ pub enum Action {
     /// Lets fall what matches all of these.
     Drop(Pairs),
     /// Puts something else where these match.
-    Redact(Pairs, With),
+    Redact(Pairs, Replacement),
     Set(Pairs),
     Delete(Vec<String>),
     /// Old name, new name.
@@ -90,21 +90,21 @@ impl Action {
 
 /// Compiled stages, in order. Cheap to use, dear to make.
 #[derive(Clone, Debug, Default)]
-pub struct Chain {
+pub struct StagePipeline {
     stages: Vec<Compiled>,
 }
 
 #[derive(Clone, Debug)]
 struct Compiled {
     name: String,
-    over: Over,
-    chosen: Tests,
+    over: StageSignal,
+    selector: Conditions,
     work: Work,
 }
 
 #[derive(Clone, Debug)]
 enum Work {
-    Drop(Tests),
+    Drop(Conditions),
     /// Kept is whose hash is below this.
     Sample(u64),
     Redact(Redaction),
@@ -135,16 +135,16 @@ impl Name {
 }
 
 /// Records that fell into the bins: by number of the stage, in order of the stages.
-pub type Dropped = Vec<(usize, u32)>;
+pub type DropCounts = Vec<(usize, u32)>;
 
-impl Chain {
+impl StagePipeline {
     /// Everything that is wrong with the stages is the error.
-    pub fn new(stages: &[Stage]) -> Result<Chain, Vec<Bad>> {
-        check::compile(stages).map(|stages| Chain { stages })
+    pub fn new(stages: &[Stage]) -> Result<StagePipeline, Vec<StageError>> {
+        check::compile(stages).map(|stages| StagePipeline { stages })
     }
 
     /// Whether any stage is for this signal.
-    pub fn is_for(&self, over: Over) -> bool {
+    pub fn is_for(&self, over: StageSignal) -> bool {
         self.stages.iter().any(|stage| stage.over == over)
     }
 
@@ -154,17 +154,17 @@ impl Chain {
     }
 
     /// Names of the stages that let records fall.
-    pub fn droppers(&self) -> impl Iterator<Item = (Over, &str)> {
+    pub fn dropping_stages(&self) -> impl Iterator<Item = (StageSignal, &str)> {
         let drops = |stage: &&Compiled| matches!(stage.work, Work::Drop(_) | Work::Sample(_) | Work::Relabel(_));
         self.stages.iter().filter(drops).map(|stage| (stage.over, stage.name.as_str()))
     }
 
-    fn stages(&self, over: Over) -> impl Iterator<Item = (usize, &Compiled)> {
+    fn stages(&self, over: StageSignal) -> impl Iterator<Item = (usize, &Compiled)> {
         self.stages.iter().enumerate().filter(move |(_, stage)| stage.over == over)
     }
 }
 
-fn add(dropped: &mut Dropped, stage: usize, records: u32) {
+fn add(dropped: &mut DropCounts, stage: usize, records: u32) {
     if records > 0 {
         match dropped.iter_mut().find(|(at, _)| *at == stage) {
             Some((_, sum)) => *sum = sum.saturating_add(records),

@@ -1,40 +1,46 @@
 //! Applies the stages to OTLP requests.
 //!
 //! Emptied scopes and resources are removed. A resource is split first where `set`, `delete` or `rename` applies to only some of its
-//! records; their order across the halves is lost. The pod metadata in the [`Table`] follows its resource.
+//! records; their order across the halves is lost. The pod metadata in the [`ResourceAttributes`] follows its resource.
 
-use super::attributes::{self, Fate};
-use super::edit::{Change, Failed, edit, edit_each, last};
+use super::attributes::{self, AttributeEdit};
+use super::edit::{EditError, FieldEdit, edit, edit_each, last};
 use super::field::Field;
-use super::items::{Edited, Item, Shared, walk};
-use super::{Chain, Compiled, Dropped, Name, Over, Work, add, relabel};
-use crate::attributes::{Table, TableWriter};
+use super::items::{EditResult, RecordView, Shared, walk};
+use super::{Compiled, DropCounts, Name, StagePipeline, StageSignal, Work, add, relabel};
+use crate::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use crate::wire::{Fields, Value, put_bytes};
 use std::borrow::Cow;
 use std::collections::HashMap;
 
 /// What a request has become.
 #[derive(Debug, Default, PartialEq)]
-pub struct Passed {
+pub struct ProcessedRequest {
     /// None: the bytes that came. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
     /// What is known of its resources, if that changed too.
-    pub resources: Option<Table>,
-    pub dropped: Dropped,
+    pub resources: Option<ResourceAttributes>,
+    pub dropped: DropCounts,
 }
 
 /// One `Resource{Logs,Spans,Metrics}` with what is known of it.
 #[derive(Clone)]
-struct Folder<'a> {
+struct ResourceGroup<'a> {
     content: Cow<'a, [u8]>,
     known: Cow<'a, [u8]>,
 }
 
-impl Chain {
+impl StagePipeline {
     /// Sends an `Export{Logs,Trace,Metrics}ServiceRequest` that [`crate::otlp::check`] found good through the stages of its signal.
     /// Errors: it would grow beyond `max` bytes.
-    pub fn otlp(&self, over: Over, request: &[u8], known: &Table, max: usize) -> Result<Passed, Failed> {
-        let mut passed = Passed::default();
+    pub fn otlp(
+        &self,
+        over: StageSignal,
+        request: &[u8],
+        known: &ResourceAttributes,
+        max: usize,
+    ) -> Result<ProcessedRequest, EditError> {
+        let mut passed = ProcessedRequest::default();
         let (mut fields, mut copied, mut resource) = (Fields(request), 0, 0);
         let mut out: Option<Vec<u8>> = None;
         // Of each resource that goes on, what is known of it.
@@ -43,7 +49,7 @@ impl Chain {
             let from = request.len() - fields.0.len();
             let Some(field) = fields.next() else { break };
             let (1, Value::Bytes(content)) = field? else { continue };
-            let folder = Folder { content: content.into(), known: known.of(resource).into() };
+            let folder = ResourceGroup { content: content.into(), known: known.of(resource).into() };
             resource += 1;
             let Some(folders) = self.folder(over, &folder, &mut passed.dropped, max)? else {
                 sets.push(folder.known);
@@ -57,7 +63,7 @@ impl Chain {
                 sets.push(folder.known);
             }
             if out.len() > max {
-                return Err(Failed::TooLarge(max));
+                return Err(EditError::TooLarge(max));
             }
         }
         if let Some(mut out) = out {
@@ -72,12 +78,12 @@ impl Chain {
     /// None: it stays as it is.
     fn folder<'a>(
         &self,
-        over: Over,
-        folder: &Folder<'a>,
-        dropped: &mut Dropped,
+        over: StageSignal,
+        folder: &ResourceGroup<'a>,
+        dropped: &mut DropCounts,
         max: usize,
-    ) -> Result<Option<Vec<Folder<'a>>>, Failed> {
-        let mut now: Option<Vec<Folder<'a>>> = None;
+    ) -> Result<Option<Vec<ResourceGroup<'a>>>, EditError> {
+        let mut now: Option<Vec<ResourceGroup<'a>>> = None;
         for (at, stage) in self.stages(over) {
             let mut next = Vec::new();
             let (mut fallen, mut changed) = (0, false);
@@ -89,7 +95,7 @@ impl Chain {
                 continue;
             }
             if next.iter().map(|one| one.content.len() + one.known.len()).sum::<usize>() > max {
-                return Err(Failed::TooLarge(max));
+                return Err(EditError::TooLarge(max));
             }
             let gone = next.is_empty();
             now = Some(next);
@@ -102,8 +108,8 @@ impl Chain {
 }
 
 /// The table of what is known of each resource, every set of attributes once.
-fn table(sets: &[Cow<'_, [u8]>]) -> Table {
-    let (mut writer, mut numbers) = (TableWriter::default(), HashMap::new());
+fn table(sets: &[Cow<'_, [u8]>]) -> ResourceAttributes {
+    let (mut writer, mut numbers) = (ResourceAttributesBuilder::default(), HashMap::new());
     for set in sets {
         let number = *numbers.entry(&**set).or_insert_with(|| writer.add(set.to_vec()));
         writer.next(number);
@@ -115,28 +121,29 @@ impl Compiled {
     /// Puts what becomes of a folder into `out`. False: it stays as it is.
     fn folder<'a>(
         &self,
-        folder: &Folder<'a>,
+        folder: &ResourceGroup<'a>,
         fallen: &mut u32,
-        out: &mut Vec<Folder<'a>>,
+        out: &mut Vec<ResourceGroup<'a>>,
         max: usize,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, EditError> {
         let changed = match &self.work {
             Work::Drop(tests) => self.walk(folder, fallen, &mut |item| {
-                Ok(if tests.pass(|field| item.get(field))? { Change::Drop } else { Change::Keep })
+                Ok(if tests.pass(|field| item.get(field))? { FieldEdit::Drop } else { FieldEdit::Keep })
             })?,
-            Work::Sample(below) => self
-                .walk(folder, fallen, &mut |item| Ok(if item.hash() < *below { Change::Keep } else { Change::Drop }))?,
+            Work::Sample(below) => self.walk(folder, fallen, &mut |item| {
+                Ok(if item.hash() < *below { FieldEdit::Keep } else { FieldEdit::Drop })
+            })?,
             Work::Relabel(rules) => self.walk(folder, fallen, &mut |item| relabel::item(rules, item))?,
             Work::Redact(redaction) if redaction.fields.is_empty() => self.walk(folder, fallen, &mut |item| {
-                edit_each(item.content, 5, |any| Ok(redaction.body(any, max)?.into())).map(Change::from)
+                edit_each(item.content, 5, |any| Ok(redaction.body(any, max)?.into())).map(FieldEdit::from)
             })?,
             Work::Redact(_) | Work::Set(_) | Work::Delete(_) | Work::Rename(_) => return self.write(folder, out, max),
         };
         match changed {
-            Edited::Same => out.push(folder.clone()),
-            Edited::Gone => return Ok(true),
-            Edited::New(content) => {
-                out.push(Folder { content: content.into(), known: folder.known.clone() });
+            EditResult::Same => out.push(folder.clone()),
+            EditResult::Gone => return Ok(true),
+            EditResult::New(content) => {
+                out.push(ResourceGroup { content: content.into(), known: folder.known.clone() });
                 return Ok(true);
             }
         }
@@ -146,24 +153,29 @@ impl Compiled {
     /// Asks about the records that the stage is for; the others stay.
     fn walk(
         &self,
-        folder: &Folder<'_>,
+        folder: &ResourceGroup<'_>,
         fallen: &mut u32,
-        ask: &mut dyn FnMut(&Item<'_>) -> Result<Change, Failed>,
-    ) -> Result<Edited, Failed> {
+        ask: &mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>,
+    ) -> Result<EditResult, EditError> {
         walk(self.over, &folder.content, &folder.known, &mut |item| {
-            let change = if self.chosen.pass(|field| item.get(field))? { ask(item)? } else { Change::Keep };
-            *fallen += u32::from(matches!(change, Change::Drop) && item.counts);
+            let change = if self.selector.pass(|field| item.get(field))? { ask(item)? } else { FieldEdit::Keep };
+            *fallen += u32::from(matches!(change, FieldEdit::Drop) && item.counts);
             Ok(change)
         })
     }
 
     /// Writes on what all records of a folder share, and so on a part of the folder if the stage is not for all of them.
-    fn write<'a>(&self, folder: &Folder<'a>, out: &mut Vec<Folder<'a>>, max: usize) -> Result<bool, Failed> {
+    fn write<'a>(
+        &self,
+        folder: &ResourceGroup<'a>,
+        out: &mut Vec<ResourceGroup<'a>>,
+        max: usize,
+    ) -> Result<bool, EditError> {
         let (mut meant, mut others) = (false, false);
         walk(self.over, &folder.content, &folder.known, &mut |item| {
-            let is_meant = self.chosen.is_empty() || self.chosen.pass(|field| item.get(field))?;
+            let is_meant = self.selector.is_empty() || self.selector.pass(|field| item.get(field))?;
             (meant, others) = (meant | is_meant, others | !is_meant);
-            Ok(Change::Keep)
+            Ok(FieldEdit::Keep)
         })?;
         if !meant {
             out.push(folder.clone());
@@ -171,16 +183,16 @@ impl Compiled {
         }
         let half = |wanted: bool| {
             walk(self.over, &folder.content, &folder.known, &mut |item| {
-                let is_meant = self.chosen.pass(|field| item.get(field))?;
-                Ok(if is_meant == wanted { Change::Keep } else { Change::Drop })
+                let is_meant = self.selector.pass(|field| item.get(field))?;
+                Ok(if is_meant == wanted { FieldEdit::Keep } else { FieldEdit::Drop })
             })
         };
         let mut mine = folder.clone();
         if others {
-            if let Edited::New(content) = half(false)? {
-                out.push(Folder { content: content.into(), known: folder.known.clone() });
+            if let EditResult::New(content) = half(false)? {
+                out.push(ResourceGroup { content: content.into(), known: folder.known.clone() });
             }
-            if let Edited::New(content) = half(true)? {
+            if let EditResult::New(content) = half(true)? {
                 mine.content = content.into();
             }
         }
@@ -191,17 +203,17 @@ impl Compiled {
     }
 
     /// None: there is nothing to write.
-    fn rewrite<'a>(&self, folder: &Folder<'a>, max: usize) -> Result<Option<Folder<'a>>, Failed> {
+    fn rewrite<'a>(&self, folder: &ResourceGroup<'a>, max: usize) -> Result<Option<ResourceGroup<'a>>, EditError> {
         let ask = |list: List, message: &[u8]| match &self.work {
             Work::Set(names) => {
                 let is_set = |name: &[u8]| names.iter().any(|new| new.attribute.as_bytes() == name);
-                let same = |name: &[u8], value: &[u8]| -> Result<bool, Failed> {
+                let same = |name: &[u8], value: &[u8]| -> Result<bool, EditError> {
                     let text = attributes::text_of(value)?;
                     Ok(names.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
                 };
                 attributes::change(message, list.number, &mut |name, value| {
                     let stays = !is_set(name) || list.is_resource && same(name, value)?;
-                    Ok(if stays { Fate::Keep } else { Fate::Drop })
+                    Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
                 })
             }
             Work::Delete(names) => {
@@ -210,7 +222,7 @@ impl Compiled {
             Work::Rename(names) => rename(message, list.number, names),
             Work::Redact(redaction) => attributes::change(message, list.number, &mut |name, value| {
                 let text = attributes::text_of(value)?;
-                Ok(redaction.value(&text, |field| field.is(name)).map_or(Fate::Keep, Fate::Value))
+                Ok(redaction.value(&text, |field| field.is(name)).map_or(AttributeEdit::Keep, AttributeEdit::Value))
             }),
             _ => Ok(None),
         };
@@ -241,9 +253,9 @@ impl Compiled {
                 Work::Redact(redaction) => {
                     let content = new.as_deref().unwrap_or(item.content);
                     edit(content, |number, part| match (self.over, number) {
-                        (Over::Logs, 5) => Ok(redaction.body(part, max)?.into()),
-                        (Over::Traces, 5) => Ok(redaction.value(part, |field| *field == Field::Name).into()),
-                        _ => Ok(Change::Keep),
+                        (StageSignal::Logs, 5) => Ok(redaction.body(part, max)?.into()),
+                        (StageSignal::Traces, 5) => Ok(redaction.value(part, |field| *field == Field::Name).into()),
+                        _ => Ok(FieldEdit::Keep),
                     })?
                 }
                 _ => None,
@@ -251,21 +263,21 @@ impl Compiled {
             Ok(text.or(new).into())
         })?;
         let content = match records {
-            Edited::New(content) => Some(content),
+            EditResult::New(content) => Some(content),
             _ => scopes.or(content),
         };
         let content = self.metric_names(content.as_deref().unwrap_or(&folder.content))?.or(content);
         if content.is_none() && known.is_none() {
             return Ok(None);
         }
-        Ok(Some(Folder {
+        Ok(Some(ResourceGroup {
             content: content.map_or_else(|| folder.content.clone(), Cow::Owned),
             known: known.map_or_else(|| folder.known.clone(), Cow::Owned),
         }))
     }
 
     /// The attributes that `set` adds to a resource which `changed` may have replaced.
-    fn complete(&self, resource: &[u8], changed: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, Failed> {
+    fn complete(&self, resource: &[u8], changed: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, EditError> {
         let Work::Set(names) = &self.work else { return Ok(changed) };
         let mut now = Cow::Borrowed(resource);
         if let Some(changed) = changed {
@@ -283,9 +295,9 @@ impl Compiled {
     }
 
     /// The names of metrics are not in their points.
-    fn metric_names(&self, content: &[u8]) -> Result<Option<Vec<u8>>, Failed> {
+    fn metric_names(&self, content: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
         let Work::Redact(redaction) = &self.work else { return Ok(None) };
-        if self.over != Over::Metrics {
+        if self.over != StageSignal::Metrics {
             return Ok(None);
         }
         edit_each(content, 2, |scope| {
@@ -307,7 +319,7 @@ struct List {
 }
 
 /// Gives attributes new names; what had such a name before gives way.
-fn rename(message: &[u8], number: u8, names: &[Name]) -> Result<Option<Vec<u8>>, Failed> {
+fn rename(message: &[u8], number: u8, names: &[Name]) -> Result<Option<Vec<u8>>, EditError> {
     let mut now: Option<Vec<u8>> = None;
     for Name { attribute, value: to, .. } in names {
         let message = now.as_deref().unwrap_or(message);
@@ -316,9 +328,9 @@ fn rename(message: &[u8], number: u8, names: &[Name]) -> Result<Option<Vec<u8>>,
         }
         now = attributes::change(message, number, &mut |name, _| {
             Ok(match name {
-                _ if name == attribute.as_bytes() => Fate::Name(to.clone()),
-                _ if name == to.as_bytes() => Fate::Drop,
-                _ => Fate::Keep,
+                _ if name == attribute.as_bytes() => AttributeEdit::Name(to.clone()),
+                _ if name == to.as_bytes() => AttributeEdit::Drop,
+                _ => AttributeEdit::Keep,
             })
         })?;
     }

@@ -1,9 +1,9 @@
 //! Replaces matched text with a fixed text or a hash.
 //!
-//! With [`With::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
+//! With [`Replacement::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
 
 use super::attributes::{any_text, text_of};
-use super::edit::{Change, Failed, edit, edit_each};
+use super::edit::{EditError, FieldEdit, edit, edit_each};
 use super::field::Field;
 use crate::relabel::{Pattern, Search};
 use std::borrow::Cow;
@@ -24,17 +24,17 @@ impl fmt::Debug for Hasher {
 
 /// What stands there instead.
 #[derive(Clone, Debug)]
-pub enum With {
+pub enum Replacement {
     Text(String),
     /// Sixteen hex digits.
     Hash(Hasher),
 }
 
-impl With {
+impl Replacement {
     fn write(&self, secret: &[u8], out: &mut Vec<u8>) {
         match self {
-            With::Text(text) => out.extend_from_slice(text.as_bytes()),
-            With::Hash(Hasher(hash)) => out.extend_from_slice(format!("{:016x}", hash(secret)).as_bytes()),
+            Replacement::Text(text) => out.extend_from_slice(text.as_bytes()),
+            Replacement::Hash(Hasher(hash)) => out.extend_from_slice(format!("{:016x}", hash(secret)).as_bytes()),
         }
     }
 }
@@ -45,12 +45,12 @@ pub(super) struct Redaction {
     pub(super) lines: Vec<Search>,
     /// Everything but `line`: the value as a whole.
     pub(super) fields: Vec<(Field, Pattern)>,
-    pub(super) with: With,
+    pub(super) with: Replacement,
 }
 
 impl Redaction {
     /// A line without its secrets. None: it has none.
-    pub(super) fn line(&self, text: &[u8], max: usize) -> Result<Option<Vec<u8>>, Failed> {
+    pub(super) fn line(&self, text: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         let mut now = Cow::Borrowed(text);
         for search in &self.lines {
             let (mut out, mut copied) = (None, 0);
@@ -60,7 +60,7 @@ impl Redaction {
                 self.with.write(now.get(found.clone()).unwrap_or_default(), out);
                 copied = found.end;
                 if out.len() > max {
-                    return Err(Failed::TooLarge(max));
+                    return Err(EditError::TooLarge(max));
                 }
             }
             if let Some(mut out) = out {
@@ -86,7 +86,7 @@ impl Redaction {
     }
 
     /// The body of a log record. A map keeps its form where the secrets stand in its texts, and becomes a text where they do not.
-    pub(super) fn body(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, Failed> {
+    pub(super) fn body(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         let text = text_of(any)?;
         let Some(clean) = self.line(&text, max)? else { return Ok(None) };
         if matches!(text, Cow::Borrowed(_)) {
@@ -98,7 +98,7 @@ impl Redaction {
     }
 
     /// The texts within an `AnyValue`, those of lists and maps included.
-    fn leaves(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, Failed> {
+    fn leaves(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
         edit(any, |number, content| {
             Ok(match number {
                 1 => {
@@ -109,7 +109,7 @@ impl Redaction {
                     Ok(edit_each(pair, 2, |any| Ok(self.leaves(any, max)?.into()))?.into())
                 })?
                 .into(),
-                _ => Change::Keep,
+                _ => FieldEdit::Keep,
             })
         })
     }

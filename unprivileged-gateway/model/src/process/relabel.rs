@@ -1,20 +1,20 @@
 //! Prometheus' relabelling for records that have attributes instead of labels.
 //!
-//! An interpreter between two customs: the attributes are read out as labels, the rules speak, and what they changed is written back under
-//! the attribute's own name. What a resource says is not changed for one record's sake; the record says otherwise, and the record wins.
+//! Attributes are presented as labels, and changes are written back under the attributes' names. A resource's attribute is overridden
+//! on the record and not changed.
 
-use super::Over;
-use super::attributes::{self, Fate, each};
-use super::edit::{Change, Failed, last};
-use super::items::Item;
-use crate::labels::{Editor, NAME};
+use super::StageSignal;
+use super::attributes::{self, AttributeEdit, each};
+use super::edit::{EditError, FieldEdit, last};
+use super::items::RecordView;
+use crate::labels::{LabelsBuilder, NAME};
 use crate::metric_names::label;
 use crate::relabel::Rules;
 use std::collections::BTreeMap;
 
 /// Sends one record through the rules.
-pub(super) fn item(rules: &Rules, item: &Item<'_>) -> Result<Change, Failed> {
-    let mut labels = Editor::default();
+pub(super) fn item(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, EditError> {
+    let mut labels = LabelsBuilder::default();
     // The attribute behind each label.
     let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     let shared = item.shared;
@@ -26,18 +26,18 @@ pub(super) fn item(rules: &Rules, item: &Item<'_>) -> Result<Change, Failed> {
             names.insert(as_label, name.to_vec());
         })?;
     }
-    if item.over == Over::Metrics {
+    if item.over == StageSignal::Metrics {
         labels.set(NAME, &String::from_utf8_lossy(last(item.metric, 1)));
     }
     let before = labels.clone();
     if !rules.apply(&mut labels) {
-        return Ok(Change::Drop);
+        return Ok(FieldEdit::Drop);
     }
     let gone = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
     let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
     let mut now: Option<Vec<u8>> = None;
     for (name, value) in written.chain(gone) {
-        if name == NAME && item.over == Over::Metrics {
+        if name == NAME && item.over == StageSignal::Metrics {
             continue;
         }
         let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
@@ -47,9 +47,9 @@ pub(super) fn item(rules: &Rules, item: &Item<'_>) -> Result<Change, Failed> {
         now = if found {
             attributes::change(content, item.attributes, &mut |found, _| {
                 Ok(match found == attribute {
-                    true if value.is_empty() => Fate::Drop,
-                    true => Fate::Value(value.as_bytes().to_vec()),
-                    false => Fate::Keep,
+                    true if value.is_empty() => AttributeEdit::Drop,
+                    true => AttributeEdit::Value(value.as_bytes().to_vec()),
+                    false => AttributeEdit::Keep,
                 })
             })?
         } else if !value.is_empty() || is_shared {
@@ -61,8 +61,8 @@ pub(super) fn item(rules: &Rules, item: &Item<'_>) -> Result<Change, Failed> {
         };
     }
     let named = labels.get(NAME);
-    if item.over == Over::Metrics && named != before.get(NAME) {
-        return Ok(Change::Moved(named.to_owned(), now.unwrap_or_else(|| item.content.to_vec())));
+    if item.over == StageSignal::Metrics && named != before.get(NAME) {
+        return Ok(FieldEdit::Moved(named.to_owned(), now.unwrap_or_else(|| item.content.to_vec())));
     }
     Ok(now.into())
 }

@@ -2,10 +2,10 @@
 //!
 //! Limitation: series whose labels become equal conflict at the receiver.
 
-use super::edit::{Change, Failed, all, edit};
+use super::edit::{EditError, FieldEdit, all, edit};
 use super::field::Field;
-use super::{Chain, Compiled, Dropped, Over, Work, add};
-use crate::labels::{Editor, NAME};
+use super::{Compiled, DropCounts, StagePipeline, StageSignal, Work, add};
+use crate::labels::{LabelsBuilder, NAME};
 use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
@@ -13,32 +13,32 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// What a request of remote write has become.
 #[derive(Debug, Default, PartialEq)]
-pub struct Passed {
+pub struct ProcessedSeries {
     /// None: the bytes that came. Empty: nothing is left.
     pub body: Option<Vec<u8>>,
-    pub dropped: Dropped,
+    pub dropped: DropCounts,
 }
 
-impl Chain {
+impl StagePipeline {
     /// Sends the series of a `prometheus.WriteRequest` through the stages for metrics. Errors: it would grow beyond `max` bytes.
-    pub fn series(&self, request: &[u8], max: usize) -> Result<Passed, Failed> {
-        let mut passed = Passed::default();
-        let mut labels = Editor::default();
+    pub fn series(&self, request: &[u8], max: usize) -> Result<ProcessedSeries, EditError> {
+        let mut passed = ProcessedSeries::default();
+        let mut labels = LabelsBuilder::default();
         let (mut kept, mut written) = (false, 0);
         let body = edit(request, |number, series| {
             if number != 1 {
-                return Ok(Change::Keep);
+                return Ok(FieldEdit::Keep);
             }
             let change = self.one(series, &mut labels, &mut passed.dropped)?;
-            kept |= !matches!(change, Change::Drop);
-            written += if let Change::Put(new) = &change { new.len() } else { 0 };
-            if written > max { Err(Failed::TooLarge(max)) } else { Ok(change) }
+            kept |= !matches!(change, FieldEdit::Drop);
+            written += if let FieldEdit::Put(new) = &change { new.len() } else { 0 };
+            if written > max { Err(EditError::TooLarge(max)) } else { Ok(change) }
         })?;
         passed.body = body.map(|body| if kept { body } else { Vec::new() });
         Ok(passed)
     }
 
-    fn one(&self, series: &[u8], labels: &mut Editor, dropped: &mut Dropped) -> Result<Change, Failed> {
+    fn one(&self, series: &[u8], labels: &mut LabelsBuilder, dropped: &mut DropCounts) -> Result<FieldEdit, EditError> {
         labels.clear();
         for label in all(series, 1) {
             let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
@@ -52,30 +52,30 @@ impl Chain {
             labels.set(&String::from_utf8_lossy(name), &String::from_utf8_lossy(value));
         }
         let mut changed = false;
-        for (at, stage) in self.stages(Over::Metrics) {
+        for (at, stage) in self.stages(StageSignal::Metrics) {
             match stage.series(labels) {
                 None => {
                     let samples = all(series, 2).count() + all(series, 4).count();
                     add(dropped, at, u32::try_from(samples).unwrap_or(u32::MAX));
-                    return Ok(Change::Drop);
+                    return Ok(FieldEdit::Drop);
                 }
                 Some(wrote) => changed |= wrote,
             }
         }
         if !changed {
-            return Ok(Change::Keep);
+            return Ok(FieldEdit::Keep);
         }
         let mut out = Vec::with_capacity(series.len() + 64);
         labels.iter().for_each(|(name, value)| put_label(&mut out, name, value));
         // Everything but the labels, as it lies.
-        let rest = edit(series, |number, _| Ok(if number == 1 { Change::Drop } else { Change::Keep }))?;
+        let rest = edit(series, |number, _| Ok(if number == 1 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
         out.extend_from_slice(rest.as_deref().unwrap_or(series));
-        Ok(Change::Put(out))
+        Ok(FieldEdit::Put(out))
     }
 }
 
 /// The value of a field among labels.
-fn get<'a>(labels: &'a Editor, field: &Field) -> Cow<'a, [u8]> {
+fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {
     let value = match field {
         Field::Line | Field::Level => "",
         Field::Name => labels.get(NAME),
@@ -85,7 +85,7 @@ fn get<'a>(labels: &'a Editor, field: &Field) -> Cow<'a, [u8]> {
 }
 
 /// The label that a field means, if the series has one.
-fn label_of<'a>(labels: &'a Editor, field: &Field) -> Option<(&'a str, &'a str)> {
+fn label_of<'a>(labels: &'a LabelsBuilder, field: &Field) -> Option<(&'a str, &'a str)> {
     let Field::Known { attribute, label, also } = field else { return None };
     let names = [Some(attribute.as_str()), Some(label.as_str()), *also];
     names.into_iter().flatten().find_map(|name| labels.iter().find(|(found, _)| *found == name))
@@ -93,9 +93,9 @@ fn label_of<'a>(labels: &'a Editor, field: &Field) -> Option<(&'a str, &'a str)>
 
 impl Compiled {
     /// None: the series falls. Else whether its labels changed.
-    fn series(&self, labels: &mut Editor) -> Option<bool> {
+    fn series(&self, labels: &mut LabelsBuilder) -> Option<bool> {
         let look = |field: &Field| Ok::<_, std::convert::Infallible>(get(labels, field));
-        if !self.chosen.is_empty() && !matches!(self.chosen.pass(look), Ok(true)) {
+        if !self.selector.is_empty() && !matches!(self.selector.pass(look), Ok(true)) {
             return Some(false);
         }
         match &self.work {
@@ -146,7 +146,7 @@ impl Compiled {
     }
 }
 
-fn hash(labels: &Editor) -> u64 {
+fn hash(labels: &LabelsBuilder) -> u64 {
     let text: Vec<u8> = labels
         .iter()
         .flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]])

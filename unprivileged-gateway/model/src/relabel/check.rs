@@ -1,4 +1,4 @@
-//! Whether a rule makes sense, before anything is compiled: Prometheus' own conditions, each with its cure.
+//! Whether a rule makes sense, before anything is compiled: Prometheus' own conditions, each with its fix.
 
 use super::{Action, Rule};
 

@@ -1,6 +1,6 @@
 //! MD5 (RFC 1321), for `hashmod` alone: every collector that shares out targets by it must come to the same number.
 //!
-//! A mill with sixty-four teeth, known to leak: nothing secret may depend on it.
+//! MD5 is broken: no security may depend on it.
 
 /// Left rotations of the four rounds.
 const TURNS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];

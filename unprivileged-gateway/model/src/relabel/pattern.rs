@@ -1,6 +1,6 @@
 //! An expression that must match a whole text.
 //!
-//! Lists of words, prefixes and suffixes are matched directly; all others are translated ([`re2`](super::re2)) and compiled, for time
+//! Lists of words, prefixes and suffixes are matched directly; all others are translated ([`re2`]) and compiled, for time
 //! linear in the text.
 //!
 //! Limitation: what is compiled cannot be weighed, only refused above a limit. So it is tried with small limits first, and the smallest

@@ -46,7 +46,7 @@ impl Last {
     }
 }
 
-struct Interpreter<'a> {
+struct PatternTranslator<'a> {
     rest: &'a str,
     out: Translated,
     last: Last,
@@ -59,7 +59,7 @@ type Done<T = ()> = Result<T, String>;
 /// Translates an expression. The error is a sentence without its subject: `has ...`.
 pub(super) fn translate(expression: &str) -> Done<Translated> {
     let out = Translated { text: String::with_capacity(expression.len() + 16), names: vec![None] };
-    let mut interpreter = Interpreter { rest: expression, out, last: Last::Nothing, open: vec![1] };
+    let mut interpreter = PatternTranslator { rest: expression, out, last: Last::Nothing, open: vec![1] };
     while let Some(c) = interpreter.next() {
         interpreter.take(c)?;
     }
@@ -69,7 +69,7 @@ pub(super) fn translate(expression: &str) -> Done<Translated> {
     }
 }
 
-impl Interpreter<'_> {
+impl PatternTranslator<'_> {
     fn next(&mut self) -> Option<char> {
         let mut chars = self.rest.chars();
         let c = chars.next()?;

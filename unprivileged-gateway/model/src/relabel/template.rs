@@ -1,7 +1,7 @@
 //! What is written in place of a match: text with `$1`, `${name}` and `$$`, filled in as Go does.
 //!
-//! A form letter: the gaps are found once, when the rule is read, and each knows its group. Go's rule for the gap's end is greedy
-//! (`$1a` is the group called `1a`), and a gap for a group that does not exist stays empty.
+//! References are resolved when the rule is compiled. As in Go, a name is greedy (`$1a` is the group `1a`) and an unknown group is
+//! empty.
 
 use super::pattern::{Groups, Pattern};
 

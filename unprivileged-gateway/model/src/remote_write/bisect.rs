@@ -1,8 +1,8 @@
-//! Splits a rejected part in halves ([`Part::halves`]), keeping the order, to find the series that a receiver rejects.
+//! Splits a rejected part in halves ([`Part::bisect`]), keeping the order, to find the series that a receiver rejects.
 
-use super::{Part, Protocol, Tally, put_label, text};
+use super::{ItemCounts, Part, Protocol, put_label, text};
 use crate::snappy::Snappy;
-use crate::wire::{self, Fault, Fields, Value};
+use crate::wire::{self, Fields, Value, WireError};
 use std::ops::Range;
 
 impl Protocol {
@@ -25,7 +25,7 @@ impl Part {
     }
 
     /// Two parts that hold the series of this one, the first ones first. None: it holds one series.
-    pub fn halves(&self, protocol: Protocol) -> Option<[Part; 2]> {
+    pub fn bisect(&self, protocol: Protocol) -> Option<[Part; 2]> {
         let raw = self.raw();
         let series = series(&raw, protocol);
         let half = |range| self.only(&raw, protocol, range);
@@ -43,7 +43,7 @@ impl Part {
     pub fn singles(self, protocol: Protocol) -> Vec<Part> {
         let (mut singles, mut stack) = (Vec::new(), vec![self]);
         while let Some(part) = stack.pop() {
-            match part.halves(protocol) {
+            match part.bisect(protocol) {
                 // Taken from the end: the first half goes first.
                 Some([first, second]) => stack.extend([second, first]),
                 None => singles.push(part),
@@ -58,7 +58,7 @@ impl Part {
     }
 
     fn only(&self, raw: &[u8], protocol: Protocol, series: Range<usize>) -> Part {
-        let (mut kept, mut tally, mut at) = (Vec::with_capacity(raw.len() / 2), Tally::default(), 0);
+        let (mut kept, mut tally, mut at) = (Vec::with_capacity(raw.len() / 2), ItemCounts::default(), 0);
         let mut fields = Fields(raw);
         loop {
             let before = fields.0;
@@ -80,7 +80,7 @@ impl Part {
     }
 
     /// As `prometheus.WriteRequest`, whatever the protocol, and the labels of its first series as text: for people.
-    pub fn shown(&self, protocol: Protocol) -> (Vec<u8>, String) {
+    pub fn as_text(&self, protocol: Protocol) -> (Vec<u8>, String) {
         let raw = self.raw();
         let plain = match protocol {
             Protocol::One => raw,
@@ -104,8 +104,8 @@ fn series(raw: &[u8], protocol: Protocol) -> usize {
     Fields(raw).flatten().filter(|(number, _)| *number == protocol.series()).count()
 }
 
-fn count(protocol: Protocol, series: Value<'_>) -> Tally {
-    let mut tally = Tally::default();
+fn count(protocol: Protocol, series: Value<'_>) -> ItemCounts {
+    let mut tally = ItemCounts::default();
     let Value::Bytes(series) = series else { return tally };
     for (number, _) in Fields(series).flatten() {
         match (protocol, number) {
@@ -119,7 +119,7 @@ fn count(protocol: Protocol, series: Value<'_>) -> Tally {
 }
 
 /// A request of 2.0 with its texts written out.
-fn plain(request: &[u8]) -> Result<Vec<u8>, Fault> {
+fn plain(request: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut symbols = Vec::new();
     for field in Fields(request) {
         if let (4, Value::Bytes(symbol)) = field? {
@@ -144,7 +144,7 @@ fn plain(request: &[u8]) -> Result<Vec<u8>, Fault> {
     Ok(out)
 }
 
-fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<(), Fault> {
+fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<(), WireError> {
     let known = |number: u64| usize::try_from(number).ok().and_then(|at| symbols.get(at)).copied().unwrap_or_default();
     while !references.is_empty() {
         let name = known(wire::varint(&mut references)?);
@@ -153,7 +153,7 @@ fn labels(out: &mut Vec<u8>, symbols: &[&str], mut references: &[u8]) -> Result<
     Ok(())
 }
 
-fn exemplar_of(out: &mut Vec<u8>, symbols: &[&str], exemplar: &[u8]) -> Result<(), Fault> {
+fn exemplar_of(out: &mut Vec<u8>, symbols: &[&str], exemplar: &[u8]) -> Result<(), WireError> {
     let at = wire::open(out, 3);
     let mut fields = Fields(exemplar);
     loop {

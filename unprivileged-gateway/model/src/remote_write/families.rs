@@ -4,7 +4,7 @@
 //! minute, as agents do. Parts hold at most [`REQUEST_MAX`] descriptions and no series, so that a receiver that does not want them refuses
 //! no samples. Limitation: beyond [`FAMILIES_MAX`] different ones, or [`BYTES_MAX`], the rest of that minute is left out.
 
-use super::{Part, Tally};
+use super::{ItemCounts, Part};
 use crate::snappy::Snappy;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
@@ -46,7 +46,7 @@ impl Families {
             let raw = &self.written[from..to];
             let mut packed = Vec::with_capacity(raw.len() / 3);
             Snappy::default().blocks(raw, &mut packed);
-            let tally = Tally { families: ends.len() as u32, ..Tally::default() };
+            let tally = ItemCounts { families: ends.len() as u32, ..ItemCounts::default() };
             parts.push(Part { packed, raw_bytes: raw.len(), tally, ..Part::default() });
             from = to;
         }

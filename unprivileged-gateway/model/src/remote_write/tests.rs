@@ -199,7 +199,7 @@ proptest! {
         }
         let record = Request { series: all.clone(), families: vec![] }.encode_to_vec();
         let mut encoder = Encoder::new(options);
-        let cuts = encoder.cut(&record, Cut::default()).unwrap();
+        let cuts = encoder.split(&record, SplitOptions::default()).unwrap();
         let mut wanted = all;
         wanted.retain(|s| s.samples.len() + s.histograms.len() > 0 || !two && !s.exemplars.is_empty());
         for s in wanted.iter_mut().filter(|s| rewritten && s.labels.iter().all(|l| l.name != "zone")) {
@@ -213,17 +213,17 @@ proptest! {
             let items: usize = series.iter().map(|s| s.samples.len() + s.histograms.len()).sum();
             prop_assert_eq!(part.tally.items() as usize, items);
             prop_assert!(items <= samples_max as usize || series.len() == 1, "{} items", items);
-            let halves = part.halves(protocol);
+            let halves = part.bisect(protocol);
             prop_assert_eq!(halves.is_some(), series.len() > 1);
             prop_assert_eq!(part.clone().singles(protocol).len(), series.len());
             let Some([a, b]) = halves else { continue };
             prop_assert_eq!(a.tally.items() + b.tally.items(), part.tally.items());
             let both: Vec<Series> = [a, b].iter().flat_map(|half| read(protocol, half)).collect();
             prop_assert_eq!(bits(&both), bits(&series));
-            let (shown, _) = part.shown(protocol);
+            let (shown, _) = part.as_text(protocol);
             prop_assert_eq!(bits(&Request::decode(&shown[..]).unwrap().series), bits(&series));
         }
-        prop_assert_eq!(cuts.parts, encoder.cut(&record, Cut::default()).unwrap().parts, "the same again");
+        prop_assert_eq!(cuts.parts, encoder.split(&record, SplitOptions::default()).unwrap().parts, "the same again");
     }
 
     #[test]
@@ -231,7 +231,7 @@ proptest! {
         let protocol = if two { Protocol::Two } else { Protocol::One };
         let mut options = options(protocol);
         options.external_labels.insert("a".into(), "b".into());
-        let _ = Encoder::new(options).cut(&record, Cut { once: true, ..Cut::default() });
+        let _ = Encoder::new(options).split(&record, SplitOptions { once: true, ..SplitOptions::default() });
     }
 }
 
@@ -240,7 +240,7 @@ fn parts_of_two_records_are_one_request() {
     let mut encoder = Encoder::new(options(Protocol::One));
     let records = ["a", "b"].map(|job| Request { series: vec![one("up", job, 1.0)], families: vec![] }.encode_to_vec());
     let parts: Vec<Part> =
-        records.iter().flat_map(|r| encoder.cut(r, Cut::default()).expect("a record").parts).collect();
+        records.iter().flat_map(|r| encoder.split(r, SplitOptions::default()).expect("a record").parts).collect();
     let raw = snap::raw::Decoder::new().decompress_vec(&body(parts.iter())).expect("one snappy block");
     let request = Request::decode(&raw[..]).expect("one request");
     assert_eq!(request.series, [one("up", "a", 1.0), one("up", "b", 1.0)]);
@@ -260,7 +260,7 @@ fn the_series_wins_over_an_external_label_and_rules_come_after_both() {
     options.external_labels = [("cluster".into(), "c1".into()), ("job".into(), "mine".into())].into();
     options.relabel = Rules::new(&rules).expect("good rules");
     let record = Request { series: vec![one("up", "node", 1.0), one("up", "noise", 1.0)], families: vec![] };
-    let cuts = Encoder::new(options).cut(&record.encode_to_vec(), Cut::default()).expect("a record");
+    let cuts = Encoder::new(options).split(&record.encode_to_vec(), SplitOptions::default()).expect("a record");
     let got = read(Protocol::One, &cuts.parts[0]);
     assert_eq!(got[0].labels, labels(&[("__name__", "up"), ("cluster", "c1"), ("job", "node")]));
     assert_eq!((got.len(), cuts.dropped), (1, [(RELABELLED, 1)].into()));
@@ -275,7 +275,7 @@ fn histograms_go_where_they_are_wanted_and_understood() {
     };
     let record = Request { series: vec![histogram(3), histogram(-53)], families: vec![] }.encode_to_vec();
     let go = |options| {
-        let cuts = Encoder::new(options).cut(&record, Cut::default()).expect("a record");
+        let cuts = Encoder::new(options).split(&record, SplitOptions::default()).expect("a record");
         (cuts.parts.iter().map(|p| p.tally.histograms).sum::<u32>(), cuts.dropped)
     };
     assert_eq!(go(options(Protocol::One)), (1, [(CUSTOM_BUCKETS_DROPPED, 1)].into()));
@@ -293,7 +293,7 @@ fn families_go_by_themselves_in_1_and_with_each_series_in_2() {
     let mut encoder = Encoder::new(options(Protocol::One));
     for _ in 0..2 {
         for _ in 0..3 {
-            let cuts = encoder.cut(&record, Cut::default()).expect("a record");
+            let cuts = encoder.split(&record, SplitOptions::default()).expect("a record");
             let request = Request::decode(&unpack(&cuts.parts[0])[..]).expect("a request");
             assert_eq!((request.series.len(), request.families.len()), (2, 0));
         }
@@ -302,7 +302,7 @@ fn families_go_by_themselves_in_1_and_with_each_series_in_2() {
         assert_eq!((parts.len(), request.series.len(), request.families), (1, 0, vec![family.clone()]));
         assert_eq!(encoder.families(), [], "each once between two calls");
     }
-    let cuts = Encoder::new(options(Protocol::Two)).cut(&record, Cut::default()).expect("a record");
+    let cuts = Encoder::new(options(Protocol::Two)).split(&record, SplitOptions::default()).expect("a record");
     let request = RequestTwo::decode(&unpack(&cuts.parts[0])[..]).expect("a request");
     let described = request.series[0].family.clone().expect("a description");
     assert_eq!((described.kind, request.symbols[described.help as usize].as_str()), (3, "how long"));
@@ -314,7 +314,7 @@ fn many_families_are_several_requests_and_their_number_is_bounded() {
     let family = |n: usize| Family { kind: 1, name: format!("m_{n}"), help: "h".into() };
     let mut encoder = Encoder::new(options(Protocol::One));
     let record = Request { series: vec![], families: (0..25_000).map(family).collect() }.encode_to_vec();
-    encoder.cut(&record, Cut::default()).expect("a record");
+    encoder.split(&record, SplitOptions::default()).expect("a record");
     let parts = encoder.families();
     assert_eq!(parts.iter().map(|part| part.tally.families).collect::<Vec<_>>(), [2_000; 10]);
     let last = Request::decode(&unpack(&parts[9])[..]).expect("a request");
@@ -329,7 +329,7 @@ fn exemplars_of_a_histogram_that_is_left_out_are_left_out_too() {
     let record = Request { series: vec![lone, one("x", "node", 1.0)], families: vec![] }.encode_to_vec();
     for protocol in [Protocol::One, Protocol::Two] {
         let off = Options { native_histograms: false, ..options(protocol) };
-        let cuts = Encoder::new(off).cut(&record, Cut::default()).expect("a record");
+        let cuts = Encoder::new(off).split(&record, SplitOptions::default()).expect("a record");
         assert_eq!(read(protocol, &cuts.parts[0]), [one("x", "node", 1.0)]);
         assert_eq!((cuts.parts[0].tally.exemplars, cuts.dropped), (0, [(HISTOGRAMS_OFF, 1)].into()));
     }
@@ -345,12 +345,14 @@ fn series_that_were_refused_before_and_late_ones_go_apart_from_the_others() {
             options.external_labels.insert("zone".into(), zone.into());
         }
         let mut encoder = Encoder::new(options);
-        let whole = encoder.cut(&record, Cut::default()).expect("a record");
+        let whole = encoder.split(&record, SplitOptions::default()).expect("a record");
         assert_eq!((whole.parts.len(), whole.parts[0].doubt), (1, None));
         let second = whole.parts[0].one(protocol, 4).expect("a series");
-        let refused = identity(&second.shown(protocol).0).expect("a series");
+        let refused = identity(&second.as_text(protocol).0).expect("a series");
         let is_refused = |series| series == refused;
-        let cuts = encoder.cut(&record, Cut { apart: Some(&is_refused), ..Cut::default() }).expect("a record");
+        let cuts = encoder
+            .split(&record, SplitOptions { apart: Some(&is_refused), ..SplitOptions::default() })
+            .expect("a record");
         let names = |part: &Part| -> Vec<String> {
             read(protocol, part).iter().map(|series| series.labels[0].value.clone()).collect()
         };
@@ -360,7 +362,7 @@ fn series_that_were_refused_before_and_late_ones_go_apart_from_the_others() {
             [(vec!["a".into(), "c".into()], None), (vec!["b".into()], Some(Doubt::Refused))],
             "{protocol:?} {zone}"
         );
-        let late = encoder.cut(&record, Cut { late: true, ..Cut::default() }).expect("a record");
+        let late = encoder.split(&record, SplitOptions { late: true, ..SplitOptions::default() }).expect("a record");
         assert_eq!((late.parts.len(), late.parts[0].doubt), (1, Some(Doubt::Late)));
     }
 }
@@ -369,8 +371,9 @@ fn series_that_were_refused_before_and_late_ones_go_apart_from_the_others() {
 fn a_series_that_comes_twice_begins_a_new_part_where_that_matters() {
     let all = vec![one("a", "x", 1.0), one("b", "x", 1.0), one("a", "x", 2.0), one("c", "x", 1.0)];
     let record = Request { series: all, families: vec![] }.encode_to_vec();
-    let cuts =
-        Encoder::new(options(Protocol::One)).cut(&record, Cut { once: true, ..Cut::default() }).expect("a record");
+    let cuts = Encoder::new(options(Protocol::One))
+        .split(&record, SplitOptions { once: true, ..SplitOptions::default() })
+        .expect("a record");
     let sizes: Vec<usize> = cuts.parts.iter().map(|p| p.series.len()).collect();
     assert_eq!(sizes, [2, 2]);
     assert!(cuts.parts[1].series.contains(&cuts.parts[0].series[0]));

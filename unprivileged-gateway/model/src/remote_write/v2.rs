@@ -1,10 +1,9 @@
 //! Remote write 2.0: every text once, then its number.
 //!
-//! A key to a map: in the corner stands what each number means, on the map there are only numbers. The corner is filled while the map is
-//! drawn and laid in front of it at the end. What a family is travels with each of its series.
+//! The symbol table is filled while the series are written, and put in front at the end. Each series carries its family's metadata.
 
 use super::{Options, fits, read_label, text};
-use crate::wire::{self, Fault, Fields, Value};
+use crate::wire::{self, Fields, Value, WireError};
 use std::collections::HashMap;
 
 /// Endings that series have beyond the name of their family.
@@ -95,7 +94,7 @@ impl Symbols {
         series: &[u8],
         family: Option<usize>,
         options: &Options,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), WireError> {
         let at = wire::open(out, 5);
         self.references(out, labels);
         for field in Fields(series) {
@@ -121,7 +120,7 @@ impl Symbols {
         Ok(())
     }
 
-    fn exemplar(&mut self, out: &mut Vec<u8>, exemplar: &[u8]) -> Result<(), Fault> {
+    fn exemplar(&mut self, out: &mut Vec<u8>, exemplar: &[u8]) -> Result<(), WireError> {
         let at = wire::open(out, 4);
         let mut labels = Vec::new();
         for field in Fields(exemplar) {
@@ -144,7 +143,7 @@ impl Symbols {
     }
 }
 
-fn read_family(raw: &[u8]) -> Result<(&str, Family), Fault> {
+fn read_family(raw: &[u8]) -> Result<(&str, Family), WireError> {
     let mut name = "";
     let mut family = Family { kind: 0, help: String::new(), unit: String::new() };
     for field in Fields(raw) {

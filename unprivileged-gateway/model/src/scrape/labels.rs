@@ -1,11 +1,10 @@
 //! From what a target wrote to what is sent, once per series.
 //!
-//! A luggage label printed over the shipping company's form: only what differs from the form is ink. The form is the target's own label
-//! set, [`Form`], encoded once a scrape; a series remembers its own labels and, where the target's belong between them, a mark that
-//! says which ([`encode`]). [`Form::write`] puts both together.
+//! The target's labels ([`TargetLabels`]) are encoded once a scrape; a series remembers its own labels and, where the target's belong
+//! between them, a mark that says which ([`encode`]). [`TargetLabels::write`] puts both together.
 
-use super::{Failure, How, Limits};
-use crate::labels::{Editor, Labels, NAME};
+use super::{Limits, ScrapeError, ScrapeOptions};
+use crate::labels::{Labels, LabelsBuilder, NAME};
 use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire;
 use std::borrow::Cow;
@@ -17,7 +16,7 @@ const FORM_LABELS_MAX: usize = 255;
 
 /// The labels of a target, encoded.
 #[derive(Debug)]
-pub(super) struct Form {
+pub(super) struct TargetLabels {
     encoded: Vec<u8>,
     /// Where each label begins; one more for the end.
     begins: Vec<usize>,
@@ -25,9 +24,10 @@ pub(super) struct Form {
     before_name: u8,
 }
 
-impl Form {
-    pub(super) fn new(target: &Labels) -> Form {
-        let mut form = Form { encoded: Vec::with_capacity(256), begins: Vec::with_capacity(16), before_name: 0 };
+impl TargetLabels {
+    pub(super) fn new(target: &Labels) -> TargetLabels {
+        let mut form =
+            TargetLabels { encoded: Vec::with_capacity(256), begins: Vec::with_capacity(16), before_name: 0 };
         form.begins.push(0);
         for (name, value) in target.iter().take(FORM_LABELS_MAX) {
             put_label(&mut form.encoded, name, value);
@@ -73,7 +73,7 @@ impl Form {
 }
 
 /// A label set as bytes, with marks in place of the target's labels.
-fn encode(labels: &Editor, target: &Labels) -> Vec<u8> {
+fn encode(labels: &LabelsBuilder, target: &Labels) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     let mut form = target.iter().take(FORM_LABELS_MAX).enumerate().peekable();
     let mut mark = None;
@@ -99,10 +99,10 @@ fn encode(labels: &Editor, target: &Labels) -> Vec<u8> {
 
 /// Joins a series' labels with its target's, relabels and encodes them. None: a rule drops it. Errors: the whole scrape fails.
 pub(super) fn resolve<'a>(
-    how: &How,
+    how: &ScrapeOptions,
     target: &Labels,
     scraped: impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)>,
-) -> Result<Option<Vec<u8>>, Failure> {
+) -> Result<Option<Vec<u8>>, ScrapeError> {
     let mut labels = target.edit();
     join(&mut labels, how.honor_labels, scraped)?;
     if !how.rules.apply(&mut labels) || labels.iter().next().is_none() {
@@ -115,15 +115,15 @@ pub(super) fn resolve<'a>(
 /// Puts a series' labels among its target's. `honor`: the series wins, even with an empty value. Otherwise what clashes is kept as
 /// `exported_NAME`.
 fn join<'a>(
-    labels: &mut Editor,
+    labels: &mut LabelsBuilder,
     honor: bool,
     scraped: impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)>,
-) -> Result<(), Failure> {
+) -> Result<(), ScrapeError> {
     let (mut names, mut clashes): (Vec<Cow<'a, str>>, _) = (Vec::with_capacity(16), Vec::new());
     for (name, value) in scraped {
         if names.contains(&name) {
             let text = format!("the label {name:?} stands twice in a series of {:?}", labels.get(NAME));
-            return Err(Failure { reason: "malformed", text });
+            return Err(ScrapeError { reason: "malformed", text });
         }
         if honor {
             labels.set(&name, &value);
@@ -147,9 +147,9 @@ fn join<'a>(
     Ok(())
 }
 
-fn check(labels: &Editor, limits: &Limits) -> Result<(), Failure> {
+fn check(labels: &LabelsBuilder, limits: &Limits) -> Result<(), ScrapeError> {
     let series = labels.get(NAME);
-    let fail = |reason, text| Err(Failure { reason, text });
+    let fail = |reason, text| Err(ScrapeError { reason, text });
     if series.is_empty() {
         return fail(
             "malformed",
@@ -204,11 +204,11 @@ mod tests {
     }
 
     /// The final labels, read back from bytes.
-    fn shown(how: &How, target: &Labels, series: &[(&str, &str)]) -> Result<String, Failure> {
+    fn shown(how: &ScrapeOptions, target: &Labels, series: &[(&str, &str)]) -> Result<String, ScrapeError> {
         let Some(labels) = resolve(how, target, pairs(series).into_iter())? else { return Ok("dropped".to_owned()) };
         let mut out = Vec::new();
         let at = wire::open(&mut out, 1);
-        Form::new(target).write(&mut out, &labels);
+        TargetLabels::new(target).write(&mut out, &labels);
         wire::close(&mut out, at);
         let Some(Ok(Part::Series(series))) = parts(&out).next() else { panic!("{out:?}") };
         Ok(series.labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "))
@@ -230,7 +230,7 @@ mod tests {
         ];
         for (honor_labels, mut series, expected) in table {
             series.insert(0, ("__name__", "m"));
-            let how = How { honor_labels, ..How::default() };
+            let how = ScrapeOptions { honor_labels, ..ScrapeOptions::default() };
             assert_eq!(shown(&how, &target, &series).unwrap(), expected);
         }
     }
@@ -248,7 +248,7 @@ mod tests {
         };
         let rules = Rules::new(&[rule(Action::Drop, "__name__", "go_.*"), rule(Action::Replace, "pod", "(.*)")]);
         let limits = Limits { labels: 3, label_value: 5, ..Limits::default() };
-        let how = How { rules: rules.unwrap().into(), limits, ..How::default() };
+        let how = ScrapeOptions { rules: rules.unwrap().into(), limits, ..ScrapeOptions::default() };
         assert_eq!(shown(&how, &target, &[("__name__", "go_x"), ("a", "too long")]).unwrap(), "dropped");
         assert_eq!(shown(&how, &target, &[("__name__", "m")]).unwrap(), "__name__=m job=j pod=q-p");
         let reason = |series: &[(&str, &str)]| shown(&how, &target, series).unwrap_err().reason;
@@ -266,14 +266,14 @@ mod tests {
             let target = Labels::new(target.iter().map(|(n, v)| (n.as_str(), v.as_str())));
             let mut all = vec![("__name__", "m")];
             all.extend(series.iter().map(|(n, v)| (n.as_str(), v.as_str())));
-            let mut expected = Editor::default();
+            let mut expected = LabelsBuilder::default();
             all.iter().for_each(|(name, value)| expected.set(name, value));
             for (name, value) in target.iter() {
                 if !series.contains_key(name) {
                     expected.set(name, value);
                 }
             }
-            let how = How { honor_labels: true, ..How::default() };
+            let how = ScrapeOptions { honor_labels: true, ..ScrapeOptions::default() };
             match shown(&how, &target, &all) {
                 Ok(text) => {
                     let wanted: Vec<String> = expected.iter().map(|(name, value)| format!("{name}={value}")).collect();

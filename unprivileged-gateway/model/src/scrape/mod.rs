@@ -1,10 +1,10 @@
 //! One scraped body becomes one record of the log.
 //!
-//! [`Memory`] holds a target's series in the order of its last body. While the next body repeats that order, a series costs one hash, a
+//! [`TargetCache`] holds a target's series in the order of its last body. While the next body repeats that order, a series costs one hash, a
 //! copy of its labels and the number behind it. A new series is parsed, relabelled and cached; a missing one gets a staleness marker.
 //! As in Prometheus, a scrape succeeds or fails as a whole.
 //!
-//! Limitation: a target that shuffles its series at every scrape is looked up through a table that has to be built anew each time,
+//! Limitation: a target that shuffles its series at every scrape is looked up through a table that has to be built again each time,
 //! which costs about three times as much.
 
 mod frames;
@@ -14,8 +14,8 @@ mod series_cache;
 
 use crate::labels::Labels;
 use crate::relabel::Rules;
-use scrape_pass::{Extra, Round};
-use series_cache::Shelf;
+use scrape_pass::{ScrapePass, SeriesTimestamps};
+use series_cache::SeriesCache;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub enum Format {
 
 /// What becomes of a job's bodies.
 #[derive(Clone, Debug)]
-pub struct How {
+pub struct ScrapeOptions {
     /// Metric relabelling.
     pub rules: Arc<Rules>,
     pub limits: Limits,
@@ -55,9 +55,9 @@ pub struct How {
     pub beginnings: bool,
 }
 
-impl Default for How {
-    fn default() -> How {
-        How {
+impl Default for ScrapeOptions {
+    fn default() -> ScrapeOptions {
+        ScrapeOptions {
             rules: Arc::default(),
             limits: Limits::default(),
             honor_labels: false,
@@ -89,7 +89,7 @@ pub struct Limits {
 
 /// When a scrape began and how long it took.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Stamp {
+pub struct ScrapeTime {
     /// Unix milliseconds.
     pub at_ms: i64,
     pub duration: Duration,
@@ -97,7 +97,7 @@ pub struct Stamp {
 
 /// What was done, for the counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sums {
+pub struct ScrapeCounts {
     /// Samples and histograms in the record, markers and report series included; 0: nothing was written, append no record.
     pub items: u32,
     /// In the body.
@@ -119,7 +119,7 @@ pub struct Sums {
 /// Why a scrape is none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub struct Failure {
+pub struct ScrapeError {
     /// `malformed`, `body_limit`, `sample_limit`, `label_limit`, `bucket_limit` or `record_limit`: a label for counters.
     pub reason: &'static str,
     /// For people: what, where, what to do.
@@ -127,14 +127,14 @@ pub struct Failure {
 }
 
 /// What is remembered of a target between scrapes: some thirty bytes a series. Belongs to one label set; a target whose labels change
-/// has [`Memory::ended`] and begins with a new one.
+/// has [`TargetCache::end_series`] and begins with a new one.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub struct TargetCache {
     /// Keeps strangers from making up two series that look alike.
     seed: u64,
-    shelf: Shelf,
+    cache: SeriesCache,
     /// Times and exemplars of the cards; empty as long as the target has neither.
-    extra: Vec<Extra>,
+    extra: Vec<SeriesTimestamps>,
     /// The cards at the right end that were not in the last body: kept in case the log refuses its record.
     gone: usize,
     /// What the labels were made with: other rules, other labels.
@@ -147,23 +147,23 @@ pub struct Memory {
     tried: [u32; 3],
 }
 
-impl Memory {
+impl TargetCache {
     /// `seed`: any number that strangers do not know; one for the whole process will do.
-    pub fn new(seed: u64) -> Memory {
-        Memory { seed, ..Memory::default() }
+    pub fn new(seed: u64) -> TargetCache {
+        TargetCache { seed, ..TargetCache::default() }
     }
 
     /// Appends `prometheus.WriteRequest` bytes to `out`: samples, histograms, exemplars, metadata, staleness markers, the report series.
-    /// `target`: what every series of it carries. On errors nothing was written and the memory is as before: call [`Memory::failed`].
+    /// `target`: what every series of it carries. On errors nothing was written and the memory is as before: call [`TargetCache::failed`].
     pub fn scraped(
         &mut self,
-        how: &How,
+        how: &ScrapeOptions,
         target: &Labels,
         body: &[u8],
         format: Format,
-        stamp: Stamp,
+        stamp: ScrapeTime,
         out: &mut Vec<u8>,
-    ) -> Result<Sums, Failure> {
+    ) -> Result<ScrapeCounts, ScrapeError> {
         let read = self.read(how, target, body, format, stamp, out);
         let is_malformed =
             format != Format::Protobuf && read.as_ref().is_err_and(|failure| failure.reason == "malformed");
@@ -175,17 +175,17 @@ impl Memory {
 
     fn read(
         &mut self,
-        how: &How,
+        how: &ScrapeOptions,
         target: &Labels,
         body: &[u8],
         format: Format,
-        stamp: Stamp,
+        stamp: ScrapeTime,
         out: &mut Vec<u8>,
-    ) -> Result<Sums, Failure> {
+    ) -> Result<ScrapeCounts, ScrapeError> {
         self.tried = [0; 3];
         self.settle();
         self.renew(how);
-        let mut round = Round::new(self, how, target, stamp, out);
+        let mut round = ScrapePass::new(self, how, target, stamp, out);
         let read = round.body(body, format);
         match read.and_then(|()| round.finish()) {
             Ok(sums) => Ok(sums),
@@ -198,66 +198,72 @@ impl Memory {
     }
 
     /// The target gave nothing usable: markers for all its series, `up` is 0.
-    pub fn failed(&mut self, how: &How, target: &Labels, stamp: Stamp, out: &mut Vec<u8>) -> Sums {
+    pub fn failed(
+        &mut self,
+        how: &ScrapeOptions,
+        target: &Labels,
+        stamp: ScrapeTime,
+        out: &mut Vec<u8>,
+    ) -> ScrapeCounts {
         self.settle();
         let [scraped, kept, added] = std::mem::take(&mut self.tried);
-        let mut round = Round::new(self, how, target, stamp, out);
+        let mut round = ScrapePass::new(self, how, target, stamp, out);
         round.end_series();
         round.report(false, [scraped, kept, added]);
         round.sums()
     }
 
     /// The target is gone: markers for all its series and the report series.
-    pub fn ended(&mut self, how: &How, target: &Labels, at_ms: i64, out: &mut Vec<u8>) -> Sums {
+    pub fn end_series(&mut self, how: &ScrapeOptions, target: &Labels, at_ms: i64, out: &mut Vec<u8>) -> ScrapeCounts {
         self.settle();
         // Nothing may end before its last sample.
         let at_ms = self.last_ms.map_or(at_ms, |last| at_ms.max(last.saturating_add(1)));
-        let mut round = Round::new(self, how, target, Stamp { at_ms, duration: Duration::ZERO }, out);
+        let mut round = ScrapePass::new(self, how, target, ScrapeTime { at_ms, duration: Duration::ZERO }, out);
         round.end_series();
         round.end_report();
         round.sums()
     }
 
     /// The log refused the last record: what was written has neither begun nor ended.
-    pub fn undo(&mut self) {
-        self.shelf.marks.iter_mut().for_each(|mark| *mark = scrape_pass::before(*mark));
+    pub fn roll_back(&mut self) {
+        self.cache.marks.iter_mut().for_each(|mark| *mark = scrape_pass::before(*mark));
         self.gone = 0;
         self.reported.0 = self.reported.1;
         // When the series were last written is not known any more; a time repeated is better than one lost.
-        self.extra.fill(Extra::default());
+        self.extra.fill(SeriesTimestamps::default());
     }
 
     /// Series that are remembered.
     pub fn series(&self) -> usize {
-        self.shelf.len() - self.gone
+        self.cache.len() - self.gone
     }
 
     /// Bytes that this takes, its own and on the heap.
     pub fn bytes(&self) -> usize {
-        size_of::<Memory>() + self.shelf.bytes() + self.extra.capacity() * size_of::<Extra>()
+        size_of::<TargetCache>() + self.cache.bytes() + self.extra.capacity() * size_of::<SeriesTimestamps>()
     }
 
     /// The last record is safe: forgets what only an undo would need.
     fn settle(&mut self) {
         if self.gone > 0 {
-            self.shelf.drop_last(self.gone);
-            self.shelf.shrink();
-            self.extra.truncate(self.shelf.len());
+            self.cache.drop_last(self.gone);
+            self.cache.shrink();
+            self.extra.truncate(self.cache.len());
             self.gone = 0;
         }
-        self.shelf.marks.iter_mut().for_each(|mark| *mark = scrape_pass::settled(*mark));
+        self.cache.marks.iter_mut().for_each(|mark| *mark = scrape_pass::settled(*mark));
         self.reported.1 = self.reported.0;
     }
 
     /// Labels made under other rules are made again as their series come by.
-    fn renew(&mut self, how: &How) {
+    fn renew(&mut self, how: &ScrapeOptions) {
         let same = self.made_with.as_ref().is_some_and(|(rules, limits, honor)| {
             let rules = Arc::ptr_eq(rules, &how.rules) || (rules.is_empty() && how.rules.is_empty());
             rules && *limits == how.limits && *honor == how.honor_labels
         });
         if !same {
-            self.shelf.keys.iter_mut().for_each(|key| *key = key.wrapping_add(RENEWED));
-            self.shelf.lengths.fill(0);
+            self.cache.keys.iter_mut().for_each(|key| *key = key.wrapping_add(RENEWED));
+            self.cache.lengths.fill(0);
             self.made_with = Some((how.rules.clone(), how.limits, how.honor_labels));
         }
     }

@@ -1,19 +1,19 @@
 //! One scrape in progress.
 //!
-//! The inspector's walk through the train: [`Round::guess`] says who should sit in the next seat, [`Round::find`] looks a face up once
-//! somebody sits elsewhere, [`Round::learn`] takes a newcomer's papers, [`Round::open`] stamps a ticket or says why not. At the end
-//! [`Round::finish`] writes down who is missing and puts the list in the new order of seats; [`Round::give_up`] tears the page out.
+//! [`ScrapePass::predict_next`] expects the order of the last body, [`ScrapePass::find`] looks up a series that has moved,
+//! [`ScrapePass::add_series`] adds a new one. [`ScrapePass::finish`] writes staleness markers and stores the new order;
+//! [`ScrapePass::give_up`] discards the pass.
 //!
-//! As long as everybody sits where he sat, there is no table of faces: [`Loose`] is made at the first surprise and lives until the end
+//! As long as everybody sits where he sat, there is no table of faces: [`SeriesLookup`] is made at the first surprise and lives until the end
 //! of the walk.
 
 mod finish;
 mod lines;
 mod proto;
 
-use super::labels::{Form, resolve};
-use super::series_cache::{End, Walk};
-use super::{Failure, Format, How, Memory, Stamp, Sums};
+use super::labels::{TargetLabels, resolve};
+use super::series_cache::{CacheCursor, CacheLength};
+use super::{Format, ScrapeCounts, ScrapeError, ScrapeOptions, ScrapeTime, TargetCache};
 use crate::labels::Labels;
 use crate::series::{put_exemplar, put_label, put_sample};
 use crate::wire;
@@ -44,7 +44,7 @@ const WAS_LIVE: u8 = 2;
 /// A rule drops it.
 const DROPPED: u8 = 4;
 /// Another series of the same body has the same labels after relabelling, and comes first.
-const TWIN: u8 = 8;
+const DUPLICATE: u8 = 8;
 /// Its samples are native histograms, of whole numbers or of fractions.
 const NATIVE: u8 = 16;
 const FRACTIONS: u8 = 32;
@@ -61,24 +61,24 @@ pub(super) fn settled(mark: u8) -> u8 {
 
 /// What only some targets need to remember of a series.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Extra {
+pub(super) struct SeriesTimestamps {
     /// Time of the last sample, Unix milliseconds.
     at_ms: i64,
     /// Of the last exemplar: its time, or a negative hash if it had none.
     exemplar: i64,
 }
 
-impl Default for Extra {
-    fn default() -> Extra {
-        Extra { at_ms: i64::MIN, exemplar: i64::MIN }
+impl Default for SeriesTimestamps {
+    fn default() -> SeriesTimestamps {
+        SeriesTimestamps { at_ms: i64::MIN, exemplar: i64::MIN }
     }
 }
 
 /// Keys are hashes already.
 #[derive(Default)]
-struct Same(u64);
+struct PassthroughHasher(u64);
 
-impl Hasher for Same {
+impl Hasher for PassthroughHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 = xxh3_64(bytes);
     }
@@ -90,10 +90,10 @@ impl Hasher for Same {
     }
 }
 
-type ByHash = BuildHasherDefault<Same>;
+type ByHash = BuildHasherDefault<PassthroughHasher>;
 
 /// The table of faces.
-struct Loose {
+struct SeriesLookup {
     places: HashMap<u64, u32, ByHash>,
     /// Of each card: it was in this body.
     seen: Vec<bool>,
@@ -107,33 +107,33 @@ struct Loose {
     last: Vec<u8>,
 }
 
-/// A series in the record whose samples are still to be written; [`Round::close`] ends it.
+/// A series in the record whose samples are still to be written; [`ScrapePass::close`] ends it.
 struct Opened {
     message: usize,
     at_ms: i64,
 }
 
-pub(super) struct Round<'a> {
-    memory: &'a mut Memory,
-    how: &'a How,
+pub(super) struct ScrapePass<'a> {
+    memory: &'a mut TargetCache,
+    how: &'a ScrapeOptions,
     target: &'a Labels,
-    form: Form,
-    stamp: Stamp,
+    form: TargetLabels,
+    stamp: ScrapeTime,
     out: &'a mut Vec<u8>,
-    /// Where this record begins in `out`, and the shelf ended.
+    /// Where this record begins in `out`, and the cache ended.
     begin: usize,
     out_max: usize,
-    end: End,
-    extra: Vec<Extra>,
-    walk: Walk,
+    end: CacheLength,
+    extra: Vec<SeriesTimestamps>,
+    walk: CacheCursor,
     /// The card that should come next.
     next: usize,
-    loose: Option<Loose>,
+    loose: Option<SeriesLookup>,
     /// Samples that rules and order let through.
     passed: u64,
     /// The clock went back: nothing of this scrape can be written.
     late: bool,
-    sums: Sums,
+    sums: ScrapeCounts,
     /// A sample of this scrape: its value lies at [`SAMPLE_VALUE`].
     sample: Vec<u8>,
     /// Labels of an exemplar.
@@ -143,44 +143,44 @@ pub(super) struct Round<'a> {
 /// Where the value begins in an encoded sample.
 const SAMPLE_VALUE: usize = 3;
 
-impl<'a> Round<'a> {
+impl<'a> ScrapePass<'a> {
     pub(super) fn new(
-        memory: &'a mut Memory,
-        how: &'a How,
+        memory: &'a mut TargetCache,
+        how: &'a ScrapeOptions,
         target: &'a Labels,
-        stamp: Stamp,
+        stamp: ScrapeTime,
         out: &'a mut Vec<u8>,
-    ) -> Round<'a> {
+    ) -> ScrapePass<'a> {
         let mut sample = Vec::with_capacity(24);
         put_sample(&mut sample, stamp.at_ms, 0.0);
-        Round {
+        ScrapePass {
             how,
             target,
-            form: Form::new(target),
+            form: TargetLabels::new(target),
             stamp,
             begin: out.len(),
             out_max: OUT_BYTES_MIN,
             out,
-            end: memory.shelf.end(),
+            end: memory.cache.end(),
             extra: memory.extra.clone(),
-            walk: Walk::default(),
+            walk: CacheCursor::default(),
             next: 0,
             loose: None,
             passed: 0,
             late: memory.last_ms.is_some_and(|last| stamp.at_ms <= last),
-            sums: Sums::default(),
+            sums: ScrapeCounts::default(),
             sample,
             scratch: Vec::new(),
             memory,
         }
     }
 
-    pub(super) fn body(&mut self, body: &[u8], format: Format) -> Result<(), Failure> {
+    pub(super) fn body(&mut self, body: &[u8], format: Format) -> Result<(), ScrapeError> {
         self.out_max = OUT_BYTES_MIN.max(body.len().saturating_mul(GROWTH_MAX));
         let limit = self.how.limits.body;
         if limit > 0 && body.len() as u64 > limit {
             let text = format!("the body has {} bytes, the limit is {limit}", body.len());
-            return Err(Failure { reason: "body_limit", text });
+            return Err(ScrapeError { reason: "body_limit", text });
         }
         match format {
             Format::Text => self.text(body, false),
@@ -191,64 +191,64 @@ impl<'a> Round<'a> {
 
     /// Length and key of the series that should come next, if it was text.
     #[inline]
-    fn guess(&self) -> Option<(usize, u64)> {
-        let length = *self.memory.shelf.lengths.get(self.next)?;
+    fn predict_next(&self) -> Option<(usize, u64)> {
+        let length = *self.memory.cache.lengths.get(self.next)?;
         let seen = self.loose.as_ref().is_some_and(|loose| loose.seen[self.next]);
-        (length > 0 && !seen).then(|| (usize::from(length), self.memory.shelf.keys[self.next]))
+        (length > 0 && !seen).then(|| (usize::from(length), self.memory.cache.keys[self.next]))
     }
 
     /// The card of a series, if there is one.
     fn find(&mut self, key: u64) -> Option<usize> {
-        if self.memory.shelf.keys.get(self.next) == Some(&key)
+        if self.memory.cache.keys.get(self.next) == Some(&key)
             && self.loose.as_ref().is_none_or(|loose| !loose.seen[self.next])
         {
             return Some(self.next);
         }
-        self.loosen().places.get(&key).map(|place| *place as usize)
+        self.build_lookup().places.get(&key).map(|place| *place as usize)
     }
 
     /// The table of faces; made if there is none yet.
-    fn loosen(&mut self) -> &mut Loose {
+    fn build_lookup(&mut self) -> &mut SeriesLookup {
         self.loose.get_or_insert_with(|| {
-            let (shelf, next) = (&self.memory.shelf, self.next);
-            let mut walk = Walk::default();
+            let (cache, next) = (&self.memory.cache, self.next);
+            let mut walk = CacheCursor::default();
             let mut written: HashSet<u64, ByHash> = REPORT.iter().map(|name| xxh3_64(&self.form.named(name))).collect();
-            for card in (0..next).filter(|card| shelf.marks[*card] & (DROPPED | TWIN) == 0) {
-                shelf.read(&mut walk, card);
+            for card in (0..next).filter(|card| cache.marks[*card] & (DROPPED | DUPLICATE) == 0) {
+                cache.read(&mut walk, card);
                 written.insert(xxh3_64(&walk.labels));
             }
-            if let Some(last) = shelf.len().checked_sub(1) {
-                shelf.read(&mut walk, last);
+            if let Some(last) = cache.len().checked_sub(1) {
+                cache.read(&mut walk, last);
             }
-            Loose {
-                places: shelf.keys.iter().zip(0..).map(|(key, card)| (*key, card)).collect(),
-                seen: (0..shelf.len()).map(|card| card < next).collect(),
+            SeriesLookup {
+                places: cache.keys.iter().zip(0..).map(|(key, card)| (*key, card)).collect(),
+                seen: (0..cache.len()).map(|card| card < next).collect(),
                 order: (0..next as u32).collect(),
                 written,
-                marks: shelf.marks.clone(),
+                marks: cache.marks.clone(),
                 last: walk.labels,
             }
         })
     }
 
     /// A card for a series that was never seen. `length`: of its text; 0: it has none. Errors: the whole scrape fails.
-    fn learn<'b>(
+    fn add_series<'b>(
         &mut self,
         key: u64,
         length: usize,
         scraped: impl Iterator<Item = (Cow<'b, str>, Cow<'b, str>)>,
-    ) -> Result<usize, Failure> {
+    ) -> Result<usize, ScrapeError> {
         let labels = resolve(self.how, self.target, scraped)?;
-        self.loosen();
-        let card = self.memory.shelf.len();
+        self.build_lookup();
+        let card = self.memory.cache.len();
         let Some(loose) = &mut self.loose else { return Ok(card) };
         let mark = if labels.is_some() { 0 } else { DROPPED };
         // A dropped one says what its neighbour says, which costs two bytes.
         let labels = labels.unwrap_or_else(|| loose.last.clone());
         let length = u16::try_from(length).unwrap_or_default();
-        self.memory.shelf.push(key, length, mark, &labels, &mut loose.last);
+        self.memory.cache.push(key, length, mark, &labels, &mut loose.last);
         if !self.memory.extra.is_empty() {
-            self.memory.extra.push(Extra::default());
+            self.memory.extra.push(SeriesTimestamps::default());
         }
         loose.places.insert(key, card as u32);
         loose.seen.push(false);
@@ -261,14 +261,14 @@ impl<'a> Round<'a> {
         let at_ms = at_ms.filter(|_| self.how.honor_timestamps);
         self.sums.scraped += 1;
         self.next = card + 1;
-        self.memory.shelf.read(&mut self.walk, card);
-        let again = self.loose.is_some() && self.notice(card);
-        let mark = self.memory.shelf.marks[card];
+        self.memory.cache.read(&mut self.walk, card);
+        let again = self.loose.is_some() && self.mark_seen(card);
+        let mark = self.memory.cache.marks[card];
         if mark & DROPPED != 0 {
             return None;
         }
         self.sums.kept += 1;
-        if mark & TWIN != 0 || (again && at_ms.is_none()) {
+        if mark & DUPLICATE != 0 || (again && at_ms.is_none()) {
             self.sums.duplicates += 1;
             return None;
         }
@@ -281,7 +281,7 @@ impl<'a> Round<'a> {
             return None;
         }
         let live = at_ms.is_none() || self.how.track_timestamps_staleness;
-        self.memory.shelf.marks[card] = if live { mark | LIVE } else { mark & !LIVE };
+        self.memory.cache.marks[card] = if live { mark | LIVE } else { mark & !LIVE };
         self.passed += 1;
         self.sums.added += u32::from(card >= self.end.cards && !again);
         let limit = self.how.limits.samples;
@@ -299,16 +299,16 @@ impl<'a> Round<'a> {
     }
 
     /// Where nobody sits in his seat: ticks a card off. True: it was ticked off already.
-    fn notice(&mut self, card: usize) -> bool {
+    fn mark_seen(&mut self, card: usize) -> bool {
         let Some(loose) = &mut self.loose else { return false };
         if std::mem::replace(&mut loose.seen[card], true) {
             return true;
         }
         loose.order.push(card as u32);
-        let mark = &mut self.memory.shelf.marks[card];
+        let mark = &mut self.memory.cache.marks[card];
         if *mark & DROPPED == 0 {
             let first = loose.written.insert(xxh3_64(&self.walk.labels));
-            *mark = if first { *mark & !TWIN } else { *mark | TWIN };
+            *mark = if first { *mark & !DUPLICATE } else { *mark | DUPLICATE };
         }
         false
     }
@@ -329,9 +329,9 @@ impl<'a> Round<'a> {
         false
     }
 
-    fn extra(&mut self, card: usize) -> &mut Extra {
+    fn extra(&mut self, card: usize) -> &mut SeriesTimestamps {
         if self.memory.extra.is_empty() {
-            self.memory.extra.resize(self.memory.shelf.len(), Extra::default());
+            self.memory.extra.resize(self.memory.cache.len(), SeriesTimestamps::default());
         }
         &mut self.memory.extra[card]
     }

@@ -1,7 +1,7 @@
 //! The series known of one target, in the order of its last body.
 //!
 //! Entries are prefix-compressed to some ten bytes; every sixteenth is complete, so random access reads up to fifteen others. Each has
-//! the hash of the series as the target wrote it ([`Shelf::keys`]) and a byte of flags. Entries can only be appended.
+//! the hash of the series as the target wrote it ([`SeriesCache::keys`]) and a byte of flags. Entries can only be appended.
 
 use crate::wire;
 
@@ -12,7 +12,7 @@ const SHARED_MAX: usize = u8::MAX as usize;
 
 /// Cards, column by column.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct SeriesCache {
     /// Hash of the series as it was written.
     pub(super) keys: Vec<u64>,
     /// How long it was; 0: no text, or too long to be worth guessing.
@@ -24,9 +24,9 @@ pub(super) struct Shelf {
     blocks: Vec<u32>,
 }
 
-/// A reader in front of the shelf.
+/// A reader in front of the cache.
 #[derive(Debug, Default)]
-pub(super) struct Walk {
+pub(super) struct CacheCursor {
     /// The card to be read next, and where it begins.
     index: usize,
     offset: usize,
@@ -34,20 +34,20 @@ pub(super) struct Walk {
     pub(super) labels: Vec<u8>,
 }
 
-/// Where the shelf ended once.
+/// Where the cache ended once.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct End {
+pub(super) struct CacheLength {
     pub(super) cards: usize,
     coded: usize,
 }
 
-impl Shelf {
+impl SeriesCache {
     pub(super) fn len(&self) -> usize {
         self.keys.len()
     }
 
-    pub(super) fn end(&self) -> End {
-        End { cards: self.len(), coded: self.coded.len() }
+    pub(super) fn end(&self) -> CacheLength {
+        CacheLength { cards: self.len(), coded: self.coded.len() }
     }
 
     /// Bytes on the heap.
@@ -80,7 +80,7 @@ impl Shelf {
 
     /// Reads the next card. There must be one.
     #[inline]
-    pub(super) fn step(&self, walk: &mut Walk) {
+    pub(super) fn step(&self, walk: &mut CacheCursor) {
         let mut rest = &self.coded[walk.offset..];
         let begin = rest.len();
         let Some((shared, behind)) = rest.split_first() else { return };
@@ -94,7 +94,7 @@ impl Shelf {
 
     /// Reads the card at `index`, wherever the reader stands.
     #[inline]
-    pub(super) fn read(&self, walk: &mut Walk, index: usize) {
+    pub(super) fn read(&self, walk: &mut CacheCursor, index: usize) {
         if walk.index != index {
             self.go(walk, index);
         }
@@ -102,7 +102,7 @@ impl Shelf {
     }
 
     #[cold]
-    fn go(&self, walk: &mut Walk, index: usize) {
+    fn go(&self, walk: &mut CacheCursor, index: usize) {
         let block = index / BLOCK;
         if walk.index > index || walk.index < block * BLOCK {
             walk.index = block * BLOCK;
@@ -114,7 +114,7 @@ impl Shelf {
     }
 
     /// Takes away what was put behind `end`.
-    pub(super) fn truncate(&mut self, end: End) {
+    pub(super) fn truncate(&mut self, end: CacheLength) {
         self.keys.truncate(end.cards);
         self.lengths.truncate(end.cards);
         self.marks.truncate(end.cards);
@@ -125,11 +125,11 @@ impl Shelf {
     /// Takes away the last `count` cards.
     pub(super) fn drop_last(&mut self, count: usize) {
         let cards = self.len() - count;
-        let mut walk = Walk::default();
+        let mut walk = CacheCursor::default();
         if cards > 0 {
             self.read(&mut walk, cards - 1);
         }
-        self.truncate(End { cards, coded: walk.offset });
+        self.truncate(CacheLength { cards, coded: walk.offset });
     }
 
     /// Gives back what was reserved for growth.
@@ -154,34 +154,34 @@ mod tests {
             path in prop::collection::vec(any::<prop::sample::Index>(), 1..40),
             cut in any::<prop::sample::Index>(),
         ) {
-            let mut shelf = Shelf::default();
+            let mut cache = SeriesCache::default();
             let mut before = Vec::new();
             let cut = cut.index(cards.len());
-            let mut end = End::default();
+            let mut end = CacheLength::default();
             for (at, card) in cards.iter().enumerate() {
                 if at == cut {
-                    end = shelf.end();
+                    end = cache.end();
                 }
-                shelf.push(at as u64, 1, 2, card.as_bytes(), &mut before);
+                cache.push(at as u64, 1, 2, card.as_bytes(), &mut before);
                 prop_assert_eq!(&before[..], card.as_bytes());
             }
-            let mut walk = Walk::default();
+            let mut walk = CacheCursor::default();
             for index in path.iter().map(|index| index.index(cards.len())) {
-                shelf.read(&mut walk, index);
+                cache.read(&mut walk, index);
                 prop_assert_eq!(&walk.labels[..], cards[index].as_bytes(), "card {}", index);
             }
-            // Cut and written again, it is the same shelf.
-            let whole = shelf.clone();
-            shelf.truncate(end);
+            // Cut and written again, it is the same cache.
+            let whole = cache.clone();
+            cache.truncate(end);
             let mut before = Vec::new();
             if cut > 0 {
-                shelf.read(&mut walk, cut - 1);
+                cache.read(&mut walk, cut - 1);
                 before.clone_from(&walk.labels);
             }
             for (at, card) in cards.iter().enumerate().skip(cut) {
-                shelf.push(at as u64, 1, 2, card.as_bytes(), &mut before);
+                cache.push(at as u64, 1, 2, card.as_bytes(), &mut before);
             }
-            prop_assert_eq!((shelf.coded, shelf.blocks), (whole.coded, whole.blocks));
+            prop_assert_eq!((cache.coded, cache.blocks), (whole.coded, whole.blocks));
         }
     }
 }

@@ -6,8 +6,8 @@ use crate::wire::{self, Fields, Value};
 
 /// A target and its log. Each call is a scrape, ten seconds after the one before.
 struct Target {
-    memory: Memory,
-    how: How,
+    memory: TargetCache,
+    how: ScrapeOptions,
     labels: Labels,
     at_ms: i64,
     format: Format,
@@ -16,17 +16,17 @@ struct Target {
 const FIRST_MS: i64 = 1_700_000_000_000;
 
 impl Target {
-    fn new(how: How) -> Target {
+    fn new(how: ScrapeOptions) -> Target {
         let labels = Labels::new([("job", "j"), ("instance", "i")]);
-        Target { memory: Memory::new(7), how, labels, at_ms: FIRST_MS - 10_000, format: Format::Text }
+        Target { memory: TargetCache::new(7), how, labels, at_ms: FIRST_MS - 10_000, format: Format::Text }
     }
 
-    fn stamp(&mut self) -> Stamp {
+    fn stamp(&mut self) -> ScrapeTime {
         self.at_ms += 10_000;
-        Stamp { at_ms: self.at_ms, duration: Duration::from_millis(250) }
+        ScrapeTime { at_ms: self.at_ms, duration: Duration::from_millis(250) }
     }
 
-    fn scrape(&mut self, body: &str) -> Result<(Sums, Vec<String>), Failure> {
+    fn scrape(&mut self, body: &str) -> Result<(ScrapeCounts, Vec<String>), ScrapeError> {
         let (stamp, mut out) = (self.stamp(), b"before".to_vec());
         let sums = self.memory.scraped(&self.how, &self.labels, body.as_bytes(), self.format, stamp, &mut out);
         assert!(sums.is_ok() || out == b"before", "a failure must not write");
@@ -46,7 +46,7 @@ impl Target {
 
     fn ended(&mut self) -> Vec<String> {
         let (stamp, mut out) = (self.stamp(), Vec::new());
-        self.memory.ended(&self.how, &self.labels, stamp.at_ms, &mut out);
+        self.memory.end_series(&self.how, &self.labels, stamp.at_ms, &mut out);
         self.shown(&out)
     }
 
@@ -94,7 +94,7 @@ fn with(rows: &[&str], up: u32, counts: [u32; 3]) -> Vec<String> {
 
 #[test]
 fn series_come_go_and_come_again() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     let both = "# TYPE a gauge\na{x=\"1\"} 1\na{x=\"2\"} 2\n";
     assert_eq!(target.rows(both), with(&["a{x=1} 1", "a{x=2} 2"], 1, [2, 2, 2]));
     assert_eq!(target.rows(both), with(&["a{x=1} 1", "a{x=2} 2"], 1, [2, 2, 0]));
@@ -107,7 +107,7 @@ fn series_come_go_and_come_again() {
 
 #[test]
 fn a_failed_scrape_ends_all_series_and_says_how_far_it_came() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\n");
     let failure = target.scrape("a 1\nc 3\nb x\n").unwrap_err();
     assert_eq!((failure.reason, &*failure.text), ("malformed", r#"line 3: this value is no number: "b x""#));
@@ -122,22 +122,22 @@ fn a_failed_scrape_ends_all_series_and_says_how_far_it_came() {
 
 #[test]
 fn what_the_log_refused_has_neither_begun_nor_ended() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 1\nc 1\n");
     assert_eq!(target.rows("a 2\nd 2\n")[..4], ["a{} 2", "d{} 2", "b{} stale", "c{} stale"]);
-    target.memory.undo();
+    target.memory.roll_back();
     // b is still there for the log, c needs its marker yet, d has never been.
     assert_eq!(target.rows("a 3\nb 3\n")[..3], ["a{} 3", "b{} 3", "c{} stale"]);
     target.failed();
-    target.memory.undo();
+    target.memory.roll_back();
     assert_eq!(target.ended()[..2], ["a{} stale", "b{} stale"]);
-    target.memory.undo();
+    target.memory.roll_back();
     assert_eq!(target.ended().len(), 2 + REPORT.len());
 }
 
 #[test]
 fn order_does_not_matter_and_a_series_counts_once() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb{x=\"1\",y=\"2\"} 1\nc 1\n");
     assert_eq!(target.rows("c 2\na 2\nb{x=\"1\",y=\"2\"} 2\n")[..3], ["c{} 2", "a{} 2", "b{x=1,y=2} 2"]);
     let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
@@ -155,7 +155,7 @@ fn order_does_not_matter_and_a_series_counts_once() {
 
 #[test]
 fn times_of_the_target_are_kept_in_order() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     let at = |ms: i64| format!("a 1 {}\nb 2\n", FIRST_MS + ms);
     assert_eq!(target.rows(&at(-5))[..2], ["a{} 1 @-5", "b{} 2"]);
     assert_eq!(target.rows(&at(-5))[..2], ["b{} 2", "up{} 1"], "the same sample again is none");
@@ -175,7 +175,7 @@ fn times_of_the_target_are_kept_in_order() {
 
 #[test]
 fn a_clock_that_goes_back_writes_nothing_and_forgets_nothing() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 1\n");
     target.at_ms -= 25_000;
     let (sums, rows) = target.scrape("a 2\nc 2\n").unwrap();
@@ -187,7 +187,7 @@ fn a_clock_that_goes_back_writes_nothing_and_forgets_nothing() {
 #[test]
 fn limits_fail_the_whole_scrape() {
     let limits = Limits { samples: 2, labels: 4, label_value: 9, body: 60, ..Limits::default() };
-    let mut target = Target::new(How { limits, ..How::default() });
+    let mut target = Target::new(ScrapeOptions { limits, ..ScrapeOptions::default() });
     let body = "a 1\nb 2\n";
     target.rows(body);
     let cases = [
@@ -207,7 +207,7 @@ fn limits_fail_the_whole_scrape() {
 #[test]
 fn new_rules_hold_for_series_that_are_known() {
     use crate::relabel::{Action, Rule};
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.rows("a 1\nb 2\nc 3\n");
     let source_labels = vec!["__name__".to_owned()];
     let rule = Rule { action: Action::Drop, source_labels, regex: "b".to_owned(), ..Rule::default() };
@@ -219,7 +219,7 @@ fn new_rules_hold_for_series_that_are_known() {
 
 #[test]
 fn an_exemplar_is_written_when_it_is_new() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     target.format = Format::OpenMetrics;
     let body =
         |trace: &str, rest: &str| format!("a_bucket{{le=\"1\"}} 5 # {{trace_id=\"{trace}\"}} 0.5{rest}\n# EOF\n");
@@ -234,7 +234,7 @@ fn an_exemplar_is_written_when_it_is_new() {
 
 #[test]
 fn a_series_costs_some_thirty_bytes() {
-    let mut target = Target::new(How::default());
+    let mut target = Target::new(ScrapeOptions::default());
     let mut body = String::new();
     // In the order of the labels, as client libraries write them.
     for code in [200, 404, 500, 503] {
@@ -279,7 +279,7 @@ fn the_time_at_which_counting_began_is_written_where_somebody_wants_it() {
     wire::put_bytes(&mut histogram, 15, &began);
     let body = [family("a_total", 0, 3, &counter), family("h", 4, 7, &histogram)].concat();
     for (beginnings, expected) in [(false, vec![]), (true, vec![1_600_000_000_250; 2])] {
-        let mut target = Target::new(How { beginnings, ..How::default() });
+        let mut target = Target::new(ScrapeOptions { beginnings, ..ScrapeOptions::default() });
         let (stamp, mut out) = (target.stamp(), Vec::new());
         target.memory.scraped(&target.how, &target.labels, &body, Format::Protobuf, stamp, &mut out).unwrap();
         assert_eq!(target.shown(&out)[..2], ["a_total{} 5", "h{} histogram of 1 sum 0 in 0"]);
@@ -302,16 +302,16 @@ fn the_time_at_which_counting_began_is_written_where_somebody_wants_it() {
 #[test]
 fn pages_from_windows_mean_the_same() {
     let page = "# HELP a_total Help.\n# TYPE a_total counter\na_total{b=\"c\"} 1\n";
-    let expected = Target::new(How::default()).rows(page);
+    let expected = Target::new(ScrapeOptions::default()).rows(page);
     for page in [page.replace('\n', "\r\n"), format!("\u{feff}{page}"), page.replace("counter", "counter ")] {
-        assert_eq!(Target::new(How::default()).rows(&page), expected, "{page:?}");
+        assert_eq!(Target::new(ScrapeOptions::default()).rows(&page), expected, "{page:?}");
     }
 }
 
 #[test]
 fn a_scrape_larger_than_a_wal_record_is_several_frames_that_each_know_their_family() {
     let series: String = (0..32_000).map(|n| format!("a{{n=\"{n}\",pad=\"{}\"}} 1\n", "x".repeat(2_000))).collect();
-    let (mut target, mut out) = (Target::new(How::default()), Vec::new());
+    let (mut target, mut out) = (Target::new(ScrapeOptions::default()), Vec::new());
     let (body, stamp) = (format!("# HELP a Its help.\n{series}"), target.stamp());
     let sums = target.memory.scraped(&target.how, &target.labels, body.as_bytes(), Format::Text, stamp, &mut out);
     let mut left = sums.expect("it is taken").items;

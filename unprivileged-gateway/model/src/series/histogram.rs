@@ -4,7 +4,7 @@
 //! custom ones (schema -53). The form is `prometheus.Histogram` of remote write; 1.0 and 2.0 share it.
 
 use crate::Malformed;
-use crate::wire::{self, Fault, Fields, Value};
+use crate::wire::{self, Fields, Value, WireError};
 
 /// Buckets whose bounds are listed in [`Histogram::custom_values`].
 pub const CUSTOM_BUCKETS: i32 = -53;
@@ -55,7 +55,7 @@ pub struct Buckets {
     pub counts: Vec<f64>,
 }
 
-/// Whether counting began anew since the sample before.
+/// Whether counting began again since the sample before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reset {
@@ -275,7 +275,7 @@ impl Histogram {
         Ok(it)
     }
 
-    fn take(&mut self, number: u32, value: Value<'_>) -> Result<(), Fault> {
+    fn take(&mut self, number: u32, value: Value<'_>) -> Result<(), WireError> {
         match number {
             1 => self.count = Count::Whole(varint(value)?),
             2 => self.count = Count::Float(double(value)?),
@@ -301,7 +301,7 @@ impl Histogram {
             _ => {}
         }
         let parts = [self.negative.spans.len(), self.positive.spans.len(), self.buckets(), self.custom_values.len()];
-        if parts.into_iter().any(|length| length > PARTS_MAX) { Err(Fault::Short) } else { Ok(()) }
+        if parts.into_iter().any(|length| length > PARTS_MAX) { Err(WireError::Short) } else { Ok(()) }
     }
 }
 
@@ -348,17 +348,17 @@ pub(crate) fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-pub(crate) fn varint(value: Value<'_>) -> Result<u64, Fault> {
-    if let Value::Varint(value) = value { Ok(value) } else { Err(Fault::Type) }
+pub(crate) fn varint(value: Value<'_>) -> Result<u64, WireError> {
+    if let Value::Varint(value) = value { Ok(value) } else { Err(WireError::Type) }
 }
 
-pub(crate) fn double(value: Value<'_>) -> Result<f64, Fault> {
-    if let Value::Fixed64(bits) = value { Ok(f64::from_bits(bits)) } else { Err(Fault::Type) }
+pub(crate) fn double(value: Value<'_>) -> Result<f64, WireError> {
+    if let Value::Fixed64(bits) = value { Ok(f64::from_bits(bits)) } else { Err(WireError::Type) }
 }
 
 /// A `BucketSpan`: the same in what targets expose and in remote write.
-pub(crate) fn span(value: Value<'_>) -> Result<Span, Fault> {
-    let Value::Bytes(raw) = value else { return Err(Fault::Type) };
+pub(crate) fn span(value: Value<'_>) -> Result<Span, WireError> {
+    let Value::Bytes(raw) = value else { return Err(WireError::Type) };
     let mut span = Span::default();
     for field in Fields(raw) {
         match field? {
@@ -371,7 +371,7 @@ pub(crate) fn span(value: Value<'_>) -> Result<Span, Fault> {
 }
 
 /// `repeated sint64`, packed or one by one.
-pub(crate) fn deltas(value: Value<'_>, into: &mut Vec<i64>) -> Result<(), Fault> {
+pub(crate) fn deltas(value: Value<'_>, into: &mut Vec<i64>) -> Result<(), WireError> {
     match value {
         Value::Varint(value) => into.push(unzigzag(value)),
         Value::Bytes(mut packed) => {
@@ -379,23 +379,23 @@ pub(crate) fn deltas(value: Value<'_>, into: &mut Vec<i64>) -> Result<(), Fault>
                 into.push(unzigzag(wire::varint(&mut packed)?));
             }
         }
-        _ => return Err(Fault::Type),
+        _ => return Err(WireError::Type),
     }
     Ok(())
 }
 
 /// `repeated double`, packed or one by one.
-pub(crate) fn doubles(value: Value<'_>, into: &mut Vec<f64>) -> Result<(), Fault> {
+pub(crate) fn doubles(value: Value<'_>, into: &mut Vec<f64>) -> Result<(), WireError> {
     match value {
         Value::Fixed64(bits) => into.push(f64::from_bits(bits)),
         Value::Bytes(packed) => {
             let (values, rest) = packed.as_chunks();
             if !rest.is_empty() {
-                return Err(Fault::Short);
+                return Err(WireError::Short);
             }
             into.extend(values.iter().map(|bytes| f64::from_le_bytes(*bytes)));
         }
-        _ => return Err(Fault::Type),
+        _ => return Err(WireError::Type),
     }
     Ok(())
 }

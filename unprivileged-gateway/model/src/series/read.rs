@@ -83,7 +83,7 @@ pub fn parts(raw: &[u8]) -> impl Iterator<Item = Result<Part<'_>, Malformed>> {
             let part = match fields.next()? {
                 Ok((1, Value::Bytes(series))) => read_series(series).map(Part::Series),
                 Ok((3, Value::Bytes(family))) => read_family(family).map(Part::Family),
-                Ok((1 | 3, _)) => Err(wire::Fault::Type.text()),
+                Ok((1 | 3, _)) => Err(wire::WireError::Type.text()),
                 Ok(_) => continue,
                 Err(fault) => Err(fault.text()),
             };
@@ -95,13 +95,13 @@ pub fn parts(raw: &[u8]) -> impl Iterator<Item = Result<Part<'_>, Malformed>> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, &'static str> {
-    std::str::from_utf8(bytes).map_err(|_| wire::Fault::Text.text())
+    std::str::from_utf8(bytes).map_err(|_| wire::WireError::Text.text())
 }
 
 fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
     let mut series = Series { labels: Vec::new(), samples: Vec::new(), exemplars: Vec::new(), histograms: Vec::new() };
     for field in Fields(raw) {
-        match field.map_err(wire::Fault::text)? {
+        match field.map_err(wire::WireError::text)? {
             (1, Value::Bytes(label)) if series.labels.len() < LABELS_MAX => {
                 let label = read_label(label)?;
                 if series.labels.last().is_some_and(|(before, _)| *before >= label.0) {
@@ -121,7 +121,7 @@ fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
                 series.histograms.push(read_histogram(histogram)?);
             }
             (3 | 4, Value::Bytes(_)) => return Err("a series has too many exemplars or histograms"),
-            (1..=4, _) => return Err(wire::Fault::Type.text()),
+            (1..=4, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -131,10 +131,10 @@ fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
 fn read_label(raw: &[u8]) -> Result<(&str, &str), &'static str> {
     let (mut name, mut value) = ("", "");
     for field in Fields(raw) {
-        match field.map_err(wire::Fault::text)? {
+        match field.map_err(wire::WireError::text)? {
             (1, Value::Bytes(bytes)) => name = text(bytes)?,
             (2, Value::Bytes(bytes)) => value = text(bytes)?,
-            (1 | 2, _) => return Err(wire::Fault::Type.text()),
+            (1 | 2, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -147,12 +147,12 @@ fn read_label(raw: &[u8]) -> Result<(&str, &str), &'static str> {
 fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
     let mut exemplar = Exemplar { labels: Vec::new(), at_ms: 0, value: 0.0 };
     for field in Fields(raw) {
-        match field.map_err(wire::Fault::text)? {
+        match field.map_err(wire::WireError::text)? {
             (1, Value::Bytes(label)) if exemplar.labels.len() < LABELS_MAX => exemplar.labels.push(read_label(label)?),
             (1, Value::Bytes(_)) => return Err("an exemplar has more than 128 labels"),
-            (2, value) => exemplar.value = double(value).map_err(wire::Fault::text)?,
-            (3, value) => exemplar.at_ms = varint(value).map_err(wire::Fault::text)? as i64,
-            (1, _) => return Err(wire::Fault::Type.text()),
+            (2, value) => exemplar.value = double(value).map_err(wire::WireError::text)?,
+            (3, value) => exemplar.at_ms = varint(value).map_err(wire::WireError::text)? as i64,
+            (1, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -163,9 +163,9 @@ fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
 fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
     let mut it = NativeHistogram { raw, at_ms: 0, count: 0.0, sum: 0.0, schema: 0 };
     for field in Fields(raw) {
-        let (number, value) = field.map_err(wire::Fault::text)?;
-        let number_of = || varint(value).map_err(wire::Fault::text);
-        let double_of = || double(value).map_err(wire::Fault::text);
+        let (number, value) = field.map_err(wire::WireError::text)?;
+        let number_of = || varint(value).map_err(wire::WireError::text);
+        let double_of = || double(value).map_err(wire::WireError::text);
         match number {
             1 => it.count = number_of()? as f64,
             2 => it.count = double_of()?,
@@ -181,10 +181,10 @@ fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
 fn read_sample(raw: &[u8]) -> Result<(i64, f64), &'static str> {
     let (mut at_ms, mut value) = (0, 0.0);
     for field in Fields(raw) {
-        match field.map_err(wire::Fault::text)? {
+        match field.map_err(wire::WireError::text)? {
             (1, Value::Fixed64(bits)) => value = f64::from_bits(bits),
             (2, Value::Varint(ms)) => at_ms = ms as i64,
-            (1 | 2, _) => return Err(wire::Fault::Type.text()),
+            (1 | 2, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }
@@ -194,12 +194,12 @@ fn read_sample(raw: &[u8]) -> Result<(i64, f64), &'static str> {
 fn read_family(raw: &[u8]) -> Result<Family<'_>, &'static str> {
     let mut family = Family { name: "", kind: Type::Unknown, help: "", unit: "" };
     for field in Fields(raw) {
-        match field.map_err(wire::Fault::text)? {
+        match field.map_err(wire::WireError::text)? {
             (1, Value::Varint(kind)) => family.kind = Type::of_number(kind),
             (2, Value::Bytes(name)) => family.name = text(name)?,
             (4, Value::Bytes(help)) => family.help = text(help)?,
             (5, Value::Bytes(unit)) => family.unit = text(unit)?,
-            (1 | 2 | 4 | 5, _) => return Err(wire::Fault::Type.text()),
+            (1 | 2 | 4 | 5, _) => return Err(wire::WireError::Type.text()),
             _ => {}
         }
     }

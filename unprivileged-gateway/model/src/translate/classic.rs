@@ -1,16 +1,16 @@
 //! Histograms with explicit bounds: OpenTelemetry's count for each bucket becomes Prometheus' cumulative counter for each bound.
 
 use super::point::Common;
-use super::series_writer::Pen;
-use crate::loki::value::Odd;
-use crate::wire::{self, Fault, Value};
+use super::series_writer::TimeSeriesWriter;
+use crate::loki::value::EncodeError;
+use crate::wire::{self, Value, WireError};
 use serde::{Deserialize, Serialize};
 
 /// Bounds of one point.
 pub(super) const BOUNDS_MAX: usize = 16 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Buckets {
+pub(super) struct ExplicitHistogram {
     pub(super) count: u64,
     pub(super) sum: Option<f64>,
     /// Upper ones, rising; each counts for its bucket.
@@ -19,7 +19,7 @@ pub(super) struct Buckets {
     pub(super) counts: Vec<u64>,
 }
 
-impl Buckets {
+impl ExplicitHistogram {
     pub(super) fn clear(&mut self) {
         (self.count, self.sum) = (0, None);
         self.bounds.clear();
@@ -27,7 +27,7 @@ impl Buckets {
     }
 
     /// Adds another histogram. False: its bounds are others, so the two cannot be added.
-    pub(super) fn add(&mut self, other: &Buckets) -> bool {
+    pub(super) fn add(&mut self, other: &ExplicitHistogram) -> bool {
         if self.bounds != other.bounds || self.counts.len() != other.counts.len() {
             return false;
         }
@@ -43,7 +43,12 @@ impl Buckets {
     }
 
     /// Writes `_bucket`, `_count` and `_sum`. An exemplar goes with the lowest bucket that counts its value.
-    pub(super) fn put(&self, pen: &mut Pen<'_, '_>, name: &str, point: &Common<'_>) -> Result<(), Odd> {
+    pub(super) fn put(
+        &self,
+        pen: &mut TimeSeriesWriter<'_, '_>,
+        name: &str,
+        point: &Common<'_>,
+    ) -> Result<(), EncodeError> {
         let (mut floor, mut below) = (f64::NEG_INFINITY, 0_u64);
         for (bound, count) in self.bounds.iter().zip(&self.counts) {
             below = below.saturating_add(*count);
@@ -61,13 +66,13 @@ impl Buckets {
 }
 
 fn bucket(
-    pen: &mut Pen<'_, '_>,
+    pen: &mut TimeSeriesWriter<'_, '_>,
     name: &str,
     le: &str,
     count: u64,
     point: &Common<'_>,
     (above, up_to): (f64, f64),
-) -> Result<(), Odd> {
+) -> Result<(), EncodeError> {
     let begun = pen.begin((name, "_bucket"), Some(("le", le)));
     pen.value(point.unless_ended(count as f64), point.at_ms);
     pen.exemplars(point, |value| value > above && value <= up_to)?;
@@ -76,14 +81,14 @@ fn bucket(
 }
 
 /// Takes the values of a repeated 64-bit field, packed or one by one. False: there are more than [`BOUNDS_MAX`].
-pub(super) fn numbers<T>(list: &mut Vec<T>, value: Value<'_>, of: impl Fn(u64) -> T) -> Result<bool, Fault> {
+pub(super) fn numbers<T>(list: &mut Vec<T>, value: Value<'_>, of: impl Fn(u64) -> T) -> Result<bool, WireError> {
     let mut packed = match value {
         Value::Fixed64(one) => {
             list.push(of(one));
             return Ok(list.len() <= BOUNDS_MAX + 1);
         }
         Value::Bytes(packed) => packed,
-        _ => return Err(Fault::Type),
+        _ => return Err(WireError::Type),
     };
     if list.len() + packed.len() / 8 > BOUNDS_MAX + 1 {
         return Ok(false);

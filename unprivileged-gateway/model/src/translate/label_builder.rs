@@ -2,7 +2,7 @@
 //!
 //! Point overrides scope, which overrides resource; an empty value removes a label. The labels are sorted for each point.
 
-use crate::loki::value::{Any, Odd, key_value, text};
+use crate::loki::value::{Any, EncodeError, key_value, text};
 use crate::metric_names::put_label;
 use crate::otlp;
 use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, NAME};
@@ -17,7 +17,7 @@ struct Pair {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Row {
+pub(super) struct LabelBuilder {
     text: Vec<u8>,
     pairs: Vec<Pair>,
     /// What counts of `pairs`, by name.
@@ -29,7 +29,7 @@ pub(super) struct Row {
 
 /// A layer's upper edge.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct LayerEnd {
     text: usize,
     pairs: usize,
 }
@@ -37,13 +37,13 @@ pub(super) struct Mark {
 /// Metric names come in two parts, so that `_bucket` is not glued on for each series.
 pub(super) type Name<'a> = (&'a str, &'static str);
 
-impl Row {
-    pub(super) fn mark(&self) -> Mark {
-        Mark { text: self.text.len(), pairs: self.pairs.len() }
+impl LabelBuilder {
+    pub(super) fn mark(&self) -> LayerEnd {
+        LayerEnd { text: self.text.len(), pairs: self.pairs.len() }
     }
 
     /// Sweeps off everything above the mark.
-    pub(super) fn back_to(&mut self, mark: Mark) {
+    pub(super) fn back_to(&mut self, mark: LayerEnd) {
         self.text.truncate(mark.text);
         self.pairs.truncate(mark.pairs);
     }
@@ -61,14 +61,14 @@ impl Row {
     }
 
     /// An OTLP `KeyValue`: its name is made a label's, its value a text.
-    pub(super) fn attribute(&mut self, kv: &[u8]) -> Result<(), Odd> {
+    pub(super) fn attribute(&mut self, kv: &[u8]) -> Result<(), EncodeError> {
         match self.plain_attribute(kv) {
-            Err(Odd::Twice) => self.plain_attribute(&otlp::merged_attribute(kv)?),
+            Err(EncodeError::DuplicateField) => self.plain_attribute(&otlp::merged_attribute(kv)?),
             result => result,
         }
     }
 
-    fn plain_attribute(&mut self, kv: &[u8]) -> Result<(), Odd> {
+    fn plain_attribute(&mut self, kv: &[u8]) -> Result<(), EncodeError> {
         let (key, value) = key_value(kv)?;
         let from = self.text.len();
         put_label(&mut self.text, key);
@@ -97,7 +97,7 @@ impl Row {
     }
 
     /// Sorts, and lets the upper of two equal names count. False: no receiver takes so many labels, or so long a one.
-    pub(super) fn settle(&mut self) -> bool {
+    pub(super) fn sort_and_dedup(&mut self) -> bool {
         let mut settled = std::mem::take(&mut self.settled);
         settled.clear();
         settled.extend_from_slice(&self.pairs);
@@ -127,12 +127,12 @@ impl Row {
         !long && kept + 2 <= LABELS_MAX
     }
 
-    /// Bytes that [`Row::put`] writes beside the name and the one label more.
+    /// Bytes that [`LabelBuilder::put`] writes beside the name and the one label more.
     pub(super) fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// Writes what [`Row::settle`] left as labels (field 1), the metric's name and one more in their places. `more` stands for a label of
+    /// Writes what [`LabelBuilder::sort_and_dedup`] left as labels (field 1), the metric's name and one more in their places. `more` stands for a label of
     /// its name, and its name comes behind `__name__`.
     pub(super) fn put(&self, out: &mut Vec<u8>, (first, second): Name<'_>, more: Option<(&str, &str)>) {
         let place = |name: &str| self.settled.partition_point(|pair| self.name(*pair) < name.as_bytes());
@@ -149,7 +149,7 @@ impl Row {
         out.extend_from_slice(labels(at + usize::from(covered), self.settled.len()));
     }
 
-    /// Writes what [`Row::settle`] left as labels, and nothing else.
+    /// Writes what [`LabelBuilder::sort_and_dedup`] left as labels, and nothing else.
     pub(super) fn put_bare(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.written);
     }

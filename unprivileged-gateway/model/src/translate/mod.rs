@@ -3,7 +3,7 @@
 //! The mapping is that of the collector's Prometheus exporter. Deltas become running sums ([`series_state`]).
 //!
 //! **Deltas.** A running sum must survive a restart, or the receiver sees a reset that never was; and a request that is made a second time
-//! must have the same bytes. So the notebook is a function of the records read, in their order, and of nothing else: no clock, no answer of
+//! must have the same bytes. So the state is a function of the records read, in their order, and of nothing else: no clock, no answer of
 //! the backend, no chance. Whoever reads the log keeps to three rules:
 //! 1. each record goes through [`Translator::request`] once and in log order, sent or not; what is sent again is the bytes made then;
 //! 2. in front of the first record of a segment, [`Translator::checkpoint`] is written to the disk together with that record's number,
@@ -14,7 +14,7 @@
 //! is a counter reset to every receiver: rates stay right but for the first interval.
 //!
 //! Limitation: a request can become much larger than it was, since labels of the resource go out with each series. So output comes in rounds
-//! of some MiB ([`Place`]), and walking to the place of the next round costs time again.
+//! of some MiB ([`ResumePoint`]), and walking to the place of the next round costs time again.
 
 mod classic;
 mod label_builder;
@@ -25,12 +25,12 @@ mod series_writer;
 mod walk;
 
 use crate::Malformed;
-use crate::envelope::Sidecar;
-use classic::Buckets;
-use label_builder::Row;
-use native::Native;
+use crate::envelope::IntakeMetadata;
+use classic::ExplicitHistogram;
+use label_builder::LabelBuilder;
+use native::ExponentialHistogram;
 use serde::{Deserialize as _, Serialize as _};
-use series_state::Memory;
+use series_state::SeriesState;
 use xxhash_rust::xxh3::xxh3_64;
 
 const STALE: f64 = f64::from_bits(crate::series::STALE);
@@ -42,11 +42,11 @@ pub const POINT_BYTES_MAX: usize = 4 << 20;
 
 /// Where in a request the next round begins. The default is its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place(u64);
+pub struct ResumePoint(u64);
 
 /// What became of a round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sums {
+pub struct TranslateCounts {
     /// Samples and native histograms written, those of `target_info` included.
     pub items: u32,
     /// Data points translated.
@@ -63,10 +63,10 @@ pub struct Sums {
     pub unfit: u32,
     /// Of the first of them.
     pub why: Option<&'static str>,
-    /// Running sums that had to go for others, or began anew because bounds changed: receivers see a counter reset.
+    /// Running sums that had to go for others, or began again because bounds changed: receivers see a counter reset.
     pub restarted: u32,
     /// There is more of the request.
-    pub next: Option<Place>,
+    pub next: Option<ResumePoint>,
 }
 
 /// What a reader that sends remembers: some 130,000 series, and beside them 130,000 counters that come as deltas or 25,000 histograms.
@@ -76,12 +76,12 @@ pub const ROOM: usize = 48 << 20;
 /// Translates the requests of one log for one reader of it.
 #[derive(Debug)]
 pub struct Translator {
-    memory: Memory,
-    row: Row,
+    memory: SeriesState,
+    row: LabelBuilder,
     /// Labels of exemplars.
-    beside: Row,
-    classic: Buckets,
-    native: Native,
+    beside: LabelBuilder,
+    classic: ExplicitHistogram,
+    native: ExponentialHistogram,
     /// Series of late points, until the round ends.
     late: Vec<u8>,
     /// Whether the request at hand came before, once a delta has asked; kept from round to round.
@@ -100,26 +100,26 @@ impl Default for Translator {
 impl Translator {
     /// Remembers nothing yet, and never more than `room` bytes; see [`ROOM`].
     pub fn new(room: usize) -> Translator {
-        let (row, beside) = (Row::default(), Row::default());
-        let (classic, native) = (Buckets::default(), Native::default());
-        Translator { memory: Memory::new(room), row, beside, classic, native, late: Vec::new(), is_retry: None }
+        let (row, beside) = (LabelBuilder::default(), LabelBuilder::default());
+        let (classic, native) = (ExplicitHistogram::default(), ExponentialHistogram::default());
+        Translator { memory: SeriesState::new(room), row, beside, classic, native, late: Vec::new(), is_retry: None }
     }
 
     /// Appends one round of a request to `out`, as `prometheus.WriteRequest`: series with sorted labels, and the metadata of their families.
     ///
-    /// `sidecar`: what was known at receipt of a resource counts as its attributes, but never over the sender's; the time of receipt is that
+    /// `intake_meta`: what was known at receipt of a resource counts as its attributes, but never over the sender's; the time of receipt is that
     /// of `target_info` and of points without one. `from`: the default, then what the last round gave as `next`.
     ///
     /// Errors: the bytes are no such request; `out` is as it was, and they will not get better.
     pub fn request(
         &mut self,
         raw: &[u8],
-        sidecar: &Sidecar,
-        from: Place,
+        intake_meta: &IntakeMetadata,
+        from: ResumePoint,
         out: &mut Vec<u8>,
-    ) -> Result<Sums, Malformed> {
+    ) -> Result<TranslateCounts, Malformed> {
         let before = out.len();
-        let made = walk::request(self, raw, sidecar, from, out);
+        let made = walk::request(self, raw, intake_meta, from, out);
         if made.is_err() {
             out.truncate(before);
         }
@@ -149,7 +149,7 @@ impl Translator {
         if memory.is_empty() {
             return Ok(Translator::default());
         }
-        let memory = Memory::deserialize(&mut rmp_serde::Deserializer::new(memory));
+        let memory = SeriesState::deserialize(&mut rmp_serde::Deserializer::new(memory));
         Ok(Translator { memory: memory.map_err(|_| bad("it cannot be read"))?, ..Translator::default() })
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Limitation: a sender whose histogram has more than 16,384 filled buckets is not translated.
 
-use crate::wire::{self, FIXED64, Fault, Fields, VARINT, Value, len_key, put_varint};
+use crate::wire::{self, FIXED64, Fields, VARINT, Value, WireError, len_key, put_varint};
 use serde::{Deserialize, Serialize};
 
 /// Prometheus' range of schemas.
@@ -32,7 +32,7 @@ pub(super) enum Reset {
 
 /// A histogram with buckets of growing width. Indexes are OpenTelemetry's; lists are sorted and hold no empty bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Native {
+pub(super) struct ExponentialHistogram {
     pub(super) scale: i32,
     pub(super) zero_threshold: f64,
     pub(super) zero: u64,
@@ -41,14 +41,14 @@ pub(super) struct Native {
     pub(super) negative: Vec<(i32, u64)>,
 }
 
-impl Native {
+impl ExponentialHistogram {
     /// Takes the buckets of a point: `Buckets` messages, of which several are one. Inner error: why Prometheus cannot have it.
     pub(super) fn read(
         &mut self,
         scale: i32,
         positive: &[&[u8]],
         negative: &[&[u8]],
-    ) -> Result<Result<(), &'static str>, Fault> {
+    ) -> Result<Result<(), &'static str>, WireError> {
         if scale < SCHEMA_MIN {
             return Ok(Err("a histogram is coarser than scale -4"));
         }
@@ -62,7 +62,7 @@ impl Native {
     }
 
     /// Adds another histogram. False: it counts other things as zero, so the two cannot be added.
-    pub(super) fn add(&mut self, other: &Native) -> bool {
+    pub(super) fn add(&mut self, other: &ExponentialHistogram) -> bool {
         if self.zero_threshold != other.zero_threshold {
             return false;
         }
@@ -129,7 +129,7 @@ impl Native {
     }
 }
 
-fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Result<bool, Fault> {
+fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Result<bool, WireError> {
     side.clear();
     let fields = || buckets.iter().flat_map(|part| Fields(part));
     let mut offset = 0;
@@ -159,7 +159,7 @@ fn read_side(side: &mut Vec<(i32, u64)>, buckets: &[&[u8]], finer: u32) -> Resul
                     }
                 }
             }
-            (2, Value::Fixed32(_) | Value::Fixed64(_)) => return Err(Fault::Type),
+            (2, Value::Fixed32(_) | Value::Fixed64(_)) => return Err(WireError::Type),
             _ => {}
         }
     }

@@ -1,14 +1,14 @@
 //! Data points, one function a kind: read where they lie, held against what is remembered of their series, written.
 
-use super::classic::{Buckets, numbers};
-use super::native::{Native, Reset, unzigzag};
-use super::series_state::{Key, Order, Sum};
+use super::classic::{ExplicitHistogram, numbers};
+use super::native::{ExponentialHistogram, Reset, unzigzag};
+use super::series_state::{CumulativeSum, Key, Order};
 use super::series_writer::{Exemplar, milliseconds};
 use super::walk::Walk;
 use super::{POINT_BYTES_MAX, STALE};
-use crate::loki::value::Odd;
+use crate::loki::value::EncodeError;
 use crate::scrape::AHEAD_MAX_MS;
-use crate::wire::{Fault, Fields, Value};
+use crate::wire::{Fields, Value, WireError};
 
 /// `DataPointFlags`: there is no value, the series has ended.
 const NO_RECORDED_VALUE: u64 = 1;
@@ -46,8 +46,8 @@ impl Walk<'_, '_> {
         family: &Family<'_>,
         point: &'a [u8],
         at: &Places,
-        mut other: impl FnMut(u32, Value<'a>) -> Result<(), Fault>,
-    ) -> Result<Option<Common<'a>>, Odd> {
+        mut other: impl FnMut(u32, Value<'a>) -> Result<(), WireError>,
+    ) -> Result<Option<Common<'a>>, EncodeError> {
         let mut common = Common { at_ms: self.received_ms, ended: false, exemplars: Vec::new() };
         let mut time = None;
         for field in Fields(point) {
@@ -73,7 +73,7 @@ impl Walk<'_, '_> {
             self.pen.sums.too_far_ahead += 1;
             return Ok(None);
         }
-        if !self.pen.row.settle() {
+        if !self.pen.row.sort_and_dedup() {
             self.unfit("a series would have more than 128 labels, or one longer than 16 KiB");
             return Ok(None);
         }
@@ -84,7 +84,7 @@ impl Walk<'_, '_> {
     fn key(&mut self, family: &Family<'_>) -> Key {
         let begun = self.pen.begin((family.name, ""), None);
         let key = self.pen.key(&begun, family.kind);
-        self.pen.take_back(begun);
+        self.pen.discard(begun);
         key
     }
 
@@ -96,7 +96,7 @@ impl Walk<'_, '_> {
     }
 
     /// A point gives no sample: a delta is in the next one of its sum, any other was there before.
-    fn unwritten(&mut self, family: &Family<'_>) -> Result<(), Odd> {
+    fn unwritten(&mut self, family: &Family<'_>) -> Result<(), EncodeError> {
         self.pen.sums.points += u32::from(family.delta);
         if family.delta { Ok(()) } else { self.pen.repeated() }
     }
@@ -107,7 +107,7 @@ impl Walk<'_, '_> {
     }
 
     /// Gauges and sums.
-    pub(super) fn number(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), Odd> {
+    pub(super) fn number(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut value = None;
         let at = Places { attributes: 7, exemplars: 5, flags: 8 };
         let common = self.common(family, point, &at, |field, found| {
@@ -126,17 +126,17 @@ impl Walk<'_, '_> {
         let key = self.pen.key(&begun, 0);
         let shown = if family.delta {
             let add = |before| match (before, value) {
-                (_, None) => Sum::Ended,
-                (Some(Sum::Number(sum)), Some(value)) => Sum::Number(sum + value),
-                (_, Some(value)) => Sum::Number(value),
+                (_, None) => CumulativeSum::Ended,
+                (Some(CumulativeSum::Number(sum)), Some(value)) => CumulativeSum::Number(sum + value),
+                (_, Some(value)) => CumulativeSum::Number(value),
             };
             let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
-            sum.map(|sum| if let Sum::Number(sum) = sum { *sum } else { STALE })
+            sum.map(|sum| if let CumulativeSum::Number(sum) = sum { *sum } else { STALE })
         } else {
             self.is_new(key, common.at_ms).then(|| value.unwrap_or(STALE))
         };
         let Some(shown) = shown else {
-            self.pen.take_back(begun);
+            self.pen.discard(begun);
             return self.unwritten(family);
         };
         self.pen.value(shown, common.at_ms);
@@ -147,7 +147,7 @@ impl Walk<'_, '_> {
     }
 
     /// Histograms with bounds of their own.
-    pub(super) fn classic(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), Odd> {
+    pub(super) fn classic(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut now = std::mem::take(self.classic);
         now.clear();
         let made = self.classic_into(family, point, &mut now);
@@ -155,7 +155,12 @@ impl Walk<'_, '_> {
         made
     }
 
-    fn classic_into(&mut self, family: &Family<'_>, point: &[u8], now: &mut Buckets) -> Result<(), Odd> {
+    fn classic_into(
+        &mut self,
+        family: &Family<'_>,
+        point: &[u8],
+        now: &mut ExplicitHistogram,
+    ) -> Result<(), EncodeError> {
         let mut fits = true;
         let at = Places { attributes: 9, exemplars: 8, flags: 10 };
         let common = self.common(family, point, &at, |field, found| {
@@ -182,34 +187,39 @@ impl Walk<'_, '_> {
         }
         let mut restarted = 0;
         let add = |before| match before {
-            _ if common.ended => Sum::Ended,
-            Some(Sum::Classic(mut sum)) => {
+            _ if common.ended => CumulativeSum::Ended,
+            Some(CumulativeSum::Classic(mut sum)) => {
                 if !sum.add(now) {
                     restarted = 1;
                     *sum = now.clone();
                 }
-                Sum::Classic(sum)
+                CumulativeSum::Classic(sum)
             }
-            _ => Sum::Classic(Box::new(now.clone())),
+            _ => CumulativeSum::Classic(Box::new(now.clone())),
         };
         let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
         self.pen.sums.restarted += restarted;
         match sum {
-            Some(Sum::Classic(sum)) => sum.put(&mut self.pen, family.name, &common),
+            Some(CumulativeSum::Classic(sum)) => sum.put(&mut self.pen, family.name, &common),
             Some(_) => now.put(&mut self.pen, family.name, &common),
             None => self.unwritten(family),
         }
     }
 
     /// Exponential histograms.
-    pub(super) fn native(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), Odd> {
+    pub(super) fn native(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let mut now = std::mem::take(self.native);
         let made = self.native_into(family, point, &mut now);
         *self.native = now;
         made
     }
 
-    fn native_into(&mut self, family: &Family<'_>, point: &[u8], now: &mut Native) -> Result<(), Odd> {
+    fn native_into(
+        &mut self,
+        family: &Family<'_>,
+        point: &[u8],
+        now: &mut ExponentialHistogram,
+    ) -> Result<(), EncodeError> {
         (now.zero, now.sum, now.zero_threshold) = (0, 0.0, 0.0);
         let (mut scale, mut positive, mut negative) = (0, Vec::new(), Vec::new());
         let at = Places { attributes: 1, exemplars: 11, flags: 10 };
@@ -237,31 +247,31 @@ impl Walk<'_, '_> {
         let shown = if family.delta {
             let mut restarted = 0;
             let add = |before| match before {
-                _ if common.ended => Sum::Ended,
-                Some(Sum::Native(mut sum)) => {
+                _ if common.ended => CumulativeSum::Ended,
+                Some(CumulativeSum::Native(mut sum)) => {
                     if !sum.add(now) {
                         (restarted, reset) = (1, Reset::Yes);
                         *sum = now.clone();
                     }
-                    Sum::Native(sum)
+                    CumulativeSum::Native(sum)
                 }
                 _ => {
                     reset = Reset::Yes;
-                    Sum::Native(Box::new(now.clone()))
+                    CumulativeSum::Native(Box::new(now.clone()))
                 }
             };
             let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
             self.pen.sums.restarted += restarted;
-            sum.map(|sum| if let Sum::Native(sum) = sum { &**sum } else { &*now })
+            sum.map(|sum| if let CumulativeSum::Native(sum) = sum { &**sum } else { &*now })
         } else {
             self.is_new(key, common.at_ms).then_some(&*now)
         };
         let Some(shown) = shown else {
-            self.pen.take_back(begun);
+            self.pen.discard(begun);
             return self.unwritten(family);
         };
         match common.ended {
-            true => Native::put_stale(self.pen.out, common.at_ms),
+            true => ExponentialHistogram::put_stale(self.pen.out, common.at_ms),
             false => shown.put(self.pen.out, reset, common.at_ms),
         }
         self.pen.exemplars(&common, |_| true)?;
@@ -270,7 +280,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    pub(super) fn summary(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), Odd> {
+    pub(super) fn summary(&mut self, family: &Family<'_>, point: &[u8]) -> Result<(), EncodeError> {
         let (mut count, mut sum, mut quantiles) = (0, 0.0, Vec::new());
         let at = Places { attributes: 7, exemplars: u32::MAX, flags: 8 };
         let common = self.common(family, point, &at, |field, found| {
@@ -304,7 +314,7 @@ impl Walk<'_, '_> {
 }
 
 /// A `ValueAtQuantile`.
-fn read_quantile(quantile: &[u8]) -> Result<(f64, f64), Fault> {
+fn read_quantile(quantile: &[u8]) -> Result<(f64, f64), WireError> {
     let (mut which, mut value) = (0.0, 0.0);
     for field in Fields(quantile) {
         match field? {

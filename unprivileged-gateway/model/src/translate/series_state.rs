@@ -7,14 +7,14 @@
 //! lets a checkpoint and the records since then give the same memory again.
 //! Limitation: names are 128-bit hashes of the label sets; two sets with one hash would be one series.
 
-use super::classic::Buckets;
-use super::native::Native;
-use crate::loki::resource::Already;
+use super::classic::ExplicitHistogram;
+use super::native::ExponentialHistogram;
+use crate::loki::resource::PassthroughHasher;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// A book is closed after this much time, so a silent series is forgotten after one to two of it. Unit: milliseconds.
+/// A generation is closed after this much time, so a silent series is forgotten after one to two of it. Unit: milliseconds.
 const IDLE_MS: i64 = 3_600_000;
 
 /// How far the samples of a sum may run ahead of its deltas when more than one comes in a millisecond.
@@ -36,30 +36,30 @@ impl Hash for Key {
     }
 }
 
-/// What an entry takes in a book.
+/// What an entry takes in a generation.
 trait Weight {
     fn weight(&self) -> usize;
 }
 
-type Book<V> = HashMap<Key, V, BuildHasherDefault<Already>>;
+type Generation<V> = HashMap<Key, V, BuildHasherDefault<PassthroughHasher>>;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Books<V> {
-    new: Book<V>,
-    last: Book<V>,
+struct TwoGenerationMap<V> {
+    new: Generation<V>,
+    last: Generation<V>,
     new_bytes: usize,
-    /// When the new book was begun. Unix milliseconds.
+    /// When the new generation was begun. Unix milliseconds.
     begun_ms: i64,
 }
 
-impl<V> Default for Books<V> {
-    fn default() -> Books<V> {
-        Books { new: Book::default(), last: Book::default(), new_bytes: 0, begun_ms: 0 }
+impl<V> Default for TwoGenerationMap<V> {
+    fn default() -> TwoGenerationMap<V> {
+        TwoGenerationMap { new: Generation::default(), last: Generation::default(), new_bytes: 0, begun_ms: 0 }
     }
 }
 
-impl<V: Weight> Books<V> {
-    /// Closes the new book if its time is over. A clock that was set back begins the hour anew.
+impl<V: Weight> TwoGenerationMap<V> {
+    /// Closes the new generation if its time is over. A clock that was set back begins the hour again.
     fn at(&mut self, now_ms: i64) {
         let age = now_ms.saturating_sub(self.begun_ms);
         if age >= IDLE_MS {
@@ -70,7 +70,7 @@ impl<V: Weight> Books<V> {
         }
     }
 
-    /// Entries that are gone with the last book.
+    /// Entries that are gone with the last generation.
     fn close(&mut self) -> usize {
         let gone = std::mem::replace(&mut self.last, std::mem::take(&mut self.new)).len();
         self.new_bytes = 0;
@@ -173,43 +173,47 @@ impl Weight for Times {
 
 /// What a series that comes as deltas has added up to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Sum {
+pub(super) enum CumulativeSum {
     /// A stale marker was the last that was written.
     Ended,
     Number(f64),
-    Classic(Box<Buckets>),
-    Native(Box<Native>),
+    Classic(Box<ExplicitHistogram>),
+    Native(Box<ExponentialHistogram>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Running {
     at_ms: i64,
-    sum: Sum,
+    sum: CumulativeSum,
 }
 
 impl Weight for Running {
     fn weight(&self) -> usize {
         let own = match &self.sum {
-            Sum::Ended | Sum::Number(_) => 0,
-            Sum::Classic(buckets) => 96 + 8 * (buckets.bounds.len() + buckets.counts.len()),
-            Sum::Native(native) => 128 + 16 * (native.positive.len() + native.negative.len()),
+            CumulativeSum::Ended | CumulativeSum::Number(_) => 0,
+            CumulativeSum::Classic(buckets) => 96 + 8 * (buckets.bounds.len() + buckets.counts.len()),
+            CumulativeSum::Native(native) => 128 + 16 * (native.positive.len() + native.negative.len()),
         };
         64 + own
     }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Memory {
-    /// Bytes of a book of times and of one of running sums.
+pub(super) struct SeriesState {
+    /// Bytes of a generation of times and of one of running sums.
     room: [usize; 2],
-    times: Books<Times>,
-    sums: Books<Running>,
+    times: TwoGenerationMap<Times>,
+    sums: TwoGenerationMap<Running>,
 }
 
-impl Memory {
-    /// `room`: bytes, of which a third is for times, and half of each third for the book before.
-    pub(super) fn new(room: usize) -> Memory {
-        Memory { room: [room / 6, room / 3], times: Books::default(), sums: Books::default() }
+impl SeriesState {
+    /// `room`: bytes, of which a third is for times, and half of each third for the generation before.
+    pub(super) fn new(room: usize) -> SeriesState {
+        SeriesState {
+            room: [room / 6, room / 3],
+            times: TwoGenerationMap::default(),
+            sums: TwoGenerationMap::default(),
+        }
     }
 
     /// A request that was received at that time follows.
@@ -239,8 +243,8 @@ impl Memory {
         key: Key,
         (at_ms, received_ms): (&mut i64, i64),
         lost: &mut u32,
-        add: impl FnOnce(Option<Sum>) -> Sum,
-    ) -> Option<&Sum> {
+        add: impl FnOnce(Option<CumulativeSum>) -> CumulativeSum,
+    ) -> Option<&CumulativeSum> {
         let before = self.sums.take(key);
         let last_ms = before.as_ref().map_or(i64::MIN, |before| before.at_ms);
         let is_written = last_ms < received_ms.max(*at_ms).saturating_add(AHEAD_MS);

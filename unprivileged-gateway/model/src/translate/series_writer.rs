@@ -3,11 +3,11 @@
 //! Labels are hashed in the output; a series that gets no sample is removed again. Limitation: lengths are filled in afterwards and
 //! take three bytes each, however short the series.
 
-use super::Sums;
-use super::label_builder::{Mark, Name, Row};
+use super::TranslateCounts;
+use super::label_builder::{LabelBuilder, LayerEnd, Name};
 use super::point::Common;
 use super::series_state::Key;
-use crate::loki::value::{Odd, hex};
+use crate::loki::value::{EncodeError, hex};
 use crate::series::Type;
 use crate::wire::{self, FIXED64, Fields, VARINT, Value, put_bytes, put_varint};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -15,43 +15,43 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 /// Characters of an exemplar's labels that receivers take.
 const EXEMPLAR_CHARACTERS_MAX: usize = 128;
 
-pub(super) struct Pen<'t, 'o> {
+pub(super) struct TimeSeriesWriter<'t, 'o> {
     /// Of the point at hand.
-    pub(super) row: &'t mut Row,
+    pub(super) row: &'t mut LabelBuilder,
     /// Of its exemplars.
-    pub(super) beside: &'t mut Row,
+    pub(super) beside: &'t mut LabelBuilder,
     pub(super) out: &'o mut Vec<u8>,
     /// Series of points that are older than the last one of their series.
     pub(super) late: &'t mut Vec<u8>,
     /// The point at hand is such a one.
     pub(super) is_late: bool,
-    pub(super) sums: Sums,
+    pub(super) sums: TranslateCounts,
 }
 
 /// A series whose labels are written and whose samples are not.
-pub(super) struct Begun {
+pub(super) struct OpenSeries {
     before: usize,
     labels: usize,
 }
 
-impl Pen<'_, '_> {
-    pub(super) fn begin(&mut self, name: Name<'_>, more: Option<(&str, &str)>) -> Begun {
+impl TimeSeriesWriter<'_, '_> {
+    pub(super) fn begin(&mut self, name: Name<'_>, more: Option<(&str, &str)>) -> OpenSeries {
         let before = self.out.len();
         let labels = wire::open(self.out, 1);
         self.row.put(self.out, name, more);
-        Begun { before, labels }
+        OpenSeries { before, labels }
     }
 
     /// What the labels of a series that was just begun hash to. `kind` keeps metrics of different kinds and one name apart.
-    pub(super) fn key(&self, begun: &Begun, kind: u32) -> Key {
+    pub(super) fn key(&self, begun: &OpenSeries, kind: u32) -> Key {
         xxh3_128_with_seed(&self.out[begun.labels..], u64::from(kind)).into()
     }
 
-    pub(super) fn take_back(&mut self, begun: Begun) {
+    pub(super) fn discard(&mut self, begun: OpenSeries) {
         self.out.truncate(begun.before);
     }
 
-    pub(super) fn end(&mut self, begun: Begun) {
+    pub(super) fn end(&mut self, begun: OpenSeries) {
         self.sums.items += 1;
         wire::close(self.out, begun.labels);
     }
@@ -101,13 +101,13 @@ impl Pen<'_, '_> {
     }
 
     /// The point at hand was there before.
-    pub(super) fn repeated(&mut self) -> Result<(), Odd> {
+    pub(super) fn repeated(&mut self) -> Result<(), EncodeError> {
         self.sums.repeated += 1;
         Ok(())
     }
 
     /// Those of a point that belong to the series at hand.
-    pub(super) fn exemplars(&mut self, point: &Common<'_>, belongs: impl Fn(f64) -> bool) -> Result<(), Odd> {
+    pub(super) fn exemplars(&mut self, point: &Common<'_>, belongs: impl Fn(f64) -> bool) -> Result<(), EncodeError> {
         let mut own: Vec<_> = point.exemplars.iter().filter(|exemplar| belongs(exemplar.value)).collect();
         // Receivers take them in order of time; that of a delta is known only once it was added.
         own.sort_by_key(|exemplar| exemplar.at_ms.unwrap_or(point.at_ms));
@@ -115,8 +115,8 @@ impl Pen<'_, '_> {
     }
 
     /// An OTLP `Exemplar` of the series at hand. Its attributes stay away if there are more than receivers take.
-    fn exemplar(&mut self, exemplar: &Exemplar<'_>, point_ms: i64) -> Result<(), Odd> {
-        self.beside.back_to(Mark::default());
+    fn exemplar(&mut self, exemplar: &Exemplar<'_>, point_ms: i64) -> Result<(), EncodeError> {
+        self.beside.back_to(LayerEnd::default());
         let mut id = Vec::new();
         for (name, bytes) in [("trace_id", exemplar.trace), ("span_id", exemplar.span)] {
             id.clear();
@@ -129,9 +129,9 @@ impl Pen<'_, '_> {
                 self.beside.attribute(attribute)?;
             }
         }
-        if !self.beside.settle() || self.beside.characters() > EXEMPLAR_CHARACTERS_MAX {
+        if !self.beside.sort_and_dedup() || self.beside.characters() > EXEMPLAR_CHARACTERS_MAX {
             self.beside.back_to(ids);
-            if !self.beside.settle() || self.beside.characters() > EXEMPLAR_CHARACTERS_MAX {
+            if !self.beside.sort_and_dedup() || self.beside.characters() > EXEMPLAR_CHARACTERS_MAX {
                 return Ok(());
             }
         }
@@ -158,7 +158,7 @@ pub(super) struct Exemplar<'a> {
 }
 
 impl<'a> Exemplar<'a> {
-    pub(super) fn read(whole: &'a [u8]) -> Result<Exemplar<'a>, Odd> {
+    pub(super) fn read(whole: &'a [u8]) -> Result<Exemplar<'a>, EncodeError> {
         let mut exemplar = Exemplar { whole, trace: &[], span: &[], at_ms: None, value: 0.0 };
         for field in Fields(whole) {
             match field? {

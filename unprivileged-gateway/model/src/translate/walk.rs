@@ -3,19 +3,19 @@
 //! A message's fields may come in any order, and what decides about its points (name, unit, temporality) may lie behind them. So each
 //! message is looked over once for its short fields and walked a second time for its points; lengths make the first look cheap.
 
-use super::classic::Buckets;
-use super::label_builder::{Mark, Row};
-use super::native::Native;
+use super::classic::ExplicitHistogram;
+use super::label_builder::{LabelBuilder, LayerEnd};
+use super::native::ExponentialHistogram;
 use super::point::Family;
-use super::series_state::{Memory, Order};
-use super::series_writer::Pen;
-use super::{Place, ROUND_BYTES, Sums, Translator};
-use crate::envelope::Sidecar;
+use super::series_state::{Order, SeriesState};
+use super::series_writer::TimeSeriesWriter;
+use super::{ROUND_BYTES, ResumePoint, TranslateCounts, Translator};
+use crate::envelope::IntakeMetadata;
 use crate::loki::resource::job;
-use crate::loki::value::{Any, Odd, key_value, text};
+use crate::loki::value::{Any, EncodeError, key_value, text};
 use crate::metric_names::{self as names, Shape};
 use crate::series::{LABEL_BYTES_MAX, Type};
-use crate::wire::{Fault, Fields, Value};
+use crate::wire::{Fields, Value, WireError};
 use crate::{Malformed, otlp};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
@@ -34,19 +34,19 @@ const SUMMARY: u32 = 11;
 pub(super) fn request(
     translator: &mut Translator,
     raw: &[u8],
-    sidecar: &Sidecar,
-    from: Place,
+    intake_meta: &IntakeMetadata,
+    from: ResumePoint,
     out: &mut Vec<u8>,
-) -> Result<Sums, Malformed> {
+) -> Result<TranslateCounts, Malformed> {
     let until = out.len() + ROUND_BYTES;
-    let received_ms = (sidecar.received_at / 1_000_000) as i64;
+    let received_ms = (intake_meta.received_at / 1_000_000) as i64;
     translator.memory.at(received_ms);
     let Translator { memory, row, beside, classic, native, late, is_retry } = translator;
-    is_retry.take_if(|_| from == Place::default());
+    is_retry.take_if(|_| from == ResumePoint::default());
     late.clear();
-    let pen = Pen { row, beside, out, late, is_late: false, sums: Sums::default() };
+    let pen = TimeSeriesWriter { row, beside, out, late, is_late: false, sums: TranslateCounts::default() };
     let mut walk = Walk {
-        request: (raw, sidecar),
+        request: (raw, intake_meta),
         is_retry,
         memory,
         classic,
@@ -61,33 +61,33 @@ pub(super) fn request(
     let mut fields = Fields(raw);
     let (mut resource, mut at) = (0, 0);
     while let Some(field) = fields.next() {
-        let walked = field.map_err(Odd::from).and_then(|field| match field {
-            (1, Value::Bytes(metrics)) => walk.resource(metrics, (sidecar, resource)).map(|()| resource += 1),
+        let walked = field.map_err(EncodeError::from).and_then(|field| match field {
+            (1, Value::Bytes(metrics)) => walk.resource(metrics, (intake_meta, resource)).map(|()| resource += 1),
             _ => Ok(()),
         });
         if let Err(odd) = walked {
             return Err(Malformed { part: "ExportMetricsServiceRequest", what: odd.text(), at });
         }
         if walk.full {
-            walk.pen.sums.next = Some(Place(walk.done));
+            walk.pen.sums.next = Some(ResumePoint(walk.done));
             break;
         }
         at = raw.len() - fields.0.len();
     }
-    let Pen { out, late, mut sums, .. } = walk.pen;
+    let TimeSeriesWriter { out, late, mut sums, .. } = walk.pen;
     out.extend_from_slice(late);
     sums.late_bytes = late.len();
     Ok(sums)
 }
 
 pub(super) struct Walk<'t, 'o> {
-    request: (&'t [u8], &'t Sidecar),
+    request: (&'t [u8], &'t IntakeMetadata),
     is_retry: &'t mut Option<bool>,
-    pub(super) memory: &'t mut Memory,
+    pub(super) memory: &'t mut SeriesState,
     /// Room for the point at hand.
-    pub(super) classic: &'t mut Buckets,
-    pub(super) native: &'t mut Native,
-    pub(super) pen: Pen<'t, 'o>,
+    pub(super) classic: &'t mut ExplicitHistogram,
+    pub(super) native: &'t mut ExponentialHistogram,
+    pub(super) pen: TimeSeriesWriter<'t, 'o>,
     pub(super) received_ms: i64,
     /// Length of the output at which the round ends.
     until: usize,
@@ -107,7 +107,7 @@ fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
 }
 
 /// Field 1 of a message, which is there once: the resource of `ResourceMetrics`, the scope of `ScopeMetrics`.
-fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, Fault> {
+fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
     let mut head = None;
     for field in Fields(message) {
         if let (1, Value::Bytes(bytes)) = field? {
@@ -120,9 +120,9 @@ fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, Fault> {
 impl Walk<'_, '_> {
     /// Whether the same request came before: its sender did not see the answer. Times cannot tell, since those of workers cross.
     pub(super) fn is_retry(&mut self) -> bool {
-        let (raw, sidecar) = self.request;
+        let (raw, intake_meta) = self.request;
         *self.is_retry.get_or_insert_with(|| {
-            let pod = sidecar.known_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
+            let pod = intake_meta.known_of(0).fold(0, |hash, (_, value)| xxh3_64(value.as_bytes()).wrapping_add(hash));
             self.memory.meet(xxh3_128_with_seed(raw, pod).into(), 0) == Order::Repeated
         })
     }
@@ -132,7 +132,7 @@ impl Walk<'_, '_> {
         self.full
     }
 
-    fn resource(&mut self, metrics: &[u8], known: (&Sidecar, usize)) -> Result<(), Odd> {
+    fn resource(&mut self, metrics: &[u8], known: (&IntakeMetadata, usize)) -> Result<(), EncodeError> {
         if !has_points(metrics)? || self.is_full() {
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl Walk<'_, '_> {
             self.pen.row.set("instance", &instance);
             self.target_info();
         }
-        self.pen.row.back_to(Mark::default());
+        self.pen.row.back_to(LayerEnd::default());
         self.pen.row.set("job", &job);
         self.pen.row.set("instance", &instance);
         let base = self.pen.row.mark();
@@ -159,11 +159,15 @@ impl Walk<'_, '_> {
     }
 
     /// Lays the resource's attributes on the empty row, but for those that become job and instance.
-    fn describe(&mut self, resource: &[u8], (sidecar, at): (&Sidecar, usize)) -> Result<[Vec<u8>; 2], Odd> {
+    fn describe(
+        &mut self,
+        resource: &[u8],
+        (intake_meta, at): (&IntakeMetadata, usize),
+    ) -> Result<[Vec<u8>; 2], EncodeError> {
         let row = &mut *self.pen.row;
-        row.back_to(Mark::default());
+        row.back_to(LayerEnd::default());
         let mut service = Service::default();
-        for (name, value) in sidecar.known_of(at) {
+        for (name, value) in intake_meta.known_of(at) {
             if let Some(part) = service.origin(name.as_bytes()) {
                 value.as_bytes().clone_into(part);
             }
@@ -175,7 +179,7 @@ impl Walk<'_, '_> {
         for field in Fields(resource) {
             let (1, Value::Bytes(attribute)) = field? else { continue };
             match service.take(attribute, row) {
-                Err(Odd::Twice) => service.take(&otlp::merged_attribute(attribute)?, row)?,
+                Err(EncodeError::DuplicateField) => service.take(&otlp::merged_attribute(attribute)?, row)?,
                 taken => taken?,
             }
         }
@@ -184,12 +188,12 @@ impl Walk<'_, '_> {
 
     fn target_info(&mut self) {
         let name = ("target_info", "");
-        if !self.pen.row.settle() {
+        if !self.pen.row.sort_and_dedup() {
             return;
         }
         let begun = self.pen.begin(name, None);
         let key = self.pen.key(&begun, 0);
-        self.pen.take_back(begun);
+        self.pen.discard(begun);
         // Once a time of receipt, however many rounds and resources.
         if self.memory.meet(key, self.received_ms) == Order::Newer {
             self.pen.metadata(name.0, Type::Gauge, b"Target metadata", b"");
@@ -197,7 +201,7 @@ impl Walk<'_, '_> {
         }
     }
 
-    fn scope(&mut self, metrics: &[u8]) -> Result<(), Odd> {
+    fn scope(&mut self, metrics: &[u8]) -> Result<(), EncodeError> {
         for field in Fields(&head(metrics)?) {
             match field? {
                 (1, Value::Bytes(name)) => self.pen.row.set("otel_scope_name", name),
@@ -217,7 +221,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    fn metric(&mut self, metric: &Metric<'_>, base: Mark) -> Result<(), Odd> {
+    fn metric(&mut self, metric: &Metric<'_>, base: LayerEnd) -> Result<(), EncodeError> {
         if metric.points <= self.skip {
             self.skip -= metric.points;
             return Ok(());
@@ -232,7 +236,7 @@ impl Walk<'_, '_> {
             SUMMARY => (Shape::Other, Type::Summary),
             _ => (Shape::Other, Type::Histogram),
         };
-        let text = |bytes| std::str::from_utf8(bytes).map_err(|_| Fault::Text);
+        let text = |bytes| std::str::from_utf8(bytes).map_err(|_| WireError::Text);
         let name = names::metric(text(metric.name)?, text(metric.unit)?, shape);
         if self.skip == 0 {
             self.pen.metadata(&name, kind, metric.help, metric.unit);
@@ -313,7 +317,7 @@ impl Service {
     }
 
     /// Takes a `KeyValue`, or lays it on the row.
-    fn take(&mut self, attribute: &[u8], row: &mut Row) -> Result<(), Odd> {
+    fn take(&mut self, attribute: &[u8], row: &mut LabelBuilder) -> Result<(), EncodeError> {
         let (name, value) = key_value(attribute)?;
         if let Some(part) = self.origin(name) {
             part.clear();
@@ -340,7 +344,7 @@ struct Metric<'a> {
 }
 
 impl<'a> Metric<'a> {
-    fn read(bytes: &'a [u8]) -> Result<Metric<'a>, Fault> {
+    fn read(bytes: &'a [u8]) -> Result<Metric<'a>, WireError> {
         let (mut metric, mut data) = (Metric::default(), None);
         for field in Fields(bytes) {
             match field? {
@@ -371,7 +375,7 @@ impl<'a> Metric<'a> {
 }
 
 /// Whether a `ResourceMetrics` holds any data point: one without gets no `target_info`.
-fn has_points(metrics: &[u8]) -> Result<bool, Fault> {
+fn has_points(metrics: &[u8]) -> Result<bool, WireError> {
     for field in Fields(metrics) {
         let (2, Value::Bytes(scope)) = field? else { continue };
         for field in Fields(scope) {

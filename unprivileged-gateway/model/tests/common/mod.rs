@@ -17,9 +17,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, span};
 
 /// SplitMix64.
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Prng(pub(crate) u64);
 
-impl Dice {
+impl Prng {
     pub(crate) fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -36,10 +36,10 @@ impl Dice {
     pub(crate) fn pick<T: Clone>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())].clone()
     }
-    pub(crate) fn many<T>(&mut self, max: usize, mut make: impl FnMut(&mut Dice) -> T) -> Vec<T> {
+    pub(crate) fn many<T>(&mut self, max: usize, mut make: impl FnMut(&mut Prng) -> T) -> Vec<T> {
         (0..self.below(max + 1)).map(|_| make(self)).collect()
     }
-    pub(crate) fn maybe<T>(&mut self, make: impl FnOnce(&mut Dice) -> T) -> Option<T> {
+    pub(crate) fn maybe<T>(&mut self, make: impl FnOnce(&mut Prng) -> T) -> Option<T> {
         if self.one_in(3) { None } else { Some(make(self)) }
     }
     fn bytes(&mut self, max: usize) -> Vec<u8> {
@@ -93,14 +93,14 @@ const TEXTS: [&str; 14] = [
     "x",
 ];
 
-pub(crate) fn text(d: &mut Dice) -> String {
+pub(crate) fn text(d: &mut Prng) -> String {
     match d.below(12) {
         0 => "0123456789é".repeat(d.below(12)),
         _ => d.pick(&TEXTS).to_owned(),
     }
 }
 
-pub(crate) fn any_value(d: &mut Dice, depth: usize) -> AnyValue {
+pub(crate) fn any_value(d: &mut Prng, depth: usize) -> AnyValue {
     let value = match d.below(if depth == 0 { 9 } else { 13 }) {
         0 => return AnyValue::default(),
         1 => V::BoolValue(d.one_in(2)),
@@ -115,7 +115,7 @@ pub(crate) fn any_value(d: &mut Dice, depth: usize) -> AnyValue {
     AnyValue { value: Some(value) }
 }
 
-fn double(d: &mut Dice) -> f64 {
+fn double(d: &mut Prng) -> f64 {
     match d.below(4) {
         0 => d.pick(&[0.0, -0.0, f64::NAN, f64::INFINITY, f64::NEG_INFINITY, 1e21, 1e-7, 123.0, 0.1, f64::MAX, 5e-324]),
         1 => f64::from_bits(d.roll()),
@@ -124,7 +124,7 @@ fn double(d: &mut Dice) -> f64 {
     }
 }
 
-pub(crate) fn key_value(d: &mut Dice, depth: usize) -> KeyValue {
+pub(crate) fn key_value(d: &mut Prng, depth: usize) -> KeyValue {
     KeyValue {
         key: d.pick(&KEYS).to_owned(),
         value: if d.one_in(12) { None } else { Some(any_value(d, depth)) },
@@ -132,11 +132,11 @@ pub(crate) fn key_value(d: &mut Dice, depth: usize) -> KeyValue {
     }
 }
 
-fn attributes(d: &mut Dice, max: usize) -> Vec<KeyValue> {
+fn attributes(d: &mut Prng, max: usize) -> Vec<KeyValue> {
     d.many(max, |d| key_value(d, 3))
 }
 
-pub(crate) fn resource(d: &mut Dice) -> Resource {
+pub(crate) fn resource(d: &mut Prng) -> Resource {
     let entity_refs = d.many(1, |d| EntityRef {
         schema_url: text(d),
         r#type: text(d),
@@ -146,19 +146,19 @@ pub(crate) fn resource(d: &mut Dice) -> Resource {
     Resource { attributes: attributes(d, 6), dropped_attributes_count: d.below(3) as u32, entity_refs }
 }
 
-pub(crate) fn scope(d: &mut Dice) -> InstrumentationScope {
+pub(crate) fn scope(d: &mut Prng) -> InstrumentationScope {
     let name = if d.one_in(3) { String::new() } else { text(d) };
     InstrumentationScope { name, version: text(d), attributes: attributes(d, 3), dropped_attributes_count: 0 }
 }
 
-pub(crate) fn log_record(d: &mut Dice) -> LogRecord {
-    let id = |d: &mut Dice, len: usize| match d.below(5) {
+pub(crate) fn log_record(d: &mut Prng) -> LogRecord {
+    let id = |d: &mut Prng, len: usize| match d.below(5) {
         0 => vec![],
         1 => vec![0; len],
         2 => d.bytes(20),
         _ => (0..len).map(|_| d.roll() as u8).collect(),
     };
-    let time = |d: &mut Dice| if d.one_in(3) { 0 } else { d.roll() >> d.below(40) };
+    let time = |d: &mut Prng| if d.one_in(3) { 0 } else { d.roll() >> d.below(40) };
     LogRecord {
         time_unix_nano: time(d),
         observed_time_unix_nano: time(d),
@@ -174,7 +174,7 @@ pub(crate) fn log_record(d: &mut Dice) -> LogRecord {
     }
 }
 
-pub(crate) fn logs(d: &mut Dice) -> ExportLogsServiceRequest {
+pub(crate) fn logs(d: &mut Prng) -> ExportLogsServiceRequest {
     let resource_logs = d.many(3, |d| ResourceLogs {
         resource: d.maybe(resource),
         scope_logs: d.many(3, |d| ScopeLogs {
@@ -187,7 +187,7 @@ pub(crate) fn logs(d: &mut Dice) -> ExportLogsServiceRequest {
     ExportLogsServiceRequest { resource_logs }
 }
 
-pub(crate) fn traces(d: &mut Dice) -> ExportTraceServiceRequest {
+pub(crate) fn traces(d: &mut Prng) -> ExportTraceServiceRequest {
     let resource_spans = d.many(3, |d| ResourceSpans {
         resource: d.maybe(resource),
         scope_spans: d.many(3, |d| ScopeSpans { scope: d.maybe(scope), spans: d.many(3, a_span), schema_url: text(d) }),
@@ -196,7 +196,7 @@ pub(crate) fn traces(d: &mut Dice) -> ExportTraceServiceRequest {
     ExportTraceServiceRequest { resource_spans }
 }
 
-fn a_span(d: &mut Dice) -> Span {
+fn a_span(d: &mut Prng) -> Span {
     Span {
         trace_id: d.bytes(20),
         span_id: d.bytes(10),
@@ -229,7 +229,7 @@ fn a_span(d: &mut Dice) -> Span {
     }
 }
 
-pub(crate) fn metrics(d: &mut Dice) -> ExportMetricsServiceRequest {
+pub(crate) fn metrics(d: &mut Prng) -> ExportMetricsServiceRequest {
     let resource_metrics = d.many(2, |d| ResourceMetrics {
         resource: d.maybe(resource),
         scope_metrics: d.many(2, |d| ScopeMetrics {
@@ -242,7 +242,7 @@ pub(crate) fn metrics(d: &mut Dice) -> ExportMetricsServiceRequest {
     ExportMetricsServiceRequest { resource_metrics }
 }
 
-fn metric(d: &mut Dice) -> Metric {
+fn metric(d: &mut Prng) -> Metric {
     use m::metric::Data;
     let data = match d.below(6) {
         0 => None,
@@ -264,7 +264,7 @@ fn metric(d: &mut Dice) -> Metric {
     Metric { name: text(d), description: text(d), unit: text(d), metadata: attributes(d, 2), data }
 }
 
-fn exemplar(d: &mut Dice) -> m::Exemplar {
+fn exemplar(d: &mut Prng) -> m::Exemplar {
     m::Exemplar {
         filtered_attributes: attributes(d, 2),
         time_unix_nano: d.roll(),
@@ -280,7 +280,7 @@ fn exemplar(d: &mut Dice) -> m::Exemplar {
     }
 }
 
-fn number_point(d: &mut Dice) -> m::NumberDataPoint {
+fn number_point(d: &mut Prng) -> m::NumberDataPoint {
     use m::number_data_point::Value;
     m::NumberDataPoint {
         attributes: attributes(d, 3),
@@ -292,14 +292,14 @@ fn number_point(d: &mut Dice) -> m::NumberDataPoint {
     }
 }
 
-fn histogram_point(d: &mut Dice) -> m::HistogramDataPoint {
+fn histogram_point(d: &mut Prng) -> m::HistogramDataPoint {
     m::HistogramDataPoint {
         attributes: attributes(d, 3),
         start_time_unix_nano: d.roll(),
         time_unix_nano: d.roll(),
         count: d.roll(),
         sum: d.maybe(double),
-        bucket_counts: d.many(4, Dice::roll),
+        bucket_counts: d.many(4, Prng::roll),
         explicit_bounds: d.many(4, double),
         exemplars: d.many(1, exemplar),
         flags: 1,
@@ -308,10 +308,10 @@ fn histogram_point(d: &mut Dice) -> m::HistogramDataPoint {
     }
 }
 
-fn exponential_point(d: &mut Dice) -> m::ExponentialHistogramDataPoint {
+fn exponential_point(d: &mut Prng) -> m::ExponentialHistogramDataPoint {
     use m::exponential_histogram_data_point::Buckets;
     let buckets =
-        |d: &mut Dice| Buckets { offset: d.roll() as i32, bucket_counts: d.many(5, |d| d.roll() >> d.below(64)) };
+        |d: &mut Prng| Buckets { offset: d.roll() as i32, bucket_counts: d.many(5, |d| d.roll() >> d.below(64)) };
     m::ExponentialHistogramDataPoint {
         attributes: attributes(d, 2),
         start_time_unix_nano: d.roll(),
@@ -330,8 +330,8 @@ fn exponential_point(d: &mut Dice) -> m::ExponentialHistogramDataPoint {
     }
 }
 
-fn summary_point(d: &mut Dice) -> m::SummaryDataPoint {
-    let quantile = |d: &mut Dice| m::summary_data_point::ValueAtQuantile { quantile: double(d), value: double(d) };
+fn summary_point(d: &mut Prng) -> m::SummaryDataPoint {
+    let quantile = |d: &mut Prng| m::summary_data_point::ValueAtQuantile { quantile: double(d), value: double(d) };
     m::SummaryDataPoint {
         attributes: attributes(d, 2),
         start_time_unix_nano: d.roll(),
@@ -344,7 +344,7 @@ fn summary_point(d: &mut Dice) -> m::SummaryDataPoint {
 }
 
 /// Damages `bytes`; `other` is what splices are cut from.
-pub(crate) fn damage(d: &mut Dice, bytes: &[u8], other: &[u8]) -> Vec<u8> {
+pub(crate) fn damage(d: &mut Prng, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let mut out = bytes.to_vec();
     for _ in 0..1 + d.below(3) {
         out = if d.one_in(4) { damage_bytes(d, &out, other) } else { damage_field(d, &out, other, 0) };
@@ -353,7 +353,7 @@ pub(crate) fn damage(d: &mut Dice, bytes: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 /// Damage that knows nothing of protobuf.
-fn damage_bytes(d: &mut Dice, bytes: &[u8], other: &[u8]) -> Vec<u8> {
+fn damage_bytes(d: &mut Prng, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let mut out = bytes.to_vec();
     let at = d.below(out.len() + 1);
     let end = (at + d.below(12)).min(out.len());
@@ -406,7 +406,7 @@ fn put(number: u32, wire: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// Damage inside one field somewhere below, with all lengths around it put right again: this is what gets deep.
-fn damage_field(d: &mut Dice, bytes: &[u8], other: &[u8], depth: usize) -> Vec<u8> {
+fn damage_field(d: &mut Prng, bytes: &[u8], other: &[u8], depth: usize) -> Vec<u8> {
     let Some(mut parts) = fields(bytes).filter(|f| !f.is_empty()) else { return damage_bytes(d, bytes, other) };
     let at = d.below(parts.len());
     let (number, wire, content, whole) = parts[at].clone();
@@ -436,7 +436,7 @@ fn damage_field(d: &mut Dice, bytes: &[u8], other: &[u8], depth: usize) -> Vec<u
 }
 
 /// A field that OTLP does not know, of any wire type, groups included.
-fn unknown(d: &mut Dice, depth: usize) -> Vec<u8> {
+fn unknown(d: &mut Prng, depth: usize) -> Vec<u8> {
     let number = 17 + d.below(3_000) as u32;
     match d.below(6) {
         0 => put(number, 0, &[0x80, 0x01]),

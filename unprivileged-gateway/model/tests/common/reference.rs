@@ -1,7 +1,7 @@
 //! The rules of the interface's "OTLP logs" row once more: slow, owned, from prost's structs, sharing no code with the encoder.
 
 use super::push::Entry;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::loki::Options;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as V;
@@ -33,10 +33,15 @@ pub(crate) fn of_entry(entry: &Entry) -> Line {
     Line { nanoseconds, line: entry.line.clone(), metadata }
 }
 
-pub(crate) fn expect(request: &ExportLogsServiceRequest, sidecar: &Sidecar, options: &Options, out: &mut Expected) {
+pub(crate) fn expect(
+    request: &ExportLogsServiceRequest,
+    intake_meta: &IntakeMetadata,
+    options: &Options,
+    out: &mut Expected,
+) {
     for (i, group) in request.resource_logs.iter().enumerate() {
-        let mut attributes: Vec<KeyValue> = sidecar.enrichment.iter().map(|(k, v)| string(k, v)).collect();
-        let added = model::attributes::pairs(sidecar.resources.of(i)).filter(|(k, _)| ADDED.contains(k));
+        let mut attributes: Vec<KeyValue> = intake_meta.enrichment.iter().map(|(k, v)| string(k, v)).collect();
+        let added = model::attributes::pairs(intake_meta.resources.of(i)).filter(|(k, _)| ADDED.contains(k));
         attributes.extend(added.map(|(k, v)| string(k, v)));
         attributes.extend(group.resource.iter().flat_map(|r| r.attributes.clone()));
         let labels = labels(&attributes, options);
@@ -46,7 +51,7 @@ pub(crate) fn expect(request: &ExportLogsServiceRequest, sidecar: &Sidecar, opti
             common.extend(attributes.iter().filter(promoted).map(pair));
             common.extend(scope_logs.scope.iter().flat_map(scope_pairs));
             for record in &scope_logs.log_records {
-                one(record, &common, &labels, sidecar, options, out);
+                one(record, &common, &labels, intake_meta, options, out);
             }
         }
     }
@@ -56,7 +61,7 @@ fn one(
     record: &LogRecord,
     common: &BTreeMap<String, String>,
     labels: &BTreeMap<String, String>,
-    sidecar: &Sidecar,
+    intake_meta: &IntakeMetadata,
     options: &Options,
     out: &mut Expected,
 ) {
@@ -71,7 +76,7 @@ fn one(
     if !record.event_name.is_empty() {
         metadata.insert("event_name".into(), record.event_name.clone());
     }
-    let stamps = [record.time_unix_nano, record.observed_time_unix_nano, sidecar.received_at];
+    let stamps = [record.time_unix_nano, record.observed_time_unix_nano, intake_meta.received_at];
     let nanoseconds = stamps.into_iter().find(|&t| t != 0).unwrap_or(0);
     let mut line = record.body.as_ref().map(text).unwrap_or_default();
     let was_cut = cut(&mut line, options.limits.line_bytes);

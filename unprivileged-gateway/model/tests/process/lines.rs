@@ -1,13 +1,13 @@
 //! Log files through the stages and then through the joiner that every destination reads with: the lines that come out are those that
 //! would have come out without the stages, less what fell.
 
-use super::common::Dice;
+use super::common::Prng;
 use super::{MAX, chain, own, stage, stars};
-use model::chunk::join::{Joiner, Piece as Frame};
-use model::chunk::{FileLabels, Source};
+use model::chunk::join::{FileChunk as Frame, LineAssembler};
+use model::chunk::{FileLabels, LogFileInfo};
 use model::envelope::FileRef;
-use model::process::lines::{Open, Piece};
-use model::process::{Action, Chain, Over};
+use model::process::lines::{ContinuedLines, FileChunk};
+use model::process::{Action, StagePipeline, StageSignal};
 use proptest::prelude::*;
 
 const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
@@ -18,18 +18,18 @@ fn file() -> FileRef {
 }
 
 /// Feeds pieces as the gateway lays them; gives the lines as people see them, how many records fell, and how many are left.
-fn through(chain: Option<&Chain>, pieces: &[Vec<u8>]) -> (Vec<String>, usize, usize) {
-    let (mut joiner, mut open, mut offset) = (Joiner::new(1 << 20, 64 << 20), Open::default(), 0);
+fn through(chain: Option<&StagePipeline>, pieces: &[Vec<u8>]) -> (Vec<String>, usize, usize) {
+    let (mut joiner, mut open, mut offset) = (LineAssembler::new(1 << 20, 64 << 20), ContinuedLines::default(), 0);
     let (mut lines, mut fallen, mut left) = (Vec::new(), 0, 0);
     let known = {
-        let (labels, metadata) = FileLabels::default().of(&Source::new(&file(), &[]), None);
+        let (labels, metadata) = FileLabels::default().of(&LogFileInfo::new(&file(), &[]), None);
         [labels, metadata].concat()
     };
     for (seq, raw) in pieces.iter().enumerate() {
         let mut place = FileRef { offset, ..file() };
         let mut now = raw.clone();
         if let Some(chain) = chain {
-            let piece = Piece { raw, offset, is_pods: true, known: &known, open };
+            let piece = FileChunk { raw, offset, is_pods: true, known: &known, open };
             let passed = chain.lines(&piece, MAX).unwrap();
             open = passed.open;
             fallen += passed.dropped.iter().map(|(_, records)| *records as usize).sum::<usize>();
@@ -40,13 +40,13 @@ fn through(chain: Option<&Chain>, pieces: &[Vec<u8>]) -> (Vec<String>, usize, us
         }
         offset += raw.len() as u64;
         left += now.iter().filter(|byte| **byte == b'\n').count();
-        let frame = Frame { seq: seq as u64, received_at: 1, whose: 0, file: &place, enrichment: &[], raw: &now };
+        let frame = Frame { seq: seq as u64, received_at: 1, clock_id: 0, file: &place, enrichment: &[], raw: &now };
         let mut walk = joiner.begin(&frame);
         while let Some(line) = joiner.next(&frame, &mut walk) {
             lines.push(String::from_utf8_lossy(&line.text).into_owned());
         }
     }
-    joiner.pass(u64::MAX, u64::MAX, None);
+    joiner.advance_time(u64::MAX, u64::MAX, None);
     while let Some(line) = joiner.closed() {
         lines.push(String::from_utf8_lossy(&line.text).into_owned());
     }
@@ -54,7 +54,7 @@ fn through(chain: Option<&Chain>, pieces: &[Vec<u8>]) -> (Vec<String>, usize, us
 }
 
 /// Lines of both outputs, some in pieces, cut into chunks behind any record.
-fn records(d: &mut Dice) -> Vec<Vec<u8>> {
+fn records(d: &mut Prng) -> Vec<Vec<u8>> {
     let (mut pieces, mut now) = (Vec::new(), Vec::new());
     let mut open: [Option<usize>; 2] = [None, None];
     for n in 0..40 {
@@ -79,10 +79,10 @@ proptest! {
 
     #[test]
     fn lines_fall_whole_however_they_are_cut(seed in any::<u64>()) {
-        let pieces = records(&mut Dice(seed));
+        let pieces = records(&mut Prng(seed));
         let stages = [
-            stage(Over::Logs, &[("namespace", "shop")], Action::Drop(own(&[("line", "^noise")]))),
-            stage(Over::Logs, &[], Action::Redact(own(&[("line", "1234")]), stars())),
+            stage(StageSignal::Logs, &[("namespace", "shop")], Action::Drop(own(&[("line", "^noise")]))),
+            stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "1234")]), stars())),
         ];
         let (plain, _, before) = through(None, &pieces);
         let expected: Vec<String> =
@@ -94,9 +94,9 @@ proptest! {
 
     #[test]
     fn what_no_stage_touches_is_not_copied(raw in prop::collection::vec(any::<u8>(), 0..200), is_pods in any::<bool>()) {
-        let stages = [stage(Over::Logs, &[], Action::Drop(own(&[("line", "no such text")])))];
-        for chain in [Chain::default(), chain(&stages)] {
-            let piece = Piece { raw: &raw, offset: 3, is_pods, known: &[], open: Open::default() };
+        let stages = [stage(StageSignal::Logs, &[], Action::Drop(own(&[("line", "no such text")])))];
+        for chain in [StagePipeline::default(), chain(&stages)] {
+            let piece = FileChunk { raw: &raw, offset: 3, is_pods, known: &[], open: ContinuedLines::default() };
             let passed = chain.lines(&piece, MAX).unwrap();
             prop_assert_eq!((passed.body, passed.dropped, passed.labels), (None, vec![], vec![]));
         }
@@ -108,13 +108,13 @@ proptest! {
     ) {
         let raw: String = parts.into_iter().map(|(a, b, c)| a + &b + &c).collect();
         let stages = [
-            stage(Over::Logs, &[], Action::Redact(own(&[("line", "a")]), stars())),
-            stage(Over::Logs, &[], Action::Drop(own(&[("line", "b")]))),
-            stage(Over::Logs, &[], Action::Sample(0.5)),
+            stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a")]), stars())),
+            stage(StageSignal::Logs, &[], Action::Drop(own(&[("line", "b")]))),
+            stage(StageSignal::Logs, &[], Action::Sample(0.5)),
         ];
-        let mut open = Open::default();
+        let mut open = ContinuedLines::default();
         for half in [&raw.as_bytes()[..raw.len() / 2], &raw.as_bytes()[raw.len() / 2..]] {
-            let passed = chain(&stages).lines(&Piece { raw: half, offset: 0, is_pods, known: &[], open }, MAX).unwrap();
+            let passed = chain(&stages).lines(&FileChunk { raw: half, offset: 0, is_pods, known: &[], open }, MAX).unwrap();
             let records = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
             let before = if half.is_empty() { 0 } else { records(half).max(1) };
             let fallen: usize = passed.dropped.iter().map(|(_, n)| *n as usize).sum();
@@ -130,16 +130,16 @@ proptest! {
 #[test]
 fn what_is_written_on_a_piece_is_a_label_of_its_lines() {
     let stages = [
-        stage(Over::Logs, &[("namespace", "shop")], Action::Set(own(&[("env", "prod"), ("pod", "any")]))),
-        stage(Over::Logs, &[("env", "prod")], Action::Rename(own(&[("container", "part")]))),
-        stage(Over::Logs, &[], Action::Delete(vec!["job".to_owned(), "filename".to_owned()])),
+        stage(StageSignal::Logs, &[("namespace", "shop")], Action::Set(own(&[("env", "prod"), ("pod", "any")]))),
+        stage(StageSignal::Logs, &[("env", "prod")], Action::Rename(own(&[("container", "part")]))),
+        stage(StageSignal::Logs, &[], Action::Delete(vec!["job".to_owned(), "filename".to_owned()])),
     ];
-    let plain = Source::new(&file(), &[]);
+    let plain = LogFileInfo::new(&file(), &[]);
     let (labels, metadata) = FileLabels::default().of(&plain, None);
     let known = [labels, metadata].concat();
-    let piece = Piece { raw: b"x\n", offset: 0, is_pods: true, known: &known, open: Open::default() };
+    let piece = FileChunk { raw: b"x\n", offset: 0, is_pods: true, known: &known, open: ContinuedLines::default() };
     let passed = chain(&stages).lines(&piece, MAX).unwrap();
-    let written = Source::new(&FileRef { labels: passed.labels, ..file() }, &[]);
+    let written = LogFileInfo::new(&FileRef { labels: passed.labels, ..file() }, &[]);
     let (mut labels, metadata) = FileLabels::default().of(&written, None);
     labels.sort();
     assert_eq!(labels, own(&[("env", "prod"), ("namespace", "shop"), ("part", "web"), ("pod", "any")]));

@@ -4,11 +4,11 @@
 mod common;
 mod lines;
 
-use common::{Dice, damage};
-use model::attributes::{Table, TableWriter, pairs, put};
-use model::otlp::{Request, check};
-use model::process::{Action, Chain, Hasher, Over, Stage, With, otlp::Passed};
-use model::series::{Part, Writer, parts};
+use common::{Prng, damage};
+use model::attributes::{ResourceAttributes, ResourceAttributesBuilder, pairs, put};
+use model::otlp::{RequestKind, check};
+use model::process::{Action, Hasher, Replacement, Stage, StagePipeline, StageSignal, otlp::ProcessedRequest};
+use model::series::{Part, SeriesWriter, parts};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest as Logs;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest as Metrics;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest as Traces;
@@ -21,37 +21,40 @@ use prost::Message;
 use std::sync::Arc;
 
 const MAX: usize = 64 << 20;
-const KINDS: [(Over, Request); 3] =
-    [(Over::Logs, Request::Logs), (Over::Traces, Request::Traces), (Over::Metrics, Request::Metrics)];
+const KINDS: [(StageSignal, RequestKind); 3] = [
+    (StageSignal::Logs, RequestKind::Logs),
+    (StageSignal::Traces, RequestKind::Traces),
+    (StageSignal::Metrics, RequestKind::Metrics),
+];
 
 pub(crate) fn own(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-pub(crate) fn stage(over: Over, chosen: &[(&str, &str)], action: Action) -> Stage {
-    Stage { name: format!("{}-{}", over.name(), action.name()), over, chosen: own(chosen), action }
+pub(crate) fn stage(over: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
+    Stage { name: format!("{}-{}", over.name(), action.name()), over, selector: own(chosen), action }
 }
 
-pub(crate) fn chain(stages: &[Stage]) -> Chain {
-    Chain::new(stages).unwrap_or_else(|bad| panic!("{bad:?}"))
+pub(crate) fn chain(stages: &[Stage]) -> StagePipeline {
+    StagePipeline::new(stages).unwrap_or_else(|bad| panic!("{bad:?}"))
 }
 
-fn stars() -> With {
-    With::Text("***".to_owned())
+fn stars() -> Replacement {
+    Replacement::Text("***".to_owned())
 }
 
-fn encoded(over: Over, d: &mut Dice) -> Vec<u8> {
+fn encoded(over: StageSignal, d: &mut Prng) -> Vec<u8> {
     match over {
-        Over::Logs => common::logs(d).encode_to_vec(),
-        Over::Traces => common::traces(d).encode_to_vec(),
-        Over::Metrics => common::metrics(d).encode_to_vec(),
+        StageSignal::Logs => common::logs(d).encode_to_vec(),
+        StageSignal::Traces => common::traces(d).encode_to_vec(),
+        StageSignal::Metrics => common::metrics(d).encode_to_vec(),
     }
 }
 
 /// One stage of every kind that changes something often enough.
-fn any_stage(over: Over, d: &mut Dice) -> Stage {
+fn any_stage(over: StageSignal, d: &mut Prng) -> Stage {
     let field = match over {
-        Over::Logs => d.pick(&["line", "level", "http.method", "service.name"]),
+        StageSignal::Logs => d.pick(&["line", "level", "http.method", "service.name"]),
         _ => d.pick(&["name", "http.method", "service.name", "k8s.namespace.name"]),
     };
     let some = d.pick(&["GET", "shop|cart", ".+", "", "info", "x"]);
@@ -69,7 +72,8 @@ fn any_stage(over: Over, d: &mut Dice) -> Stage {
         }
     };
     let chosen = [("service.name", "shop|cart|"), ("http.method", ".*")];
-    let by_record = matches!(action, Action::Drop(_) | Action::Sample(_) | Action::Relabel(_)) || over != Over::Logs;
+    let by_record =
+        matches!(action, Action::Drop(_) | Action::Sample(_) | Action::Relabel(_)) || over != StageSignal::Logs;
     stage(over, if by_record { &chosen[..d.below(3)] } else { &chosen[..1] }, action)
 }
 
@@ -82,8 +86,8 @@ fn drop_rule() -> model::relabel::Rule {
     model::relabel::Rule { source_labels, action: model::relabel::Action::Drop, ..Default::default() }
 }
 
-fn known() -> Table {
-    let mut table = TableWriter::default();
+fn known() -> ResourceAttributes {
+    let mut table = ResourceAttributesBuilder::default();
     let mut pod = Vec::new();
     put(&mut pod, "k8s.namespace.name", "shop");
     put(&mut pod, "host.name", "n1");
@@ -92,7 +96,7 @@ fn known() -> Table {
     table.finish()
 }
 
-fn fallen(passed: &Passed) -> usize {
+fn fallen(passed: &ProcessedRequest) -> usize {
     passed.dropped.iter().map(|(_, records)| *records as usize).sum()
 }
 
@@ -101,7 +105,7 @@ proptest! {
 
     #[test]
     fn what_no_stage_touches_comes_out_as_the_bytes_that_went_in(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let never = |over| {
             let nothing = [("service.name", "no such thing")];
             [Action::Drop(own(&nothing)), Action::Redact(own(&nothing), stars()), Action::Delete(vec!["absent".to_owned()])]
@@ -114,14 +118,14 @@ proptest! {
             let bytes = encoded(over, d);
             for stages in [Vec::new(), never(over)] {
                 let passed = chain(&stages).otlp(over, &bytes, &known(), MAX);
-                prop_assert_eq!(passed, Ok(Passed::default()));
+                prop_assert_eq!(passed, Ok(ProcessedRequest::default()));
             }
         }
     }
 
     #[test]
     fn whatever_the_stages_the_result_is_a_request_and_its_records_add_up(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         for (over, kind) in KINDS {
             let bytes = encoded(over, d);
             let stages = d.many(4, |d| any_stage(over, d));
@@ -138,11 +142,11 @@ proptest! {
 
     #[test]
     fn hostile_bytes_never_panic(seed in any::<u64>()) {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         for (over, _) in KINDS {
             let mut bytes = encoded(d.pick(&KINDS).0, d);
             for _ in 0..3 {
-                bytes = damage(d, &bytes, &encoded(over, &mut Dice(seed ^ 1)));
+                bytes = damage(d, &bytes, &encoded(over, &mut Prng(seed ^ 1)));
                 let stages = d.many(4, |d| any_stage(over, d));
                 let chain = chain(&stages);
                 let _ = (chain.otlp(over, &bytes, &known(), MAX), chain.series(&bytes, MAX));
@@ -153,10 +157,10 @@ proptest! {
     /// The same question asked of the decoded structs.
     #[test]
     fn what_falls_is_what_an_independent_reader_would_let_fall(seed in any::<u64>()) {
-        let request = common::logs(&mut Dice(seed));
+        let request = common::logs(&mut Prng(seed));
         let bytes = request.encode_to_vec();
-        let drop = chain(&[stage(Over::Logs, &[("service.name", "shop|cart")], Action::Drop(own(&[("line", "GET|x")])))]);
-        let passed = drop.otlp(Over::Logs, &bytes, &Table::default(), MAX).unwrap();
+        let drop = chain(&[stage(StageSignal::Logs, &[("service.name", "shop|cart")], Action::Drop(own(&[("line", "GET|x")])))]);
+        let passed = drop.otlp(StageSignal::Logs, &bytes, &ResourceAttributes::default(), MAX).unwrap();
         let text = |attributes: &[KeyValue]| {
             attributes.iter().find(|pair| pair.key == "service.name").map(|pair| shown(pair.value.as_ref()))
         };
@@ -211,12 +215,13 @@ fn bodies(logs: &Logs) -> Vec<String> {
 #[test]
 fn each_stage_sees_what_those_before_it_left() {
     let stages = [
-        stage(Over::Logs, &[], Action::Redact(own(&[("line", r"\b\d{16}\b")]), stars())),
-        stage(Over::Logs, &[], Action::Drop(own(&[("line", r"\d{16}")]))),
-        stage(Over::Logs, &[("service.name", "shop")], Action::Drop(own(&[("line", r"\*\*\*$")]))),
+        stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", r"\b\d{16}\b")]), stars())),
+        stage(StageSignal::Logs, &[], Action::Drop(own(&[("line", r"\d{16}")]))),
+        stage(StageSignal::Logs, &[("service.name", "shop")], Action::Drop(own(&[("line", r"\*\*\*$")]))),
     ];
     let request = logs("shop", &["card 1234567890123456 and 6543210987654321 ok", "card 1234567890123456", "hello"]);
-    let passed = chain(&stages).otlp(Over::Logs, &request.encode_to_vec(), &Table::default(), MAX).unwrap();
+    let passed =
+        chain(&stages).otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX).unwrap();
     let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["card *** and *** ok", "hello"]);
     assert_eq!(passed.dropped, [(2, 1)]);
@@ -236,18 +241,22 @@ fn a_secret_in_a_map_is_found_wherever_it_stands() {
         ..Default::default()
     };
     records[1].body = Some(map(vec![number]));
-    let redact = stage(Over::Logs, &[], Action::Redact(own(&[("line", r"hunter2|\d{8}")]), stars()));
-    let passed = chain(&[redact]).otlp(Over::Logs, &request.encode_to_vec(), &Table::default(), MAX).unwrap();
+    let redact = stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", r"hunter2|\d{8}")]), stars()));
+    let passed = chain(&[redact])
+        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
+        .unwrap();
     let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), [r#"{"password":"***!","user":"ann"}"#, r#"{"card":***}"#]);
 }
 
 #[test]
 fn equal_secrets_have_equal_hashes() {
-    let hash = With::Hash(Hasher(Arc::new(|text| text.len() as u64)));
-    let redact = stage(Over::Logs, &[], Action::Redact(own(&[("line", "a+")]), hash));
+    let hash = Replacement::Hash(Hasher(Arc::new(|text| text.len() as u64)));
+    let redact = stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a+")]), hash));
     let request = logs("shop", &["aa b aa c aaa"]);
-    let passed = chain(&[redact]).otlp(Over::Logs, &request.encode_to_vec(), &Table::default(), MAX).unwrap();
+    let passed = chain(&[redact])
+        .otlp(StageSignal::Logs, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
+        .unwrap();
     let left = Logs::decode(&passed.body.unwrap()[..]).unwrap();
     assert_eq!(bodies(&left), ["0000000000000002 b 0000000000000002 c 0000000000000003"]);
 }
@@ -268,9 +277,9 @@ fn spans(all: &[(u8, &str, &str)]) -> Traces {
 #[test]
 fn what_is_set_wins_and_speaks_only_for_those_it_is_meant_for() {
     let stages =
-        [stage(Over::Traces, &[("http.route", "/a")], Action::Set(own(&[("env", "prod"), ("host.name", "h")])))];
+        [stage(StageSignal::Traces, &[("http.route", "/a")], Action::Set(own(&[("env", "prod"), ("host.name", "h")])))];
     let request = spans(&[(1, "one", "/a"), (2, "two", "/b"), (3, "three", "/a")]).encode_to_vec();
-    let passed = chain(&stages).otlp(Over::Traces, &request, &known(), MAX).unwrap();
+    let passed = chain(&stages).otlp(StageSignal::Traces, &request, &known(), MAX).unwrap();
     let left = Traces::decode(&passed.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left
         .resource_spans
@@ -298,13 +307,16 @@ fn what_is_set_wins_and_speaks_only_for_those_it_is_meant_for() {
 
 #[test]
 fn spans_of_a_trace_share_their_fate() {
-    let sample = chain(&[stage(Over::Traces, &[], Action::Sample(0.3))]);
+    let sample = chain(&[stage(StageSignal::Traces, &[], Action::Sample(0.3))]);
     let all: Vec<(u8, &str, &str)> = (0..200).flat_map(|trace| [(trace, "a", "/a"), (trace, "b", "/b")]).collect();
-    let together = sample.otlp(Over::Traces, &spans(&all).encode_to_vec(), &Table::default(), MAX).unwrap();
+    let together =
+        sample.otlp(StageSignal::Traces, &spans(&all).encode_to_vec(), &ResourceAttributes::default(), MAX).unwrap();
     let kept = Traces::decode(&together.body.unwrap()[..]).unwrap().resource_spans[0].scope_spans[0].spans.clone();
     assert!(kept.len().is_multiple_of(2) && (80..160).contains(&kept.len()), "{}", kept.len());
     for span in &all {
-        let alone = sample.otlp(Over::Traces, &spans(&[*span]).encode_to_vec(), &Table::default(), MAX).unwrap();
+        let alone = sample
+            .otlp(StageSignal::Traces, &spans(&[*span]).encode_to_vec(), &ResourceAttributes::default(), MAX)
+            .unwrap();
         let fell = alone.body.is_some_and(|body| body.is_empty());
         assert_eq!(fell, !kept.iter().any(|kept| kept.trace_id[0] == span.0), "another node would judge otherwise");
     }
@@ -329,11 +341,13 @@ fn relabelling_renames_the_metric_of_some_points() {
     };
     let gone = model::relabel::Rule { source_labels: vec!["device".into()], regex: "c".into(), ..drop_rule() };
     let stages = [stage(
-        Over::Metrics,
+        StageSignal::Metrics,
         &[],
         Action::Relabel(vec![rule("b", "__name__", "other"), rule("a", "device", "A"), gone]),
     )];
-    let passed = chain(&stages).otlp(Over::Metrics, &request.encode_to_vec(), &Table::default(), MAX).unwrap();
+    let passed = chain(&stages)
+        .otlp(StageSignal::Metrics, &request.encode_to_vec(), &ResourceAttributes::default(), MAX)
+        .unwrap();
     let left = Metrics::decode(&passed.body.unwrap()[..]).unwrap();
     let shown: Vec<String> = left.resource_metrics[0].scope_metrics[0]
         .metrics
@@ -350,17 +364,17 @@ fn relabelling_renames_the_metric_of_some_points() {
 
 #[test]
 fn series_lose_labels_names_and_themselves() {
-    let mut writer = Writer::new(&[("job", "node"), ("instance", "n1")]);
+    let mut writer = SeriesWriter::new(&[("job", "node"), ("instance", "n1")]);
     for (name, device) in [("go_gc_seconds", "x"), ("disk", "sda"), ("disk", "sdb"), ("net", "eth0")] {
         writer.sample(name, &[("device", device)], 1.0, 5);
     }
     let raw = writer.finish();
     let stages = [
-        stage(Over::Metrics, &[], Action::Drop(own(&[("name", "go_gc_.*")]))),
-        stage(Over::Metrics, &[("device", "sdb")], Action::Set(own(&[("deployment.environment", "prod")]))),
-        stage(Over::Metrics, &[("name", "net")], Action::Rename(own(&[("device", "nic")]))),
-        stage(Over::Metrics, &[], Action::Redact(own(&[("instance", ".+")]), stars())),
-        stage(Over::Metrics, &[("name", "disk")], Action::Delete(vec!["job".into()])),
+        stage(StageSignal::Metrics, &[], Action::Drop(own(&[("name", "go_gc_.*")]))),
+        stage(StageSignal::Metrics, &[("device", "sdb")], Action::Set(own(&[("deployment.environment", "prod")]))),
+        stage(StageSignal::Metrics, &[("name", "net")], Action::Rename(own(&[("device", "nic")]))),
+        stage(StageSignal::Metrics, &[], Action::Redact(own(&[("instance", ".+")]), stars())),
+        stage(StageSignal::Metrics, &[("name", "disk")], Action::Delete(vec!["job".into()])),
     ];
     let passed = chain(&stages).series(&raw, MAX).unwrap();
     let shown: Vec<String> = parts(&passed.body.unwrap())
@@ -381,15 +395,16 @@ fn series_lose_labels_names_and_themselves() {
         ]
     );
     assert_eq!(passed.dropped, [(0, 1)]);
-    let nothing = chain(&[stage(Over::Metrics, &[], Action::Drop(own(&[("name", ".*")])))]).series(&raw, MAX).unwrap();
+    let nothing =
+        chain(&[stage(StageSignal::Metrics, &[], Action::Drop(own(&[("name", ".*")])))]).series(&raw, MAX).unwrap();
     assert_eq!((nothing.body, nothing.dropped), (Some(Vec::new()), vec![(0, 4)]));
 }
 
 #[test]
 fn a_replacement_that_grows_without_measure_is_refused() {
-    let grow = With::Text("x".repeat(32));
-    let redact = chain(&[stage(Over::Logs, &[], Action::Redact(own(&[("line", "a")]), grow))]);
+    let grow = Replacement::Text("x".repeat(32));
+    let redact = chain(&[stage(StageSignal::Logs, &[], Action::Redact(own(&[("line", "a")]), grow))]);
     let request = logs("shop", &[&"a".repeat(100_000)]).encode_to_vec();
-    assert!(redact.otlp(Over::Logs, &request, &Table::default(), 1 << 20).is_err());
-    assert!(redact.otlp(Over::Logs, &request, &Table::default(), 16 << 20).is_ok());
+    assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 1 << 20).is_err());
+    assert!(redact.otlp(StageSignal::Logs, &request, &ResourceAttributes::default(), 16 << 20).is_ok());
 }

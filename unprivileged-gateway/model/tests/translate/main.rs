@@ -5,10 +5,10 @@ mod common;
 mod naive;
 mod official;
 
-use common::{Dice, damage, key_value, metrics, resource, scope};
-use model::attributes::{self, TableWriter};
-use model::envelope::Sidecar;
-use model::translate::{Place, Sums, Translator};
+use common::{Prng, damage, key_value, metrics, resource, scope};
+use model::attributes::{self, ResourceAttributesBuilder};
+use model::envelope::IntakeMetadata;
+use model::translate::{ResumePoint, TranslateCounts, Translator};
 use naive::{Labels, Row, Said};
 use official::WriteRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -28,20 +28,24 @@ fn translated(
     raw: &[u8],
     extra: &[(String, String)],
     received_ms: i64,
-) -> Result<(WriteRequest, Vec<Sums>), model::Malformed> {
+) -> Result<(WriteRequest, Vec<TranslateCounts>), model::Malformed> {
     let received_at = received_ms as u64 * 1_000_000;
     // Half of it known of the whole request, half of its resources.
     let (whole, each) = extra.split_at(extra.len() / 2);
-    let (mut set, mut resources) = (Vec::new(), TableWriter::default());
+    let (mut set, mut resources) = (Vec::new(), ResourceAttributesBuilder::default());
     each.iter().for_each(|(name, value)| attributes::put(&mut set, name, value));
     let set = resources.add(set);
     resources.next(set);
-    let sidecar =
-        Sidecar { received_at, enrichment: whole.to_vec(), resources: resources.finish(), ..Sidecar::default() };
-    let (mut out, mut rounds, mut from) = (Vec::new(), Vec::new(), Place::default());
+    let intake_meta = IntakeMetadata {
+        received_at,
+        enrichment: whole.to_vec(),
+        resources: resources.finish(),
+        ..IntakeMetadata::default()
+    };
+    let (mut out, mut rounds, mut from) = (Vec::new(), Vec::new(), ResumePoint::default());
     loop {
         let mut round = Vec::new();
-        let sums = by.request(raw, &sidecar, from, &mut round)?;
+        let sums = by.request(raw, &intake_meta, from, &mut round)?;
         let decoded = WriteRequest::decode(&round[..]).expect("what is written is a request");
         assert_eq!(decoded.timeseries.len(), sums.items as usize);
         out.extend(round);
@@ -58,18 +62,18 @@ fn restored(of: &Translator) -> Translator {
     Translator::restore(&of.checkpoint()).expect("it was just made")
 }
 
-fn point_time(d: &mut Dice) -> u64 {
+fn point_time(d: &mut Prng) -> u64 {
     if d.one_in(9) { 0 } else { (1 + d.below(12) as u64) * SECOND }
 }
 
-fn few_attributes(d: &mut Dice) -> Vec<KeyValue> {
+fn few_attributes(d: &mut Prng) -> Vec<KeyValue> {
     match d.below(3) {
         0 => d.many(4, |d| key_value(d, 2)),
         _ => d.many(1, |d| pair("code", d.pick(&["200", "500"]))),
     }
 }
 
-fn exemplar(d: &mut Dice) -> m::Exemplar {
+fn exemplar(d: &mut Prng) -> m::Exemplar {
     m::Exemplar {
         filtered_attributes: d.many(2, |d| key_value(d, 1)),
         time_unix_nano: point_time(d),
@@ -79,7 +83,7 @@ fn exemplar(d: &mut Dice) -> m::Exemplar {
     }
 }
 
-fn number(d: &mut Dice) -> m::NumberDataPoint {
+fn number(d: &mut Prng) -> m::NumberDataPoint {
     use m::number_data_point::Value::{AsDouble, AsInt};
     m::NumberDataPoint {
         attributes: few_attributes(d),
@@ -98,7 +102,7 @@ fn number(d: &mut Dice) -> m::NumberDataPoint {
     }
 }
 
-fn classic(d: &mut Dice) -> m::HistogramDataPoint {
+fn classic(d: &mut Prng) -> m::HistogramDataPoint {
     let explicit_bounds = d.pick(&[vec![], vec![0.5, 10.0], vec![0.5, 10.0], vec![-1.0, 1e-9, 12.25]]);
     let bucket_counts: Vec<u64> = (0..=explicit_bounds.len()).map(|_| d.below(5) as u64).collect();
     m::HistogramDataPoint {
@@ -114,8 +118,8 @@ fn classic(d: &mut Dice) -> m::HistogramDataPoint {
     }
 }
 
-fn exponential(d: &mut Dice) -> m::ExponentialHistogramDataPoint {
-    let buckets = |d: &mut Dice| Buckets {
+fn exponential(d: &mut Prng) -> m::ExponentialHistogramDataPoint {
+    let buckets = |d: &mut Prng| Buckets {
         offset: d.below(40) as i32 - 20,
         bucket_counts: d.many(40, |d| if d.one_in(2) { 0 } else { d.below(1000) as u64 }),
     };
@@ -134,7 +138,7 @@ fn exponential(d: &mut Dice) -> m::ExponentialHistogramDataPoint {
     }
 }
 
-fn summary(d: &mut Dice) -> m::SummaryDataPoint {
+fn summary(d: &mut Prng) -> m::SummaryDataPoint {
     let quantile = |(quantile, value)| m::summary_data_point::ValueAtQuantile { quantile, value };
     m::SummaryDataPoint {
         attributes: few_attributes(d),
@@ -147,8 +151,8 @@ fn summary(d: &mut Dice) -> m::SummaryDataPoint {
     }
 }
 
-fn metric(d: &mut Dice) -> Metric {
-    let temporality = |d: &mut Dice| d.pick(&[DELTA, DELTA, CUMULATIVE, CUMULATIVE, 0]);
+fn metric(d: &mut Prng) -> Metric {
+    let temporality = |d: &mut Prng| d.pick(&[DELTA, DELTA, CUMULATIVE, CUMULATIVE, 0]);
     let data = match d.below(7) {
         0 => None,
         1 => Some(Data::Gauge(m::Gauge { data_points: d.many(4, number) })),
@@ -171,7 +175,7 @@ fn metric(d: &mut Dice) -> Metric {
     Metric { name, unit: d.pick(&["", "s", "By", "1", "{x}/s"]).to_owned(), data, ..Default::default() }
 }
 
-fn a_request(d: &mut Dice) -> ExportMetricsServiceRequest {
+fn a_request(d: &mut Prng) -> ExportMetricsServiceRequest {
     let resource_metrics = d.many(3, |d| ResourceMetrics {
         resource: d.maybe(|d| if d.one_in(2) { shop(vec![]) } else { resource(d) }),
         scope_metrics: d.many(2, |d| ScopeMetrics {
@@ -188,7 +192,7 @@ fn a_request(d: &mut Dice) -> ExportMetricsServiceRequest {
 fn every_request_reads_as_the_naive_translation_reads_it() {
     let (mut rows, mut restarts) = (0, 0);
     for seed in 0..600 {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let extra: Vec<(String, String)> =
             d.many(2, |d| (d.pick(&["k8s.pod.name", "service.name", "host.name"]).to_owned(), "known".to_owned()));
         let (mut ours, mut theirs) = (Translator::default(), naive::Translator::default());
@@ -216,13 +220,13 @@ fn every_request_reads_as_the_naive_translation_reads_it() {
 fn damage_is_refused_or_read_and_what_is_written_is_always_a_request() {
     let (mut read, mut refused) = (0, 0);
     for seed in 0..20_000 {
-        let d = &mut Dice(seed);
+        let d = &mut Prng(seed);
         let (one, other) = (metrics(d).encode_to_vec(), a_request(d).encode_to_vec());
         let whole = if d.one_in(2) { &one } else { &other };
         let raw = damage(d, whole, &one);
         let legal = ExportMetricsServiceRequest::decode(&raw[..]).is_ok();
         let mut out = b"before".to_vec();
-        match Translator::default().request(&raw, &Sidecar::default(), Place::default(), &mut out) {
+        match Translator::default().request(&raw, &IntakeMetadata::default(), ResumePoint::default(), &mut out) {
             Ok(sums) if legal => {
                 let made = WriteRequest::decode(&out[6..]).expect("a request");
                 assert_eq!(made.timeseries.len(), sums.items as usize, "seed {seed}");
@@ -369,7 +373,7 @@ fn each_kind_of_metric_becomes_the_series_that_dashboards_know() {
 
 #[test]
 fn what_was_known_at_receipt_counts_as_attributes_of_its_own_resource() {
-    let mut table = TableWriter::default();
+    let mut table = ResourceAttributesBuilder::default();
     let set = ["k8s.pod.name", "host.name"].map(|name| {
         let mut set = Vec::new();
         attributes::put(&mut set, name, "known");
@@ -377,11 +381,13 @@ fn what_was_known_at_receipt_counts_as_attributes_of_its_own_resource() {
     });
     let set = table.add(set.concat());
     [0, set].into_iter().for_each(|set| table.next(set));
-    let sidecar = Sidecar { resources: table.finish(), ..Sidecar::default() };
+    let intake_meta = IntakeMetadata { resources: table.finish(), ..IntakeMetadata::default() };
     let one = request_of(vec![a("up", "", Data::Gauge(m::Gauge { data_points: vec![at(1, 1.0)] }))]);
     let mut out = Vec::new();
     let two = [one.clone(), one].concat();
-    Translator::default().request(&two, &sidecar, Place::default(), &mut out).expect("two requests end to end are one");
+    Translator::default()
+        .request(&two, &intake_meta, ResumePoint::default(), &mut out)
+        .expect("two requests end to end are one");
     let made = WriteRequest::decode(&out[..]).expect("a request");
     let shown: Vec<String> = made.timeseries.iter().map(|series| shown(&naive::read(series))).collect();
     let second = "target_info{host_name=h1,k8s_pod_name=known} 1";

@@ -88,6 +88,8 @@ pub(crate) struct Translator {
     now_ms: i64,
     requests: BTreeSet<Vec<u8>>,
     is_retry: bool,
+    /// The delta at hand is added and gives no sample: those of its series are ten seconds ahead.
+    is_deferred: bool,
 }
 
 fn labels_of(attributes: &[KeyValue]) -> Labels {
@@ -164,6 +166,7 @@ impl Translator {
     fn newer(&mut self, kind: &'static str, name: &str, labels: &Labels, at_ms: i64) -> bool {
         let times = self.times.entry((kind, named(name, labels))).or_default();
         let last = times.last().copied();
+        self.is_deferred = false;
         self.is_late = last.is_some_and(|last| at_ms < last);
         if !self.is_late && last.is_some_and(|last| at_ms <= last) || !times.insert(at_ms) {
             return false;
@@ -185,11 +188,17 @@ impl Translator {
         }
         self.is_late = false;
         let times = self.times.entry((kind, named(name, labels))).or_default();
-        times.insert(times.last().map_or(at_ms, |last| at_ms.max(last + 1)));
+        self.is_deferred = times.last().is_some_and(|last| *last >= at_ms.max(self.now_ms) + 10_000);
+        if !self.is_deferred {
+            times.insert(times.last().map_or(at_ms, |last| at_ms.max(last + 1)));
+        }
         times.last().copied()
     }
 
     fn push(&mut self, row: Row) {
+        if self.is_deferred {
+            return;
+        }
         if self.is_late { self.late.push(row) } else { self.out.push(row) }
     }
 

@@ -4,7 +4,7 @@
 //! `client_ca_file` a member presents its server certificate. An interceptor learns only sizes and times.
 
 use config::ServerTls;
-use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, Stamp, TlsError, identity};
+use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, FileVersion, TlsError, identity};
 use rustls::client::ResolvesClientCert;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
@@ -13,7 +13,7 @@ use std::time::Instant;
 
 /// What a member shows.
 #[derive(Debug)]
-struct Own {
+struct ClientCertificate {
     files: ServerTls,
     state: Mutex<State>,
 }
@@ -21,7 +21,7 @@ struct Own {
 #[derive(Debug)]
 struct State {
     key: Arc<CertifiedKey>,
-    seen: [Option<Stamp>; 2],
+    seen: [Option<FileVersion>; 2],
     looked: Instant,
 }
 
@@ -30,7 +30,7 @@ pub(super) fn client(files: &ServerTls) -> Result<ClientConfig, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let seen = stamps(files);
     let state = State { key: Arc::new(identity(files)?), seen, looked: Instant::now() };
-    let own = Own { files: files.clone(), state: Mutex::new(state) };
+    let own = ClientCertificate { files: files.clone(), state: Mutex::new(state) };
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
     let builder = builder.map_err(|source| TlsError::pair(files, source))?;
     let mut config = builder
@@ -41,11 +41,11 @@ pub(super) fn client(files: &ServerTls) -> Result<ClientConfig, TlsError> {
     Ok(config)
 }
 
-fn stamps(files: &ServerTls) -> [Option<Stamp>; 2] {
-    [&files.cert_file, &files.key_file].map(|path| Stamp::of(path))
+fn stamps(files: &ServerTls) -> [Option<FileVersion>; 2] {
+    [&files.cert_file, &files.key_file].map(|path| FileVersion::of(path))
 }
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for ClientCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.looked.elapsed() >= CHECK_EVERY {

@@ -3,10 +3,10 @@
 //! It decides only whether this member is fit to own targets. Exchanges and DNS lookups run concurrently.
 
 use super::seeds::Seeds;
-use super::transport::{self, Wire};
+use super::transport::{self, GossipTransport};
 use super::watchdog::Watchdog;
 use super::{Cluster, Membership, lock};
-use ::cluster::{Do, PACKET_BYTES_MAX, State};
+use ::cluster::{Effect, MemberState, PACKET_BYTES_MAX};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const GOODBYE: Duration = Duration::from_millis(300);
 /// What [`Cluster::open`] has made ready.
 pub struct Engine {
     cluster: Cluster,
-    wire: Arc<Wire>,
+    wire: Arc<GossipTransport>,
     listener: Option<TcpListener>,
     seeds: Seeds,
     /// Our own address, as the others know it.
@@ -45,13 +45,13 @@ pub struct Engine {
     asked: bool,
     watchdog: Watchdog,
     next_watch: Instant,
-    state: State,
+    state: MemberState,
 }
 
 impl Engine {
     pub(super) fn new(
         cluster: Cluster,
-        wire: Wire,
+        wire: GossipTransport,
         listener: Option<TcpListener>,
         seeds: Seeds,
         addr: SocketAddr,
@@ -70,7 +70,7 @@ impl Engine {
             seeds,
             watchdog: Watchdog::default(),
             next_watch: now,
-            state: State::Viewer,
+            state: MemberState::Viewer,
         }
     }
 
@@ -79,14 +79,14 @@ impl Engine {
         let cluster = self.cluster.clone();
         let Some(membership) = &cluster.0.membership else { return };
         tracing::info!("cluster: this member is {} at {}", cluster.0.me, self.addr);
-        let mut door = JoinSet::new();
+        let mut endpoint = JoinSet::new();
         if let Some(listener) = self.listener.take() {
-            door.spawn(transport::answer(listener, cluster.clone()));
+            endpoint.spawn(transport::answer(listener, cluster.clone()));
         }
         let mut buffer = [0; PACKET_BYTES_MAX + 1];
         while !*stopped.borrow_and_update() {
             self.carry_out(membership);
-            self.take_stand(membership);
+            self.update_role(membership);
             tokio::select! {
                 // A sender that is gone says the same as true.
                 changed = stopped.changed() => if changed.is_err() { break },
@@ -99,9 +99,9 @@ impl Engine {
     /// Waits for one thing and deals with it.
     async fn step(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
         let (node, origin) = (&membership.node, membership.origin);
-        let wake = origin + lock(node).wake();
+        let wake = origin + lock(node).next_deadline();
         tokio::select! {
-            () = membership.rang.notified() => {}
+            () = membership.wakeup.notified() => {}
             () = sleep_until(wake) => lock(node).tick(origin.elapsed()),
             (length, from) = self.wire.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
             Some(Ok((to, answer))) = self.calls.join_next(), if !self.calls.is_empty() => {
@@ -111,7 +111,7 @@ impl Engine {
                 lock(node).exchanged(origin.elapsed(), to, answer.as_deref().map_err(Clone::clone));
                 membership.heard.send_modify(|count| *count += 1);
             }
-            Some(Ok(found)) = self.looks.join_next(), if !self.looks.is_empty() => self.meet(membership, found),
+            Some(Ok(found)) = self.looks.join_next(), if !self.looks.is_empty() => self.contact_seeds(membership, found),
             () = sleep_until(self.next_look), if self.looks.is_empty() && !self.seeds.is_empty() => {
                 self.looks.spawn(self.seeds.clone().find(self.wire.bound().port()));
             }
@@ -124,16 +124,16 @@ impl Engine {
         loop {
             let todo = lock(&membership.node).poll();
             match todo {
-                Some(Do::Send { to, bytes }) => {
+                Some(Effect::Send { to, bytes }) => {
                     if !self.wire.send(to, bytes) {
                         membership.unsent.fetch_add(1, Ordering::Relaxed);
                     }
                 }
-                Some(Do::Exchange { to, request }) => {
+                Some(Effect::Exchange { to, request }) => {
                     let wire = self.wire.clone();
                     self.calls.spawn(async move { (to, wire.exchange(to, request).await) });
                 }
-                Some(Do::Changed) => changed = true,
+                Some(Effect::Changed) => changed = true,
                 None => break,
             }
         }
@@ -151,7 +151,7 @@ impl Engine {
     }
 
     /// Whoever is behind `cluster.join` and no member is asked.
-    fn meet(&mut self, membership: &Membership, found: BTreeSet<SocketAddr>) {
+    fn contact_seeds(&mut self, membership: &Membership, found: BTreeSet<SocketAddr>) {
         let table = self.cluster.0.table.load();
         let others: BTreeSet<SocketAddr> = found.into_iter().filter(|at| *at != self.addr).collect();
         let known = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
@@ -172,15 +172,15 @@ impl Engine {
     }
 
     /// Participant while the configuration is served, the others know of us, and the scrape loop keeps up.
-    fn take_stand(&mut self, membership: &Membership) {
+    fn update_role(&mut self, membership: &Membership) {
         self.introduced |= !self.is_alone() || (self.asked && self.calls.is_empty());
         let behind = lock(&self.cluster.0.rounds).iter().any(|(_, is_behind)| is_behind(Instant::now()));
         let unfit = self.watchdog.look(Instant::now(), behind);
         let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;
-        self.enter(membership, if fit { State::Participant } else { State::Viewer });
+        self.enter(membership, if fit { MemberState::Participant } else { MemberState::Viewer });
     }
 
-    fn enter(&mut self, membership: &Membership, state: State) {
+    fn enter(&mut self, membership: &Membership, state: MemberState) {
         if self.state != state {
             self.state = state;
             lock(&membership.node).set_state(membership.origin.elapsed(), state);
@@ -189,13 +189,13 @@ impl Engine {
     }
 
     async fn end(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1]) {
-        self.enter(membership, State::Terminating);
-        self.go_on(membership, buffer, TERMINATING).await;
+        self.enter(membership, MemberState::Terminating);
+        self.run_for(membership, buffer, TERMINATING).await;
         lock(&membership.node).leave(membership.origin.elapsed());
-        self.go_on(membership, buffer, GOODBYE).await;
+        self.run_for(membership, buffer, GOODBYE).await;
     }
 
-    async fn go_on(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1], time: Duration) {
+    async fn run_for(&mut self, membership: &Membership, buffer: &mut [u8; PACKET_BYTES_MAX + 1], time: Duration) {
         let end = Instant::now() + time;
         self.carry_out(membership);
         while timeout_at(end, self.step(membership, buffer)).await.is_ok() {

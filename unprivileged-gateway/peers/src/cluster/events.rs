@@ -2,7 +2,7 @@
 //!
 //! A member that vanishes after announcing its departure is recorded as having left.
 
-use ::cluster::{Member, Name, State};
+use ::cluster::{Member, MemberState, Name};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,23 +20,23 @@ pub struct Event {
 }
 
 #[derive(Default)]
-pub(super) struct Chronicle(VecDeque<Event>);
+pub(super) struct EventLog(VecDeque<Event>);
 
-impl Chronicle {
+impl EventLog {
     pub(super) fn compare(&mut self, before: &[Member], after: &[Member], now_ms: u64) {
-        let by_name = |members: &[Member]| -> BTreeMap<Name, State> {
+        let by_name = |members: &[Member]| -> BTreeMap<Name, MemberState> {
             members.iter().map(|member| (member.card.name.clone(), member.card.state)).collect()
         };
         let (before, after) = (by_name(before), by_name(after));
         for (name, state) in &after {
             match before.get(name) {
                 None => self.note(now_ms, name, "joined"),
-                Some(old) if old != state => self.note(now_ms, name, state.word()),
+                Some(old) if old != state => self.note(now_ms, name, state.as_str()),
                 Some(_) => {}
             }
         }
         for (name, state) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
-            self.note(now_ms, name, if *state == State::Terminating { "left" } else { "lost" });
+            self.note(now_ms, name, if *state == MemberState::Terminating { "left" } else { "lost" });
         }
     }
 

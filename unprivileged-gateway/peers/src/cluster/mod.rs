@@ -16,16 +16,16 @@ mod transport;
 mod watchdog;
 
 pub use engine::Engine;
-pub use status::{Opinion, Owners, Peer, Shown};
+pub use status::{ClusterStatus, Owners, Peer, PeerViewDiff};
 pub use transport::{EXCHANGE_PATH, PACKET_PATH};
 
-use crate::leave::Orphans;
-use ::cluster::{Card, Member, Name, Node, Refused, Ring, Secret, Settings, State};
+use crate::leave::OrphanedLogs;
+use ::cluster::{Member, MemberInfo, MemberState, Name, Node, Refused, Ring, Secret, Settings};
 use arc_swap::ArcSwap;
 use config::{Config, SecretError, Transport};
 use discovery::job::IsBehind;
-use discovery::{Board, Owner};
-use events::Chronicle;
+use discovery::{JobRegistry, TargetOwnership};
+use events::EventLog;
 use net::bind::BindError;
 use net::tls::TlsError;
 use prometheus_client::metrics::histogram::Histogram;
@@ -38,7 +38,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// A mistake of somebody's configuration is said again after this time, as long as it lasts.
-const NAG: Duration = Duration::from_secs(60);
+const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 
 /// Why this gateway does not join a cluster. The process ends.
 #[derive(Debug, thiserror::Error)]
@@ -65,20 +65,20 @@ struct Inner {
     me: Name,
     /// None: a gateway by itself.
     membership: Option<Membership>,
-    table: ArcSwap<Table>,
+    table: ArcSwap<MembershipTable>,
     changes: watch::Sender<u64>,
-    chronicle: Mutex<Chronicle>,
+    chronicle: Mutex<EventLog>,
     /// What is shared out, and who goes round.
-    rounds: Mutex<Vec<(Board, IsBehind)>>,
+    rounds: Mutex<Vec<(JobRegistry, IsBehind)>>,
     /// None: a gateway by itself.
-    orphans: Option<Orphans>,
+    orphans: Option<OrphanedLogs>,
 }
 
 /// What members that leave find here.
-pub struct Estate {
+pub struct HandOverInfo {
     /// UDP port of the entrance for them; 0: there is none.
     pub port: u16,
-    pub orphans: Orphans,
+    pub orphans: OrphanedLogs,
 }
 
 /// What only a gateway with a `cluster` section has.
@@ -86,7 +86,7 @@ struct Membership {
     config: config::Cluster,
     node: Mutex<Node>,
     /// Somebody else than the engine has spoken to the node: there may be something to do.
-    rang: Notify,
+    wakeup: Notify,
     /// Counts answers of exchanges, for whoever waits for one.
     heard: watch::Sender<u64>,
     origin: Instant,
@@ -99,42 +99,42 @@ struct Membership {
     /// Datagrams that could not be sent.
     unsent: AtomicU64,
     updates: Histogram,
-    nagged: Mutex<BTreeMap<&'static str, Instant>>,
+    last_warned: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
 /// Who is there, and what follows from it.
 #[derive(Clone, Debug, Default)]
-struct Table {
+struct MembershipTable {
     members: Vec<Member>,
     ring: Arc<Ring>,
-    idle: Option<Idle>,
+    idle: Option<InactiveReason>,
 }
 
 /// Why this member takes no clustered target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Idle {
+enum InactiveReason {
     /// Starting, ending, or put out by its own watchdog.
-    Apart,
+    NotReady,
     /// Fewer members than `cluster.wait_for_size`.
     Waiting { there: usize },
     /// An older member bears the same name.
     Conflict(SocketAddr),
 }
 
-impl Table {
-    fn of(members: Vec<Member>, conflict: Option<SocketAddr>, size: u32, before: &Table) -> Table {
-        let at_work = members.iter().filter(|member| member.card.state == State::Participant);
+impl MembershipTable {
+    fn of(members: Vec<Member>, conflict: Option<SocketAddr>, size: u32, before: &MembershipTable) -> MembershipTable {
+        let at_work = members.iter().filter(|member| member.card.state == MemberState::Participant);
         let names: Vec<Name> = at_work.map(|member| member.card.name.clone()).collect();
         let same = before.ring.participants() == names;
         let ring = if same { before.ring.clone() } else { Arc::new(Ring::new(names)) };
-        let apart = members.iter().any(|member| member.is_self && member.card.state != State::Participant);
-        let there = members.iter().filter(|member| member.card.state != State::Terminating).count();
+        let apart = members.iter().any(|member| member.is_self && member.card.state != MemberState::Participant);
+        let there = members.iter().filter(|member| member.card.state != MemberState::Terminating).count();
         let idle = match conflict {
-            Some(other) => Some(Idle::Conflict(other)),
-            None if there < size as usize => Some(Idle::Waiting { there }),
-            None => apart.then_some(Idle::Apart),
+            Some(other) => Some(InactiveReason::Conflict(other)),
+            None if there < size as usize => Some(InactiveReason::Waiting { there }),
+            None => apart.then_some(InactiveReason::NotReady),
         };
-        Table { members, ring, idle }
+        MembershipTable { members, ring, idle }
     }
 }
 
@@ -146,13 +146,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Cluster {
     /// A gateway by itself: it owns every target. `http`: where its page is.
     pub fn alone(name: &str, http: SocketAddr) -> Cluster {
-        let state = State::Participant;
-        let card = Card { name: name.into(), addr: http, http, hand_over: 0, state, incarnation: 0, config_hash: 0 };
+        let state = MemberState::Participant;
+        let card =
+            MemberInfo { name: name.into(), addr: http, http, hand_over: 0, state, incarnation: 0, config_hash: 0 };
         let myself = Member { card, is_self: true, rtt: None, since: Duration::ZERO };
-        Cluster::new(name.into(), None, Table::of(vec![myself], None, 0, &Table::default()), None)
+        Cluster::new(name.into(), None, MembershipTable::of(vec![myself], None, 0, &MembershipTable::default()), None)
     }
 
-    fn new(me: Name, membership: Option<Membership>, table: Table, orphans: Option<Orphans>) -> Cluster {
+    fn new(me: Name, membership: Option<Membership>, table: MembershipTable, orphans: Option<OrphanedLogs>) -> Cluster {
         Cluster(Arc::new(Inner {
             me,
             membership,
@@ -169,7 +170,7 @@ impl Cluster {
     pub fn open(
         config: &Config,
         http: SocketAddr,
-        estate: Option<Estate>,
+        undelivered: Option<HandOverInfo>,
     ) -> Result<(Cluster, Option<Engine>), OpenError> {
         let name = &config.node.name;
         let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else {
@@ -184,24 +185,24 @@ impl Cluster {
             None => None,
         };
         let seeds = seeds::Seeds::new(&cluster.join);
-        let (wire, listener) = transport::Wire::open(cluster, http, config.http.tls.as_ref())?;
+        let (wire, listener) = transport::GossipTransport::open(cluster, http, config.http.tls.as_ref())?;
         let addr = address::advertised(cluster, wire.bound(), &seeds.addresses())?;
-        let card = Card {
+        let card = MemberInfo {
             name: name.as_str().into(),
             addr,
             http: SocketAddr::new(if http.ip().is_unspecified() { addr.ip() } else { http.ip() }, http.port()),
-            hand_over: estate.as_ref().map_or(0, |estate| estate.port),
-            state: State::Viewer,
+            hand_over: undelivered.as_ref().map_or(0, |undelivered| undelivered.port),
+            state: MemberState::Viewer,
             incarnation: telemetry::unix_ms(),
             config_hash: shared_out(config),
         };
         let settings = Settings { name: cluster.name.clone(), key, ..Settings::default() };
         let node = Node::new(settings, card.clone(), randomness()?, Duration::ZERO);
-        let table = Table::of(node.members(), None, cluster.wait_for_size, &Table::default());
+        let table = MembershipTable::of(node.members(), None, cluster.wait_for_size, &MembershipTable::default());
         let membership = Membership {
             config: cluster.clone(),
             node: Mutex::new(node),
-            rang: Notify::new(),
+            wakeup: Notify::new(),
             heard: watch::Sender::new(0),
             origin: Instant::now(),
             serving: AtomicBool::new(false),
@@ -209,9 +210,10 @@ impl Cluster {
             calls: AtomicUsize::new(0),
             unsent: AtomicU64::new(0),
             updates: Histogram::new([0.0001, 0.001, 0.01, 0.1, 1.0]),
-            nagged: Mutex::default(),
+            last_warned: Mutex::default(),
         };
-        let cluster = Cluster::new(card.name, Some(membership), table, estate.map(|estate| estate.orphans));
+        let cluster =
+            Cluster::new(card.name, Some(membership), table, undelivered.map(|undelivered| undelivered.orphans));
         let engine = Engine::new(cluster.clone(), wire, listener, seeds, addr);
         Ok((cluster, Some(engine)))
     }
@@ -222,10 +224,10 @@ impl Cluster {
     }
 
     /// The configuration is served: this member may take its share.
-    pub fn take_part(&self) {
+    pub fn activate(&self) {
         if let Some(membership) = &self.0.membership {
             membership.serving.store(true, Ordering::SeqCst);
-            membership.rang.notify_one();
+            membership.wakeup.notify_one();
         }
     }
 
@@ -235,18 +237,19 @@ impl Cluster {
         table.members.iter().find(|member| member.is_self).map_or(0, |member| member.card.incarnation)
     }
 
-    /// Other members that take over what somebody leaves behind: those at work first, in an order that each leaver has for itself.
-    pub fn heirs(&self) -> Vec<(String, SocketAddr)> {
+    /// Other members that take over what somebody leaves behind: those at work first, in an order that each leaving node has for itself.
+    pub fn successors(&self) -> Vec<(String, SocketAddr)> {
         let table = self.0.table.load();
-        let takes =
-            |member: &&Member| !member.is_self && member.card.hand_over != 0 && member.card.state != State::Terminating;
-        let mut all: Vec<&Card> = table.members.iter().filter(takes).map(|member| &member.card).collect();
+        let takes = |member: &&Member| {
+            !member.is_self && member.card.hand_over != 0 && member.card.state != MemberState::Terminating
+        };
+        let mut all: Vec<&MemberInfo> = table.members.iter().filter(takes).map(|member| &member.card).collect();
         let lot = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
-        all.sort_by_cached_key(|card| (card.state != State::Participant, lot(&card.name)));
+        all.sort_by_cached_key(|card| (card.state != MemberState::Participant, lot(&card.name)));
         all.iter().map(|card| (card.name.to_string(), SocketAddr::new(card.addr.ip(), card.hand_over))).collect()
     }
 
-    /// True if peers may knock at the HTTP port.
+    /// True if peers may connect to the HTTP port.
     fn over_http(&self) -> bool {
         self.0.membership.as_ref().is_some_and(|membership| membership.config.transport == Transport::Http)
     }
@@ -266,14 +269,14 @@ impl Cluster {
         if let Err(why) = lock(&membership.node).packet(membership.origin.elapsed(), from, bytes) {
             membership.refused(from, why);
         }
-        membership.rang.notify_one();
+        membership.wakeup.notify_one();
     }
 
     /// None: refused, and the other side is told nothing.
     fn exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         let membership = self.0.membership.as_ref()?;
         let answer = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
-        membership.rang.notify_one();
+        membership.wakeup.notify_one();
         answer.map_err(|why| membership.refused(from, why)).ok()
     }
 
@@ -286,12 +289,12 @@ impl Cluster {
             (node.members(), node.conflict())
         };
         let before = self.0.table.load_full();
-        let table = Table::of(members, conflict, membership.config.wait_for_size, &before);
+        let table = MembershipTable::of(members, conflict, membership.config.wait_for_size, &before);
         if let Some(orphans) = &self.0.orphans {
             table.members.iter().for_each(|member| orphans.is_back(&member.card.name, member.card.incarnation));
         }
         lock(&self.0.chronicle).compare(&before.members, &table.members, telemetry::unix_ms());
-        if let Some(Idle::Conflict(other)) = &table.idle
+        if let Some(InactiveReason::Conflict(other)) = &table.idle
             && before.idle != table.idle
         {
             let me = &self.0.me;
@@ -308,8 +311,8 @@ impl Cluster {
     }
 }
 
-impl Owner for Cluster {
-    fn watch(&self, targets: Board, is_behind: IsBehind) {
+impl TargetOwnership for Cluster {
+    fn watch(&self, targets: JobRegistry, is_behind: IsBehind) {
         lock(&self.0.rounds).push((targets, is_behind));
     }
 
@@ -328,8 +331,8 @@ impl Membership {
     fn refused(&self, from: SocketAddr, why: Refused) {
         let mistake = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
         let now = Instant::now();
-        let mut nagged = lock(&self.nagged);
-        if mistake && nagged.get(why.reason()).is_none_or(|last| now - *last >= NAG) {
+        let mut nagged = lock(&self.last_warned);
+        if mistake && nagged.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
             nagged.insert(why.reason(), now);
             tracing::warn!("gossip of {} is refused: {why}", from.ip());
         } else {

@@ -3,7 +3,7 @@
 //! Names are resolved at every attempt, since a headless service changes. Unknown names are retried.
 
 use config::{Seed, SeedKind};
-use net::dns::Names;
+use net::dns::DnsResolver;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ const FOUND_MAX: usize = 1024;
 #[derive(Clone)]
 pub(super) struct Seeds {
     lines: Arc<[Seed]>,
-    names: Names,
+    names: DnsResolver,
 }
 
 impl Seeds {
     /// `gateway check` has refused what cannot be understood.
     pub(super) fn new(join: &[String]) -> Seeds {
-        Seeds { lines: join.iter().filter_map(|line| Seed::parse(line).ok()).collect(), names: Names::forgetful() }
+        Seeds { lines: join.iter().filter_map(|line| Seed::parse(line).ok()).collect(), names: DnsResolver::uncached() }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -3,9 +3,9 @@
 //! It is computed on request, which takes milliseconds with ten thousand targets.
 
 use super::events::Event;
-use super::{Cluster, Idle, Membership, lock};
-use crate::leave::Orphans;
-use ::cluster::{Member, Name, State};
+use super::{Cluster, InactiveReason, Membership, lock};
+use crate::leave::OrphanedLogs;
+use ::cluster::{Member, MemberState, Name};
 use discovery::{Job, Target};
 use model::labels::Labels;
 use serde::Serialize;
@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use telemetry::cluster::{Look, Orphan};
+use telemetry::cluster::{ClusterSnapshot, OrphanedLog};
 use tokio::time::{Instant, timeout_at};
 
 /// How long the others may take to say whom they see.
@@ -50,7 +50,7 @@ pub struct Row {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Marks {
+pub struct RingInfo {
     pub tokens: usize,
     /// 16 hex digits; equal where the participants are.
     pub version_hash: String,
@@ -58,9 +58,9 @@ pub struct Marks {
 
 /// `/api/v0/web/cluster`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Shown {
+pub struct ClusterStatus {
     pub peers: Vec<Row>,
-    pub ring: Marks,
+    pub ring: RingInfo,
     #[serde(rename = "self")]
     pub me: Name,
     /// Clustered targets that this node knows.
@@ -74,12 +74,12 @@ pub struct Shown {
     /// The newest first.
     pub events: Vec<Event>,
     /// Logs that members have left behind, as far as this one was told.
-    pub orphans: Vec<Orphan>,
+    pub orphans: Vec<OrphanedLog>,
 }
 
 /// What one member sees, beside what this one sees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Opinion {
+pub struct PeerViewDiff {
     pub of: Name,
     /// False: it did not answer in time; the lists are empty then.
     pub answered: bool,
@@ -113,21 +113,22 @@ pub struct Match {
 
 fn peer(member: &Member) -> Peer {
     let card = &member.card;
-    Peer { name: card.name.clone(), addr: card.addr, is_self: member.is_self, state: card.state.word() }
+    Peer { name: card.name.clone(), addr: card.addr, is_self: member.is_self, state: card.state.as_str() }
 }
 
 impl Cluster {
     /// None: a gateway by itself.
-    pub fn look(&self) -> Option<Look> {
+    pub fn look(&self) -> Option<ClusterSnapshot> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
         let count = |state| table.members.iter().filter(|member| member.card.state == state).count() as u64;
         let counters = lock(&membership.node).counters().clone();
-        let state = table.members.iter().find(|member| member.is_self).map_or(State::Viewer, |me| me.card.state);
-        Some(Look {
+        let state = table.members.iter().find(|member| member.is_self).map_or(MemberState::Viewer, |me| me.card.state);
+        Some(ClusterSnapshot {
             name: membership.config.name.clone(),
             state,
-            members: [State::Viewer, State::Participant, State::Terminating].map(|state| (state, count(state))),
+            members: [MemberState::Viewer, MemberState::Participant, MemberState::Terminating]
+                .map(|state| (state, count(state))),
             counters,
             unsent: membership.unsent.load(Ordering::Relaxed),
             streams: membership.calls.load(Ordering::Relaxed) as u64,
@@ -152,7 +153,7 @@ impl Cluster {
     }
 
     /// Looks at every target that is known: call it where waiting is allowed.
-    pub fn shown(&self) -> Shown {
+    pub fn shown(&self) -> ClusterStatus {
         let table = self.0.table.load_full();
         let (members, ring) = (self.members(), &*table.ring);
         let (mut owned, mut targets) = (HashMap::<&str, usize>::new(), 0);
@@ -174,9 +175,9 @@ impl Cluster {
             share: ring.share(&member.card.name),
             same_work: Some(member.card.config_hash) == work,
         };
-        Shown {
+        ClusterStatus {
             peers: members.iter().map(row).collect(),
-            ring: Marks { tokens: ring.tokens(), version_hash: format!("{:016x}", ring.version_hash()) },
+            ring: RingInfo { tokens: ring.tokens(), version_hash: format!("{:016x}", ring.version_hash()) },
             me: self.0.me.clone(),
             targets,
             enabled: self.0.membership.is_some(),
@@ -187,8 +188,8 @@ impl Cluster {
         }
     }
 
-    fn orphans(&self) -> Vec<Orphan> {
-        self.0.orphans.as_ref().map(Orphans::all).unwrap_or_default()
+    fn orphans(&self) -> Vec<OrphanedLog> {
+        self.0.orphans.as_ref().map(OrphanedLogs::all).unwrap_or_default()
     }
 
     fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
@@ -205,18 +206,18 @@ impl Cluster {
         let there = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
         let absent = lock(&membership.expected).iter().filter(|at| !there(at)).count();
         match &table.idle {
-            Some(Idle::Conflict(other)) => Some(format!(
+            Some(InactiveReason::Conflict(other)) => Some(format!(
                 "{other} is called {} too: this gateway asks no clustered target; give each its own node.name",
                 self.0.me
             )),
-            Some(Idle::Waiting { there }) => Some(format!(
+            Some(InactiveReason::Waiting { there }) => Some(format!(
                 "{there} of {} members are there: clustered targets wait (cluster.wait_for_size)",
                 membership.config.wait_for_size
             )),
             _ if table.members.len() < 2 && absent > 0 => {
                 Some(format!("alone in the cluster, but {absent} more expected (cluster.join)"))
             }
-            Some(Idle::Apart) => Some("this member takes no clustered targets at the moment".to_owned()),
+            Some(InactiveReason::NotReady) => Some("this member takes no clustered targets at the moment".to_owned()),
             None if absent > 0 => Some(format!(
                 "{absent} of the addresses behind cluster.join did not answer: if a gateway runs there, the network between is cut, \
                  and both sides ask every target"
@@ -255,12 +256,12 @@ impl Cluster {
     }
 
     /// Asks every member at once whom it sees. Takes as long as the slowest, at most [`COMPARE_MAX`].
-    pub async fn compare(&self) -> Vec<Opinion> {
+    pub async fn compare(&self) -> Vec<PeerViewDiff> {
         let Some(membership) = &self.0.membership else { return Vec::new() };
         let mut heard = membership.heard.subscribe();
         let (asked, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
-        lock(&membership.node).ask(asked);
-        membership.rang.notify_one();
+        lock(&membership.node).request_views(asked);
+        membership.wakeup.notify_one();
         loop {
             let opinions = self.opinions(membership, asked);
             let all = opinions.iter().all(|opinion| opinion.answered);
@@ -270,12 +271,12 @@ impl Cluster {
         }
     }
 
-    fn opinions(&self, membership: &Membership, asked: Duration) -> Vec<Opinion> {
+    fn opinions(&self, membership: &Membership, asked: Duration) -> Vec<PeerViewDiff> {
         let (members, views) = {
             let node = lock(&membership.node);
             (node.members(), node.views())
         };
-        let ours: BTreeMap<Name, State> =
+        let ours: BTreeMap<Name, MemberState> =
             members.iter().map(|member| (member.card.name.clone(), member.card.state)).collect();
         let one = |member: &Member| {
             let of = member.card.name.clone();
@@ -286,17 +287,23 @@ impl Cluster {
     }
 }
 
-fn compare(of: Name, ours: &BTreeMap<Name, State>, theirs: Option<&[(Name, State)]>) -> Opinion {
+fn compare(of: Name, ours: &BTreeMap<Name, MemberState>, theirs: Option<&[(Name, MemberState)]>) -> PeerViewDiff {
     let Some(theirs) = theirs else {
-        return Opinion { of, answered: false, misses: Vec::new(), adds: Vec::new(), differs: Vec::new() };
+        return PeerViewDiff { of, answered: false, misses: Vec::new(), adds: Vec::new(), differs: Vec::new() };
     };
-    let theirs: BTreeMap<Name, State> = theirs.iter().cloned().collect();
-    let only = |one: &BTreeMap<Name, State>, other: &BTreeMap<Name, State>| -> Vec<Name> {
+    let theirs: BTreeMap<Name, MemberState> = theirs.iter().cloned().collect();
+    let only = |one: &BTreeMap<Name, MemberState>, other: &BTreeMap<Name, MemberState>| -> Vec<Name> {
         one.keys().filter(|name| !other.contains_key(*name)).cloned().collect()
     };
     let differs = theirs.iter().filter_map(|(name, state)| {
         let here = ours.get(name).filter(|here| *here != state)?;
-        Some((name.clone(), state.word(), here.word()))
+        Some((name.clone(), state.as_str(), here.as_str()))
     });
-    Opinion { of, answered: true, misses: only(ours, &theirs), adds: only(&theirs, ours), differs: differs.collect() }
+    PeerViewDiff {
+        of,
+        answered: true,
+        misses: only(ours, &theirs),
+        adds: only(&theirs, ours),
+        differs: differs.collect(),
+    }
 }

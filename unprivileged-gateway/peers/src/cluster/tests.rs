@@ -1,18 +1,18 @@
 //! Members on loopback, each with its engine, and a board of a thousand targets.
 
 use super::*;
-use config::{Imagined, Request, load};
-use discovery::relabel::{self, Preset};
+use config::{FakeEnvironment, Request, load};
+use discovery::relabel::{self, TargetDefaults};
 use discovery::{Jobs, Settings as JobSettings};
 use model::labels::Labels;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Far more than any of these needs; a scene that is stuck ends by it.
+/// Far more than any of these needs; a scenario that is stuck ends by it.
 const PATIENCE: Duration = Duration::from_secs(20);
 const TARGETS: usize = 1000;
 
-struct House {
+struct TestMember {
     cluster: Cluster,
     stop: watch::Sender<bool>,
     engine: JoinHandle<()>,
@@ -26,30 +26,31 @@ fn config(name: &str, more: &str) -> Config {
          cluster: {{ listen: '127.0.0.1:0', name: c1{more} }}\n"
     );
     std::fs::write(&file, text).unwrap();
-    load(&Request { files: vec![file], ..Request::default() }, &Imagined::default()).unwrap().config
+    load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default()).unwrap().config
 }
 
-fn board() -> Board {
+fn board() -> JobRegistry {
     let settings = JobSettings::default();
     let found = (0..TARGETS).map(|n| Labels::new([("__address__", format!("10.0.0.1:{}", n + 1).as_str())]));
-    let job = relabel::job("static/a", settings.clone(), Preset::new("a", &settings), &Default::default(), found);
-    let board = Board::default();
-    board.publish("static", Jobs::from([(job.id.clone(), Arc::new(job))]));
+    let job =
+        relabel::job("static/a", settings.clone(), TargetDefaults::new("a", &settings), &Default::default(), found);
+    let board = JobRegistry::default();
+    board.replace_jobs("static", Jobs::from([(job.id.clone(), Arc::new(job))]));
     board
 }
 
-fn move_in(name: &str, join: &[&House], more: &str) -> House {
+fn start_member(name: &str, join: &[&TestMember], more: &str) -> TestMember {
     let join: Vec<String> = join.iter().map(|other| format!("'{}'", other.address())).collect();
     let config = config(name, &format!(", join: [ {} ]{more}", join.join(", ")));
     let (cluster, engine) = Cluster::open(&config, SocketAddr::from(([127, 0, 0, 1], 12345)), None).unwrap();
     cluster.watch(board(), Box::new(|_| false));
     let (stop, stopped) = watch::channel(false);
     let engine = tokio::spawn(engine.unwrap().run(stopped));
-    cluster.take_part();
-    House { cluster, stop, engine }
+    cluster.activate();
+    TestMember { cluster, stop, engine }
 }
 
-impl House {
+impl TestMember {
     fn address(&self) -> SocketAddr {
         self.cluster.peers().iter().find(|peer| peer.is_self).unwrap().addr
     }
@@ -69,17 +70,17 @@ impl House {
 
 #[tokio::test]
 async fn every_target_has_one_owner_whoever_comes_and_goes() {
-    let first = move_in("n1", &[], "");
+    let first = start_member("n1", &[], "");
     first.sees(1).await;
     let board = board();
     let keys: Vec<u64> = board.jobs().values().flat_map(|job| job.targets.iter().map(|t| t.key)).collect();
     assert!(keys.len() == TARGETS && keys.iter().all(|key| first.cluster.owns(*key)));
-    let (second, third) = (move_in("n2", &[&first], ""), move_in("n3", &[&first], ""));
+    let (second, third) = (start_member("n2", &[&first], ""), start_member("n3", &[&first], ""));
     let all = [&first, &second, &third];
-    for house in all {
-        house.sees(3).await;
+    for member in all {
+        member.sees(3).await;
     }
-    let owners = |key: &u64| all.iter().filter(|house| house.cluster.owns(*key)).count();
+    let owners = |key: &u64| all.iter().filter(|member| member.cluster.owns(*key)).count();
     assert!(keys.iter().all(|key| owners(key) == 1));
     let shown = first.cluster.shown();
     let owned: Vec<usize> = shown.peers.iter().map(|peer| peer.owned_targets).collect();
@@ -87,8 +88,8 @@ async fn every_target_has_one_owner_whoever_comes_and_goes() {
     assert!(owned.iter().all(|owned| *owned > TARGETS / 5), "{owned:?}");
     third.stop.send_replace(true);
     third.engine.await.unwrap();
-    for house in [&first, &second] {
-        house.sees(2).await;
+    for member in [&first, &second] {
+        member.sees(2).await;
     }
     assert!(keys.iter().all(|key| first.cluster.owns(*key) != second.cluster.owns(*key)));
     let events = first.cluster.shown().events;
@@ -97,14 +98,14 @@ async fn every_target_has_one_owner_whoever_comes_and_goes() {
 
 #[tokio::test]
 async fn nobody_works_before_enough_are_there() {
-    let first = move_in("n1", &[], ", wait_for_size: 2");
+    let first = start_member("n1", &[], ", wait_for_size: 2");
     first.sees(1).await;
     assert!(!first.cluster.owns(7));
     assert_eq!(
         first.cluster.notice().as_deref(),
         Some("1 of 2 members are there: clustered targets wait (cluster.wait_for_size)")
     );
-    let second = move_in("n2", &[&first], ", wait_for_size: 2");
+    let second = start_member("n2", &[&first], ", wait_for_size: 2");
     first.sees(2).await;
     second.sees(2).await;
     assert!(first.cluster.owns(7) != second.cluster.owns(7));
@@ -112,9 +113,9 @@ async fn nobody_works_before_enough_are_there() {
 
 #[tokio::test]
 async fn of_two_with_one_name_the_older_works_and_the_newer_says_why_it_does_not() {
-    let older = move_in("n1", &[], "");
+    let older = start_member("n1", &[], "");
     older.sees(1).await;
-    let newer = move_in("n1", &[&older], "");
+    let newer = start_member("n1", &[&older], "");
     let complaint = format!("{} is called n1 too", older.address());
     let mut changes = newer.cluster.changes();
     let told = async {
@@ -134,7 +135,7 @@ async fn a_member_that_finds_nobody_says_so_and_works() {
     let (_stop, stopped) = watch::channel(false);
     tokio::spawn(engine.unwrap().run(stopped));
     assert!(!cluster.owns(1), "nothing is owned before the configuration is served");
-    cluster.take_part();
+    cluster.activate();
     let mut changes = cluster.changes();
     while !cluster.owns(1) {
         timeout(PATIENCE, changes.changed()).await.unwrap().unwrap();

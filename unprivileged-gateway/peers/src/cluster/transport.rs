@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PORT_TRIES: usize = 16;
 
 /// The way out.
-pub(super) struct Wire {
+pub(super) struct GossipTransport {
     kind: Kind,
     bound: SocketAddr,
     calls: Semaphore,
@@ -46,13 +46,13 @@ enum Kind {
     Http { client: reqwest::Client, scheme: &'static str, posts: Arc<Semaphore> },
 }
 
-impl Wire {
+impl GossipTransport {
     /// Takes the ports. `http`: where the page is served, and `tls` with what.
     pub(super) fn open(
         config: &config::Cluster,
         http: SocketAddr,
         tls: Option<&ServerTls>,
-    ) -> Result<(Wire, Option<TcpListener>), OpenError> {
+    ) -> Result<(GossipTransport, Option<TcpListener>), OpenError> {
         let calls = Semaphore::new(CALLS_MAX);
         if config.transport == Transport::Http {
             let (scheme, client) = match tls {
@@ -72,11 +72,11 @@ impl Wire {
                 .build()
                 .map_err(|e| OpenError::Other(format!("no HTTP client: {e}")))?;
             let kind = Kind::Http { client, scheme, posts: Arc::new(Semaphore::new(POSTS_MAX)) };
-            return Ok((Wire { kind, bound: http, calls }, None));
+            return Ok((GossipTransport { kind, bound: http, calls }, None));
         }
         let (udp, tcp) = both(config.listen)?;
         let bound = tcp.local_addr().map_err(|e| OpenError::Other(e.to_string()))?;
-        Ok((Wire { kind: Kind::Sockets(udp), bound, calls }, Some(tcp)))
+        Ok((GossipTransport { kind: Kind::Sockets(udp), bound, calls }, Some(tcp)))
     }
 
     /// What we listen on.
@@ -88,7 +88,7 @@ impl Wire {
     pub(super) fn send(&self, to: SocketAddr, bytes: Vec<u8>) -> bool {
         match &self.kind {
             Kind::Sockets(udp) => {
-                let to = if self.bound.is_ipv6() { as_v6(to) } else { to };
+                let to = if self.bound.is_ipv6() { to_v6_mapped(to) } else { to };
                 udp.try_send_to(&bytes, to).is_ok()
             }
             Kind::Http { client, scheme, posts } => {
@@ -124,7 +124,7 @@ impl Wire {
         let asked = async {
             let _place = self.calls.acquire().await.map_err(|e| e.to_string())?;
             match &self.kind {
-                Kind::Sockets(_) => call(to, &request).await.map_err(|e| match e.kind() {
+                Kind::Sockets(_) => exchange_tcp(to, &request).await.map_err(|e| match e.kind() {
                     io::ErrorKind::UnexpectedEof => {
                         "it hung up: another cluster name or key? Its log says why".to_owned()
                     }
@@ -160,14 +160,14 @@ fn both(listen: SocketAddr) -> Result<(UdpSocket, TcpListener), BindError> {
 }
 
 /// A socket of IPv6 reaches IPv4 under this name.
-fn as_v6(to: SocketAddr) -> SocketAddr {
+fn to_v6_mapped(to: SocketAddr) -> SocketAddr {
     match to {
         SocketAddr::V4(v4) => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
         v6 => v6,
     }
 }
 
-async fn call(to: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+async fn exchange_tcp(to: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(to).await?;
     stream.set_nodelay(true)?;
     write(&mut stream, request).await?;

@@ -3,7 +3,7 @@
 //! Frames are decompressed and written into one zstd frame, so text that repeats between requests is sent once. Bundles are independent
 //! of each other; the layout is in `docs/wire.md`. The first frame arrives only with the last.
 
-use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Head, Message};
+use super::wire::{BUNDLE_BYTES_MAX, Bundle, Frame, HEAD_BYTES, Message, MessageHeader};
 use bytes::{Buf, Bytes};
 use model::Malformed;
 
@@ -16,15 +16,15 @@ const LEVEL: i32 = 3;
 
 /// A bundle that is being filled.
 #[derive(Debug)]
-pub(super) struct Packer {
+pub(super) struct BundleBuilder {
     content: Vec<u8>,
     most: usize,
 }
 
-impl Packer {
+impl BundleBuilder {
     /// `most`: what the other side takes at most, in bytes.
-    pub(super) fn new(most: usize) -> Packer {
-        Packer { content: Vec::new(), most: most.min(BUNDLE_BYTES_MAX) }
+    pub(super) fn new(most: usize) -> BundleBuilder {
+        BundleBuilder { content: Vec::new(), most: most.min(BUNDLE_BYTES_MAX) }
     }
 
     /// Whether a payload of so many bytes fits into a bundle that is empty.
@@ -45,7 +45,7 @@ impl Packer {
     }
 
     /// Empties it. None: pressed together they take as many bytes as `apart`, or so few that the other side would not believe it.
-    pub(super) fn press(&mut self, apart: usize) -> Option<(Bundle, Bytes)> {
+    pub(super) fn compress(&mut self, apart: usize) -> Option<(Bundle, Bytes)> {
         let content = std::mem::take(&mut self.content);
         let pressed = zstd::bulk::compress(&content, LEVEL).ok().filter(|pressed| pressed.len() < apart)?;
         let bundle = Bundle { content: content.len() as u32 };
@@ -55,14 +55,14 @@ impl Packer {
 
 /// A bundle that has arrived, open.
 #[derive(Debug)]
-pub(super) struct Opened(Bytes);
+pub(super) struct BundleReader(Bytes);
 
-impl Opened {
+impl BundleReader {
     /// Errors: it is not what it says. Takes as much memory as [`Bundle::content`] says, and no more.
-    pub(super) fn new(bundle: Bundle, pressed: &[u8]) -> Result<Opened, Malformed> {
+    pub(super) fn new(bundle: Bundle, pressed: &[u8]) -> Result<BundleReader, Malformed> {
         let content = bundle.content as usize;
         match zstd::bulk::decompress(pressed, content) {
-            Ok(opened) if opened.len() == content => Ok(Opened(opened.into())),
+            Ok(opened) if opened.len() == content => Ok(BundleReader(opened.into())),
             _ => bad("it cannot be decompressed to the length that it says"),
         }
     }
@@ -72,7 +72,7 @@ impl Opened {
         let Some(head) = self.0.first_chunk::<HEAD_BYTES>() else {
             return if self.0.is_empty() { Ok(None) } else { bad("it ends within a frame") };
         };
-        let head = Head::read(head)?;
+        let head = MessageHeader::read(head)?;
         if self.0.len() - HEAD_BYTES < head.body + head.bulk {
             return bad("it ends within a frame");
         }
@@ -103,21 +103,21 @@ mod tests {
         format!("request {seq}: the same names again; ").repeat(20).into_bytes()
     }
 
-    fn all(mut opened: Opened) -> Result<Vec<(Frame, Bytes)>, Malformed> {
+    fn all(mut opened: BundleReader) -> Result<Vec<(Frame, Bytes)>, Malformed> {
         std::iter::from_fn(|| opened.next().transpose()).collect()
     }
 
     #[test]
     fn what_goes_in_comes_out_in_order_and_shrinks_beyond_what_each_does() {
-        let mut packer = Packer::new(BUNDLE_BYTES_MAX);
+        let mut packer = BundleBuilder::new(BUNDLE_BYTES_MAX);
         let mut apart = 0;
         for seq in 0..50 {
             apart += lz4_flex::block::compress(&raw(seq)).len();
             packer.add(frame(seq, if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw }), &raw(seq));
         }
-        let (bundle, pressed) = packer.press(apart).expect("it pays");
+        let (bundle, pressed) = packer.compress(apart).expect("it pays");
         assert!(pressed.len() * 3 < apart, "{} of {apart}", pressed.len());
-        let out = all(Opened::new(bundle, &pressed).expect("it opens")).expect("frames");
+        let out = all(BundleReader::new(bundle, &pressed).expect("it opens")).expect("frames");
         assert_eq!(out.len(), 50);
         for (seq, (slip, payload)) in (0..).zip(&out) {
             let codec = if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw };
@@ -129,29 +129,30 @@ mod tests {
 
     #[test]
     fn it_says_when_it_is_full_and_what_never_fits() {
-        let mut packer = Packer::new(10_000);
+        let mut packer = BundleBuilder::new(10_000);
         assert!(packer.takes(9_000) && !packer.takes(10_000) && !packer.is_full_for(9_000));
         packer.add(frame(1, Codec::Raw), &[7; 6_000]);
         assert!(packer.is_full_for(6_000) && !packer.is_full_for(3_000));
         // So much of the same that nobody would believe it: it goes as it lies.
         assert!(
-            Packer::new(usize::MAX).takes(BUNDLE_BYTES_MAX / 2) && !Packer::new(usize::MAX).takes(BUNDLE_BYTES_MAX)
+            BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX / 2)
+                && !BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX)
         );
-        let mut packer = Packer::new(usize::MAX);
+        let mut packer = BundleBuilder::new(usize::MAX);
         packer.add(frame(1, Codec::Lz4), &vec![7; 1 << 20]);
-        assert_eq!(packer.press(usize::MAX), None);
+        assert_eq!(packer.compress(usize::MAX), None);
         // Noise saves nothing.
         let noise: Vec<u8> =
             (0..500u32).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes()).collect();
         packer.add(frame(1, Codec::Raw), &noise);
-        assert_eq!(packer.press(noise.len()), None);
+        assert_eq!(packer.compress(noise.len()), None);
     }
 
     #[test]
     fn a_bundle_that_lies_is_refused() {
         let open = |content: &[u8], says: usize| {
             let pressed = zstd::bulk::compress(content, LEVEL).expect("it has room");
-            Opened::new(Bundle { content: says as u32 }, &pressed).and_then(all)
+            BundleReader::new(Bundle { content: says as u32 }, &pressed).and_then(all)
         };
         let payload = raw(1);
         let good = [
@@ -168,6 +169,6 @@ mod tests {
         let short = [Message::Frame(Frame { raw_len: 7, ..frame(1, Codec::Lz4) }).bytes(6), vec![0; 6]].concat();
         let nested = [Message::Bundle(Bundle { content: 6 }).bytes(6), vec![0; 6]].concat();
         assert!(open(&short, short.len()).is_err() && open(&nested, nested.len()).is_err());
-        assert!(Opened::new(Bundle { content: 100 }, b"not zstd").is_err());
+        assert!(BundleReader::new(Bundle { content: 100 }, b"not zstd").is_err());
     }
 }

@@ -3,7 +3,7 @@
 //! Certificates are ephemeral and prove nothing. Each side sends a MAC of keying material exported from the TLS session, valid for this
 //! connection, role and node only. A hash of `send` accompanies it, so a member with other destinations takes no data.
 
-use super::wire::{HAND_OVER_ALPN, Pledge, Reason};
+use super::wire::{HAND_OVER_ALPN, KeyProof, Reason};
 use arc_swap::ArcSwap;
 use config::{Config, Secret, SecretError};
 use net::tls::AnyCertificate;
@@ -20,23 +20,23 @@ const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
 
 /// Who proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum HandOverRole {
     /// Who leaves, and opens the connection.
-    Leaver = 1,
-    Heir = 2,
+    LeavingNode = 1,
+    Successor = 2,
 }
 
 /// What members have in common. Cheap to clone.
 #[derive(Clone)]
-pub struct Bond {
+pub struct ClusterAuth {
     key: hmac::Key,
     /// In force: a reload may change where we send.
     config: Arc<ArcSwap<Config>>,
 }
 
-impl Bond {
+impl ClusterAuth {
     /// None: there is no cluster. Errors: its key cannot be read.
-    pub fn open(config: Arc<ArcSwap<Config>>) -> Result<Option<Bond>, SecretError> {
+    pub fn open(config: Arc<ArcSwap<Config>>) -> Result<Option<ClusterAuth>, SecretError> {
         let now = config.load();
         let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
         let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
@@ -44,7 +44,7 @@ impl Bond {
         let key = key.as_ref().map(|key| key.expose().as_bytes()).unwrap_or_default();
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         drop(now);
-        Ok(Some(Bond { key, config }))
+        Ok(Some(ClusterAuth { key, config }))
     }
 
     fn rules(&self) -> u64 {
@@ -52,17 +52,17 @@ impl Bond {
     }
 
     /// None: the session cannot give any.
-    pub(super) fn pledge(&self, connection: &Connection, side: Side, node: NodeId) -> Option<Pledge> {
+    pub(super) fn prove_key(&self, connection: &Connection, side: HandOverRole, node: NodeId) -> Option<KeyProof> {
         let proof = hmac::sign(&self.key, &drawn(connection, side, node)?);
-        Some(Pledge { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
+        Some(KeyProof { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
     }
 
     /// Errors: why the other side, which says that it is `node`, is not one of us; a sentence that says what to do.
-    pub(super) fn judge(
+    pub(super) fn verify_peer(
         &self,
         connection: &Connection,
-        (side, node): (Side, NodeId),
-        pledge: &Pledge,
+        (side, node): (HandOverRole, NodeId),
+        pledge: &KeyProof,
     ) -> Result<(), (Reason, &'static str)> {
         let proven = drawn(connection, side, node).is_some_and(|n| hmac::verify(&self.key, &n, &pledge.proof).is_ok());
         if !proven {
@@ -74,14 +74,14 @@ impl Bond {
         if pledge.rules != self.rules() {
             let why =
                 "its `send` section differs from the one here, so records would go elsewhere; they stay where they are";
-            return Err((Reason::Rules, why));
+            return Err((Reason::ConfigMismatch, why));
         }
         Ok(())
     }
 }
 
 /// What both ends of a session know, for one purpose.
-fn drawn(connection: &Connection, side: Side, node: NodeId) -> Option<[u8; 32]> {
+fn drawn(connection: &Connection, side: HandOverRole, node: NodeId) -> Option<[u8; 32]> {
     let mut number = [0; 32];
     let context = [&[side as u8], &node.0[..]].concat();
     connection.export_keying_material(&mut number, EXPORTED, &context).ok().map(|()| number)
@@ -104,7 +104,7 @@ pub(super) fn client() -> Result<rustls::ClientConfig, String> {
     let builder = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|e| e.to_string())?;
-    // [`Bond::judge`] follows before anything is sent.
+    // [`ClusterAuth::verify_peer`] follows before anything is sent.
     let mut config = builder
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider())))

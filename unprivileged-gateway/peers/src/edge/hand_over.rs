@@ -1,15 +1,16 @@
 //! Transfers a leaving gateway's undelivered records to another member.
 //!
-//! [`wal::Desk`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
+//! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
 //! in `receive/`, and `leave/` chooses it. One connection carries all signals.
 
-use super::cluster_auth::{self, ANYBODY, Bond, Side};
-use super::message_reader::{Arrived, Inbox};
+use super::cluster_auth::{self, ANYBODY, ClusterAuth, HandOverRole};
+use super::message_reader::{MessageReader, ReceivedMessage};
 use super::transport;
 use super::wire::{
-    Begin, Cause, Durable, Frame as Slip, Gap, Hello, Message, QUARANTINE, Refused, Remains, VERSION, Waiting,
+    Ack, Begin, Cause, Frame as Slip, Gap, Hello, Message, PendingDestination, QUARANTINE, Refused, UndeliveredRest,
+    VERSION,
 };
-use ::cluster::Gave;
+use ::cluster::HandOverOutcome;
 use config::Congestion;
 use futures_util::future::join_all;
 use model::signal::Signal;
@@ -19,11 +20,11 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use store::reader::cursor_tracker::{Counts, Step};
+use store::reader::cursor_tracker::{Counts, CursorStep};
 use store::{SignalLog, Store, VIEW};
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use wal::{Crossed, Desk, DestinationId, Load, Log, NodeId, OWED_MAX};
+use wal::{CursorAdvance, DESTINATIONS_MAX, DestinationId, HandOverItem, HandOverReader, Log, NodeId};
 
 /// How long a member may take to let us in.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
@@ -34,12 +35,12 @@ const INTAKE_OFF: &str = "intake_off";
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// A member that has shown that it belongs to us, and stands ready.
-pub struct Heir {
+pub struct SuccessorConnection {
     endpoint: Endpoint,
     connection: Connection,
     control: SendStream,
     /// Held open: its end would be the end of the connection.
-    _answers: Inbox<RecvStream>,
+    _answers: MessageReader<RecvStream>,
     /// By signal: everything of our log below this number is there.
     held: [u64; Signal::ALL.len() + 1],
     /// What it calls itself.
@@ -52,9 +53,14 @@ fn legacy_of(node: NodeId) -> NodeId {
     NodeId(xxhash_rust::xxh3::xxh3_128(&[&node.0[..], b" hands over"].concat()).to_le_bytes())
 }
 
-impl Heir {
+impl SuccessorConnection {
     /// Errors: a sentence that says why not.
-    pub async fn meet(at: SocketAddr, bond: &Bond, store: &Store, name: &str) -> Result<Heir, String> {
+    pub async fn connect(
+        at: SocketAddr,
+        bond: &ClusterAuth,
+        store: &Store,
+        name: &str,
+    ) -> Result<SuccessorConnection, String> {
         let local = match at {
             SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             SocketAddr::V6(_) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
@@ -67,7 +73,7 @@ impl Heir {
         let meeting = async {
             let connection = endpoint.connect_with(config, at, ANYBODY).map_err(|e| e.to_string())?;
             let connection = connection.await.map_err(|e| e.to_string())?;
-            Heir::introduce(endpoint, connection, bond, store, name).await
+            SuccessorConnection::introduce(endpoint, connection, bond, store, name).await
         };
         let late = |_| format!("no answer within {} s", WELCOME_MAX.as_secs());
         timeout(WELCOME_MAX, meeting).await.map_err(late)?
@@ -76,24 +82,25 @@ impl Heir {
     async fn introduce(
         endpoint: Endpoint,
         connection: Connection,
-        bond: &Bond,
+        bond: &ClusterAuth,
         store: &Store,
         name: &str,
-    ) -> Result<Heir, String> {
+    ) -> Result<SuccessorConnection, String> {
         let node = legacy_of(store.folder().node());
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
-        let pledge = bond.pledge(&connection, Side::Leaver, node).ok_or("the session gives no proof")?;
+        let pledge =
+            bond.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
         let hello = Hello { version: VERSION, node, epoch: store.folder().epoch(), name: name.to_owned() };
         let said = [Message::Hello(hello).bytes(0), Message::Pledge(pledge).bytes(0)].concat();
         control.write_all(&said).await.map_err(|e| e.to_string())?;
-        let mut answers = Inbox::new(from, None);
+        let mut answers = MessageReader::new(from, None);
         let welcome = match next(&mut answers).await? {
             Message::Welcome(welcome) => welcome,
             Message::Refused(refused) => return Err(format!("it refuses: {}", refused.why)),
             _ => return Err("it did not say Welcome".to_owned()),
         };
         let Message::Pledge(theirs) = next(&mut answers).await? else { return Err("it gave no proof".to_owned()) };
-        bond.judge(&connection, (Side::Heir, node), &theirs).map_err(|(_, why)| why.to_owned())?;
+        bond.verify_peer(&connection, (HandOverRole::Successor, node), &theirs).map_err(|(_, why)| why.to_owned())?;
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
             let Message::Held(said) = next(&mut answers).await? else {
@@ -103,30 +110,36 @@ impl Heir {
                 *held = said.upto;
             }
         }
-        Ok(Heir { endpoint, connection, control, _answers: answers, held, name: welcome.name })
+        Ok(SuccessorConnection { endpoint, connection, control, _answers: answers, held, name: welcome.name })
     }
 
     /// Crosses off what is there already. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
-    pub fn settle(&self, store: &Store, what: What) -> Result<u64, String> {
-        wares(store, what).map(|ware| ware.cross_off(ware.desk().skip(self.held[usize::from(ware.number())]))).sum()
+    pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
+        wares(store, what)
+            .map(|ware| ware.cross_off(ware.transfer().skip_to(self.held[usize::from(ware.number())])))
+            .sum()
     }
 
     /// Hands over all that waits, each signal by itself. Safe to cancel: what was confirmed is crossed off. Beside the outcome: why there is a
     /// rest, a sentence.
-    pub async fn take(&self, store: &Store, what: What) -> (Gave, String) {
-        let wares: Vec<Ware<'_>> = wares(store, what).collect();
+    pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
+        let wares: Vec<LogSource<'_>> = wares(store, what).collect();
         let results = join_all(wares.iter().map(|ware| clear(ware, &self.connection))).await;
-        let (mut gave, mut why) = (Gave::All, Vec::new());
+        let (mut gave, mut why) = (HandOverOutcome::All, Vec::new());
         for (ware, result) in wares.iter().zip(results) {
             let Err(End { broken, text }) = result else { continue };
             why.push(format!("{}: {text}", ware.log().name()));
-            gave = if broken || gave == Gave::Broken { Gave::Broken } else { Gave::Refused };
+            gave = if broken || gave == HandOverOutcome::Broken {
+                HandOverOutcome::Broken
+            } else {
+                HandOverOutcome::Refused
+            };
         }
         (gave, why.join("; "))
     }
 
     /// Says goodbye, and what stays on our volume.
-    pub async fn part(mut self, remains: Option<Remains>) {
+    pub async fn finish(mut self, remains: Option<UndeliveredRest>) {
         let said = async {
             if let Some(remains) = remains {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;
@@ -141,7 +154,7 @@ impl Heir {
     }
 }
 
-async fn next(inbox: &mut Inbox<RecvStream>) -> Result<Message, String> {
+async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, String> {
     let arrived = inbox.next().await.map_err(|fault| fault.to_string())?;
     arrived.map(|arrived| arrived.message).ok_or_else(|| "it hung up".to_owned())
 }
@@ -163,7 +176,7 @@ fn refused(text: impl ToString) -> End {
 
 /// How much a member hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum HandOverScope {
     /// What waits for a destination. The rest stays on a disk that stays.
     Waiting,
     /// And what a person should look at.
@@ -171,42 +184,42 @@ pub enum What {
 }
 
 /// A log of ours on its way out.
-enum Ware<'a> {
+enum LogSource<'a> {
     Of(&'a SignalLog),
     Quarantine(&'a Log),
 }
 
-fn wares(store: &Store, what: What) -> impl Iterator<Item = Ware<'_>> {
-    let quarantine = (what == What::Quarantine).then(|| Ware::Quarantine(store.quarantine().log()));
-    store.logs().map(Ware::Of).chain(quarantine)
+fn wares(store: &Store, what: HandOverScope) -> impl Iterator<Item = LogSource<'_>> {
+    let quarantine = (what == HandOverScope::Quarantine).then(|| LogSource::Quarantine(store.quarantine().log()));
+    store.logs().map(LogSource::Of).chain(quarantine)
 }
 
-impl Ware<'_> {
+impl LogSource<'_> {
     fn log(&self) -> &Log {
         match self {
-            Ware::Of(of) => &of.log,
-            Ware::Quarantine(log) => log,
+            LogSource::Of(of) => &of.log,
+            LogSource::Quarantine(log) => log,
         }
     }
 
     fn number(&self) -> u8 {
         match self {
-            Ware::Of(of) => of.signal as u8,
-            Ware::Quarantine(_) => QUARANTINE,
+            LogSource::Of(of) => of.signal as u8,
+            LogSource::Quarantine(_) => QUARANTINE,
         }
     }
 
-    fn desk(&self) -> Desk {
+    fn transfer(&self) -> HandOverReader {
         // The view keeps nothing back, and has had its look.
-        Desk::of(self.log(), |id| id.kind() != VIEW.0)
+        HandOverReader::of(self.log(), |id| id.kind() != VIEW.0)
     }
 
     /// Moves cursors, and the counts beside them. Gives the records of whoever had got least.
-    fn cross_off<E: ToString>(&self, crossed: Result<Vec<Crossed>, E>) -> Result<u64, String> {
+    fn cross_off<E: ToString>(&self, crossed: Result<Vec<CursorAdvance>, E>) -> Result<u64, String> {
         let mut got = BTreeMap::<DestinationId, u64>::new();
-        for Crossed { id, upto, items, sent, bytes, damaged, excluded } in crossed.map_err(|e| e.to_string())? {
+        for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in crossed.map_err(|e| e.to_string())? {
             *got.entry(id.clone()).or_default() += items;
-            let ledger = if let Ware::Of(of) = self { of.ledger(&id) } else { None };
+            let ledger = if let LogSource::Of(of) = self { of.ledger(&id) } else { None };
             let Some(ledger) = ledger else {
                 self.log().advance(&id, upto, items, upto);
                 continue;
@@ -214,70 +227,74 @@ impl Ware<'_> {
             let mut counts = Counts { sent, ..Counts::sent(bytes) };
             counts += Counts::damaged(damaged);
             counts += Counts::dropped(INTAKE_OFF, excluded);
-            ledger.pass(self.log(), &Step { seq: upto, sent_upto: upto, items, counts, ahead: 0 });
+            ledger.pass(self.log(), &CursorStep { seq: upto, sent_upto: upto, items, counts, ahead: 0 });
         }
         Ok(got.into_values().max().unwrap_or_default())
     }
 }
 
 /// One stream, from both its ends.
-struct Road<'a> {
-    ware: &'a Ware<'a>,
-    desk: RefCell<Desk>,
+struct HandOverStream<'a> {
+    ware: &'a LogSource<'a>,
+    transfer: RefCell<HandOverReader>,
     /// Something was signed for.
     signed: Notify,
 }
 
 /// Until nothing waits: a stream for the frames of each start, as on the hop.
-async fn clear(ware: &Ware<'_>, connection: &Connection) -> Result<(), End> {
-    let desk = ware.desk();
-    let waiting: Vec<String> = desk.destinations().map(ToString::to_string).collect();
-    if waiting.len() > OWED_MAX {
-        return Err(refused(format!("it has {} destinations, and {OWED_MAX} can be handed over", waiting.len())));
+async fn clear(ware: &LogSource<'_>, connection: &Connection) -> Result<(), End> {
+    let transfer = ware.transfer();
+    let waiting: Vec<String> = transfer.destinations().map(ToString::to_string).collect();
+    if waiting.len() > DESTINATIONS_MAX {
+        return Err(refused(format!(
+            "it has {} destinations, and {DESTINATIONS_MAX} can be handed over",
+            waiting.len()
+        )));
     }
-    let road = Road { ware, desk: RefCell::new(desk), signed: Notify::new() };
+    let in_flight = HandOverStream { ware, transfer: RefCell::new(transfer), signed: Notify::new() };
     loop {
-        let opening = road.desk.borrow_mut().open().map_err(refused)?;
-        let Some(wal::Opening { epoch, first, next, last }) = opening else { return Ok(()) };
+        let opening = in_flight.transfer.borrow_mut().open().map_err(refused)?;
+        let Some(wal::EpochRange { epoch, first, next, last }) = opening else { return Ok(()) };
         let (out, from) = connection.open_bi().await.map_err(broken)?;
         let mut said = Message::Begin(Begin { signal: ware.number(), epoch, first, next, last }).bytes(0);
         for (at, id) in waiting.iter().enumerate() {
             let last = at + 1 == waiting.len();
-            said.extend(Message::Waiting(Waiting { id: id.clone(), last }).bytes(0));
+            said.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
         }
-        let (written, answered) = tokio::join!(road.write(out, said), road.read(Inbox::new(from, None)));
+        let (written, answered) =
+            tokio::join!(in_flight.write(out, said), in_flight.read(MessageReader::new(from, None)));
         // Its own words say more than what became of our stream.
         answered.and(written)?;
-        if road.desk.borrow().unsigned() > 0 {
+        if in_flight.transfer.borrow().unacked_count() > 0 {
             return Err(broken("it ended before all was confirmed"));
         }
     }
 }
 
-impl Road<'_> {
+impl HandOverStream<'_> {
     async fn write(&self, mut out: SendStream, opening: Vec<u8>) -> Result<(), End> {
         let gone = |e: quinn::WriteError| broken(format!("the connection is over: {e}"));
         out.write_all(&opening).await.map_err(gone)?;
         loop {
-            let load = self.desk.borrow_mut().load().map_err(refused)?;
+            let load = self.transfer.borrow_mut().next_item().map_err(refused)?;
             match load {
-                Load::Gap { from, to, damaged } => {
+                HandOverItem::Gap { from, to, damaged } => {
                     let cause = if damaged > 0 { Cause::Damaged } else { Cause::Delivered };
                     let gap = Message::Gap(Gap { from, to, records: damaged, cause });
                     out.write_all(&gap.bytes(0)).await.map_err(gone)?;
                 }
-                Load::Frame { frame, done } => {
+                HandOverItem::Frame { frame, done } => {
                     let wal::Frame { seq, items, raw_len, codec, hops, payload, .. } = frame;
                     let slip = Message::Frame(Slip { seq, items, raw_len, codec, hops, done });
                     out.write_all(&slip.bytes(payload.len())).await.map_err(gone)?;
                     out.write_chunk(payload).await.map_err(gone)?;
                 }
                 // Should the other side be gone, the next write says so; one who is there signs.
-                Load::Wait => tokio::select! {
+                HandOverItem::Wait => tokio::select! {
                     () = self.signed.notified() => {}
                     _ = out.stopped() => return Err(broken("it takes no more")),
                 },
-                Load::End => {
+                HandOverItem::End => {
                     let _ = out.finish();
                     return Ok(());
                 }
@@ -286,15 +303,17 @@ impl Road<'_> {
     }
 
     /// Until the other side has said all it has to say about a stream.
-    async fn read(&self, mut inbox: Inbox<RecvStream>) -> Result<(), End> {
+    async fn read(&self, mut inbox: MessageReader<RecvStream>) -> Result<(), End> {
         loop {
             match inbox.next().await {
-                Ok(Some(Arrived { message: Message::Durable(Durable { upto }), .. })) => {
-                    let crossed = self.desk.borrow_mut().signed(upto);
+                Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
+                    let crossed = self.transfer.borrow_mut().ack(upto);
                     self.ware.cross_off(crossed).map_err(broken)?;
                     self.signed.notify_one();
                 }
-                Ok(Some(Arrived { message: Message::Refused(Refused { why, .. }), .. })) => return Err(refused(why)),
+                Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {
+                    return Err(refused(why));
+                }
                 Ok(Some(_)) => return Err(broken("it said what nobody expected")),
                 Ok(None) => return Ok(()),
                 Err(fault) => return Err(broken(fault)),

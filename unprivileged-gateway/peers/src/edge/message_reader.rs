@@ -1,12 +1,12 @@
 //! Reads messages from a stream, reserving memory from the budget before each body.
 //!
-//! [`Inbox::next`] is cancel-safe. A stalled message holds its memory for at most [`STALL_MAX`].
+//! [`MessageReader::next`] is cancel-safe. A stalled message holds its memory for at most [`STALL_MAX`].
 
-use super::wire::{HEAD_BYTES, Head, Message};
+use super::wire::{HEAD_BYTES, Message, MessageHeader};
 use bytes::{BufMut, Bytes, BytesMut};
 use model::Malformed;
 use std::time::Duration;
-use store::budget::{Budget, Permit, Share, Short};
+use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
@@ -17,7 +17,7 @@ const ROOM_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A message with what followed it.
 #[derive(Debug)]
-pub(super) struct Arrived {
+pub(super) struct ReceivedMessage {
     pub(super) message: Message,
     pub(super) payload: Bytes,
     /// Held as long as the payload is, or what it becomes.
@@ -26,7 +26,7 @@ pub(super) struct Arrived {
 
 /// Why nothing more can be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum ReadFailure {
     #[error("{0}")]
     Gone(String),
     #[error(transparent)]
@@ -38,13 +38,13 @@ pub(super) enum Fault {
 
 enum Part {
     Head,
-    Body(Head),
+    Body(MessageHeader),
     /// The message is read, and so many bytes follow.
     Bulk(Message, usize),
 }
 
 /// One stream, from its reader's side.
-pub(super) struct Inbox<R> {
+pub(super) struct MessageReader<R> {
     from: R,
     /// None: nothing follows a message here.
     budget: Option<Budget>,
@@ -54,13 +54,13 @@ pub(super) struct Inbox<R> {
     moved: Instant,
 }
 
-impl<R: AsyncRead + Unpin> Inbox<R> {
-    pub(super) fn new(from: R, budget: Option<Budget>) -> Inbox<R> {
-        Inbox { from, budget, permit: None, part: Part::Head, bytes: BytesMut::new(), moved: Instant::now() }
+impl<R: AsyncRead + Unpin> MessageReader<R> {
+    pub(super) fn new(from: R, budget: Option<Budget>) -> MessageReader<R> {
+        MessageReader { from, budget, permit: None, part: Part::Head, bytes: BytesMut::new(), moved: Instant::now() }
     }
 
     /// The next message; none when the stream has ended between two. Safe to cancel.
-    pub(super) async fn next(&mut self) -> Result<Option<Arrived>, Fault> {
+    pub(super) async fn next(&mut self) -> Result<Option<ReceivedMessage>, ReadFailure> {
         loop {
             match &self.part {
                 Part::Head => {
@@ -69,7 +69,7 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
                     }
                     let mut head = [0; HEAD_BYTES];
                     head.copy_from_slice(&self.bytes.split_to(HEAD_BYTES));
-                    self.part = Part::Body(Head::read(&head)?);
+                    self.part = Part::Body(MessageHeader::read(&head)?);
                 }
                 Part::Body(head) => {
                     let head = *head;
@@ -87,29 +87,34 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
                     self.bytes = BytesMut::new();
                     let permit = self.permit.take();
                     if let Part::Bulk(message, _) = std::mem::replace(&mut self.part, Part::Head) {
-                        return Ok(Some(Arrived { message, payload, permit }));
+                        return Ok(Some(ReceivedMessage { message, payload, permit }));
                     }
                 }
             }
         }
     }
 
-    async fn make_room(&mut self, bulk: usize, open: usize) -> Result<(), Fault> {
+    async fn make_room(&mut self, bulk: usize, open: usize) -> Result<(), ReadFailure> {
         let Some(budget) = self.budget.as_ref().filter(|_| bulk > 0) else {
             return match bulk {
                 0 => Ok(()),
-                _ => Err(Fault::Malformed(Malformed { part: "message of the hop", what: "a frame, backwards", at: 0 })),
+                _ => Err(ReadFailure::Malformed(Malformed {
+                    part: "message of the hop",
+                    what: "a frame, backwards",
+                    at: 0,
+                })),
             };
         };
-        let (permit, wanted) = (self.permit.get_or_insert_with(|| budget.permit(Share::Ingest)), (bulk + open) as u64);
+        let (permit, wanted) =
+            (self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest)), (bulk + open) as u64);
         while permit.bytes() < wanted {
             match permit.grow(wanted - permit.bytes(), ROOM_PATIENCE).await {
                 Ok(()) => self.moved = Instant::now(),
                 // The stream's window is full by now, and the sender waits with us.
-                Err(Short::Busy { .. }) => {}
-                Err(short @ Short::Never { .. }) => {
+                Err(BudgetExceeded::Busy { .. }) => {}
+                Err(short @ BudgetExceeded::Never { .. }) => {
                     let Part::Bulk(message, _) = &self.part else { return Ok(()) };
-                    return Err(Fault::TooLarge { message: Box::new(message.clone()), why: short.to_string() });
+                    return Err(ReadFailure::TooLarge { message: Box::new(message.clone()), why: short.to_string() });
                 }
             }
         }
@@ -117,7 +122,7 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
     }
 
     /// Reads until `wanted` bytes are here. False: the stream ended before the first of them, in front of a message.
-    async fn fill(&mut self, wanted: usize) -> Result<bool, Fault> {
+    async fn fill(&mut self, wanted: usize) -> Result<bool, ReadFailure> {
         self.bytes.reserve(wanted.saturating_sub(self.bytes.len()));
         while self.bytes.len() < wanted {
             let idle = matches!(self.part, Part::Head) && self.bytes.is_empty();
@@ -128,15 +133,15 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
                 true => reading.await,
                 false => match timeout_at(self.moved + STALL_MAX, reading).await {
                     Ok(read) => read,
-                    Err(_) => return Err(Fault::Gone(format!("a message stopped halfway for {STALL_MAX:?}"))),
+                    Err(_) => return Err(ReadFailure::Gone(format!("a message stopped halfway for {STALL_MAX:?}"))),
                 },
             };
             self.moved = Instant::now();
             match read {
                 Ok(0) if idle => return Ok(false),
-                Ok(0) => return Err(Fault::Gone("the stream ended within a message".into())),
+                Ok(0) => return Err(ReadFailure::Gone("the stream ended within a message".into())),
                 Ok(_) => {}
-                Err(e) => return Err(Fault::Gone(e.to_string())),
+                Err(e) => return Err(ReadFailure::Gone(e.to_string())),
             }
         }
         Ok(true)
@@ -145,7 +150,7 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::wire::{Durable, Frame};
+    use super::super::wire::{Ack, Frame};
     use super::*;
     use tokio::io::AsyncWriteExt;
     use wal::Codec;
@@ -158,8 +163,8 @@ mod tests {
     #[tokio::test]
     async fn a_reader_that_is_given_up_at_every_byte_loses_none() {
         let (mut there, here) = tokio::io::duplex(1 << 16);
-        let mut inbox = Inbox::new(here, Some(Budget::new(1 << 20)));
-        let bytes = [frame(b"hello"), Message::Durable(Durable { upto: 3 }).bytes(0), frame(b"")].concat();
+        let mut inbox = MessageReader::new(here, Some(Budget::new(1 << 20)));
+        let bytes = [frame(b"hello"), Message::Durable(Ack { upto: 3 }).bytes(0), frame(b"")].concat();
         let mut read = Vec::new();
         for byte in bytes {
             there.write_all(&[byte]).await.expect("room");
@@ -176,9 +181,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_payload_waits_for_room_and_one_that_never_fits_is_named() {
         let budget = Budget::new(1 << 20);
-        let held = budget.take(Share::ReadAhead, 1 << 20, ROOM_PATIENCE).await.expect("it is empty");
+        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, ROOM_PATIENCE).await.expect("it is empty");
         let (mut there, here) = tokio::io::duplex(1 << 22);
-        let mut inbox = Inbox::new(here, Some(budget.clone()));
+        let mut inbox = MessageReader::new(here, Some(budget.clone()));
         there.write_all(&frame(&[7; 1000])).await.expect("room");
         assert!(tokio::time::timeout(Duration::from_secs(25), inbox.next()).await.is_err(), "there is no room");
         assert_eq!(budget.used(), 1 << 20);
@@ -187,15 +192,15 @@ mod tests {
         assert_eq!((arrived.payload.len(), budget.used()), (1000, 1000));
         drop(arrived);
         there.write_all(&frame(&vec![7; (1 << 20) + 1])).await.expect("room");
-        assert!(matches!(inbox.next().await, Err(Fault::TooLarge { .. })));
+        assert!(matches!(inbox.next().await, Err(ReadFailure::TooLarge { .. })));
         assert_eq!(budget.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn half_a_message_is_not_waited_for_for_ever() {
         let (mut there, here) = tokio::io::duplex(1 << 16);
-        let mut inbox = Inbox::new(here, None);
-        there.write_all(&Message::Durable(Durable { upto: 3 }).bytes(0)[..9]).await.expect("room");
-        assert!(matches!(inbox.next().await, Err(Fault::Gone(_))));
+        let mut inbox = MessageReader::new(here, None);
+        there.write_all(&Message::Durable(Ack { upto: 3 }).bytes(0)[..9]).await.expect("room");
+        assert!(matches!(inbox.next().await, Err(ReadFailure::Gone(_))));
     }
 }

@@ -17,7 +17,7 @@ mod tests;
 mod transport;
 pub mod wire;
 
-pub use cluster_auth::Bond;
+pub use cluster_auth::ClusterAuth;
 
 /// Until the flag turns true. Whoever turns it outlives those who wait.
 async fn turned(flag: &mut tokio::sync::watch::Receiver<bool>) {

@@ -20,7 +20,7 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// One stream a signal, one for control, and room for streams that are just ending.
 pub(super) const STREAMS_MAX: u32 = 8;
-/// What one stream, and one connection, may have on the road before somebody reads it. Unit: bytes.
+/// What one stream, and one connection, may have in flight before somebody reads it. Unit: bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The same for answers, which are a few bytes each.

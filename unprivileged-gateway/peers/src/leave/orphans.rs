@@ -1,10 +1,10 @@
-//! Persists the list of orphaned WALs ([`cluster::Orphans`]). If the file cannot be written, the list ends with the process.
+//! Persists the list of orphaned WALs ([`cluster::OrphanedLogs`]). If the file cannot be written, the list ends with the process.
 
-use crate::edge::wire::Remains;
+use crate::edge::wire::UndeliveredRest;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use telemetry::cluster::Orphan;
+use telemetry::cluster::OrphanedLog;
 use telemetry::unix_ms;
 
 /// Name of the file below `storage.path`.
@@ -14,41 +14,41 @@ const FILE: &str = "orphans.json";
 #[derive(Serialize, Deserialize)]
 struct Line {
     #[serde(flatten)]
-    orphan: Orphan,
-    /// See [`cluster::Orphan::life`].
+    orphan: OrphanedLog,
+    /// See [`cluster::OrphanedLog::incarnation`].
     #[serde(default)]
     life: u64,
 }
 
 /// The list. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Orphans(Arc<Inner>);
+pub struct OrphanedLogs(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     file: PathBuf,
-    all: Mutex<::cluster::Orphans>,
+    all: Mutex<::cluster::OrphanedLogs>,
 }
 
-impl Orphans {
-    /// `storage`: the folder. A list that cannot be read is begun anew.
-    pub fn open(storage: &Path) -> Orphans {
+impl OrphanedLogs {
+    /// `storage`: the folder. A list that cannot be read is begun again.
+    pub fn open(storage: &Path) -> OrphanedLogs {
         let file = storage.join(FILE);
         let read = std::fs::read(&file).ok().and_then(|text| serde_json::from_slice::<Vec<Line>>(&text).ok());
-        let mut all = ::cluster::Orphans::default();
-        for Line { orphan: Orphan { node, records, bytes, since_ms }, life } in read.unwrap_or_default() {
-            all.note(&node, ::cluster::Orphan { records, bytes, since_ms, life });
+        let mut all = ::cluster::OrphanedLogs::default();
+        for Line { orphan: OrphanedLog { node, records, bytes, since_ms }, life } in read.unwrap_or_default() {
+            all.note(&node, ::cluster::OrphanedLog { records, bytes, since_ms, incarnation: life });
         }
-        Orphans(Arc::new(Inner { file, all: Mutex::new(all) }))
+        OrphanedLogs(Arc::new(Inner { file, all: Mutex::new(all) }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, ::cluster::Orphans> {
+    fn lock(&self) -> MutexGuard<'_, ::cluster::OrphanedLogs> {
         self.0.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A member says what it leaves behind.
-    pub fn note(&self, node: &str, remains: Remains) {
-        let Remains { records, bytes, life } = remains;
+    pub fn note(&self, node: &str, remains: UndeliveredRest) {
+        let UndeliveredRest { records, bytes, life } = remains;
         tracing::error!(
             node,
             records,
@@ -56,7 +56,7 @@ impl Orphans {
             "a member has left and could not hand everything over: the rest lies on its volume until a member of that name starts there again"
         );
         let mut all = self.lock();
-        if all.note(node, ::cluster::Orphan { records, bytes, since_ms: unix_ms(), life }) {
+        if all.note(node, ::cluster::OrphanedLog { records, bytes, since_ms: unix_ms(), incarnation: life }) {
             self.keep(&all);
         }
     }
@@ -64,17 +64,17 @@ impl Orphans {
     /// A member is here, in this life (`incarnation` of its card).
     pub fn is_back(&self, node: &str, life: u64) {
         let mut all = self.lock();
-        if all.is_back(node, life) {
+        if all.owner_returned(node, life) {
             self.keep(&all);
         }
     }
 
-    pub fn all(&self) -> Vec<Orphan> {
+    pub fn all(&self) -> Vec<OrphanedLog> {
         lines(&self.lock()).map(|line| line.orphan).collect()
     }
 
     /// The list is a help, not a promise: a disk that cannot take it has worse to tell.
-    fn keep(&self, all: &::cluster::Orphans) {
+    fn keep(&self, all: &::cluster::OrphanedLogs) {
         let text = serde_json::to_vec_pretty(&lines(all).collect::<Vec<_>>()).unwrap_or_default();
         let fresh = self.0.file.with_extension("new");
         if let Err(error) = std::fs::write(&fresh, text).and_then(|()| std::fs::rename(&fresh, &self.0.file)) {
@@ -83,10 +83,10 @@ impl Orphans {
     }
 }
 
-fn lines(all: &::cluster::Orphans) -> impl Iterator<Item = Line> {
-    let line = |(node, one): (&str, &::cluster::Orphan)| {
-        let ::cluster::Orphan { records, bytes, since_ms, life } = *one;
-        Line { orphan: Orphan { node: node.to_owned(), records, bytes, since_ms }, life }
+fn lines(all: &::cluster::OrphanedLogs) -> impl Iterator<Item = Line> {
+    let line = |(node, one): (&str, &::cluster::OrphanedLog)| {
+        let ::cluster::OrphanedLog { records, bytes, since_ms, incarnation: life } = *one;
+        Line { orphan: OrphanedLog { node: node.to_owned(), records, bytes, since_ms }, life }
     };
     all.all().map(line)
 }
@@ -98,14 +98,14 @@ mod tests {
     #[test]
     fn a_suitcase_is_on_the_list_until_its_owner_is_back_and_survives_a_restart() {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let orphans = Orphans::open(folder.path());
-        orphans.note("gateway-4", Remains { records: 7, bytes: 900, life: 40 });
-        let again = Orphans::open(folder.path());
+        let orphans = OrphanedLogs::open(folder.path());
+        orphans.note("gateway-4", UndeliveredRest { records: 7, bytes: 900, life: 40 });
+        let again = OrphanedLogs::open(folder.path());
         let all = again.all();
         assert_eq!((all.len(), all[0].node.as_str(), all[0].records, all[0].bytes), (1, "gateway-4", 7, 900));
         again.is_back("gateway-4", 40);
         assert_eq!(again.all().len(), 1, "it is still about to leave");
         again.is_back("gateway-4", 41);
-        assert_eq!((again.all().len(), Orphans::open(folder.path()).all().len()), (0, 0));
+        assert_eq!((again.all().len(), OrphanedLogs::open(folder.path()).all().len()), (0, 0));
     }
 }

@@ -1,9 +1,8 @@
 //! The system journal, through journalctl: a child that follows it, and a thread that puts what it prints into the log.
 //!
-//! A simultaneous interpreter and a stenographer: one speaks the journal's binary tongue (it is systemd's own, so it is always
-//! right), the other writes down and says after each page where to go on. The place (the journal's cursor) lies in the same record of
-//! the log as the entries ([`wal::Origin::Journal`]), so a start goes on behind exactly what is held. The first start of all begins
-//! with the newest [`FIRST_ENTRIES`].
+//! journalctl decodes the journal's files. The journal's cursor is stored in the same record of the log as the entries
+//! ([`wal::Origin::Journal`]), so a start goes on behind exactly what is held. The first start of all begins with the newest
+//! [`FIRST_ENTRIES`].
 //!
 //! Limitation: a journal that forgot the cursor (it was vacuumed) goes on with what
 //! it has; journalctl then begins at the nearest entry.
@@ -14,7 +13,7 @@ mod export;
 use config::{Config, Journal};
 use entry::{Entry, FIELDS};
 use export::Fields;
-use model::envelope::{Kind, Sidecar};
+use model::envelope::{IntakeMetadata, Kind};
 use model::signal::Signal;
 use prost::Message;
 use std::io::{BufReader, Read};
@@ -22,8 +21,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use store::intake::Offered;
-use store::{Store, Taken};
+use store::intake::IncomingFrame;
+use store::{Store, SubmitResult};
 use telemetry::source::Source;
 use telemetry::{Telemetry, now_ns};
 use tokio::sync::watch;
@@ -57,7 +56,7 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let stream = stream(&journal);
     let (store, telemetry, stop) = (store.clone(), telemetry.clone(), stop.clone());
-    let keeper = Keeper { journal, stream, store, telemetry, stop, runtime };
+    let keeper = JournalReader { journal, stream, store, telemetry, stop, runtime };
     std::thread::Builder::new().name("journal".into()).spawn(move || keeper.run()).map(Some)
 }
 
@@ -67,7 +66,7 @@ fn stream(journal: &Journal) -> [u8; 16] {
     xxhash_rust::xxh3::xxh3_128(name.as_bytes()).to_le_bytes()
 }
 
-struct Keeper {
+struct JournalReader {
     journal: Journal,
     stream: [u8; 16],
     store: Store,
@@ -76,7 +75,7 @@ struct Keeper {
     runtime: tokio::runtime::Runtime,
 }
 
-impl Keeper {
+impl JournalReader {
     fn run(self) {
         let mut pause = AGAIN_FIRST;
         while !self.stopped() {
@@ -206,17 +205,21 @@ impl Keeper {
         loop {
             let mark = self.store.mark_synced(Signal::Logs, &Stream::Journal(self.stream));
             let seq = mark.and_then(|m| m.contiguous_end()).unwrap_or(0);
-            let offered = Offered {
+            let offered = IncomingFrame {
                 signal: Signal::Logs,
                 kind: Kind::OtlpLogs,
                 items,
-                sidecar: Sidecar { received_at: now_ns(), peer: "journal".into(), ..Sidecar::default() },
+                intake_meta: IntakeMetadata {
+                    received_at: now_ns(),
+                    peer: "journal".into(),
+                    ..IntakeMetadata::default()
+                },
                 body: vec![body.clone()],
                 source: Source::Journal,
                 origin: Some(Origin::Journal { journal: self.stream, seq, cursor: cursor.clone() }),
             };
-            match self.runtime.block_on(self.store.offer(offered)) {
-                Ok(Taken::New) => {
+            match self.runtime.block_on(self.store.append_and_sync(offered)) {
+                Ok(SubmitResult::New) => {
                     self.telemetry.accepted(Source::Journal, Signal::Logs, u64::from(items), len);
                     return Ok(());
                 }

@@ -1,7 +1,7 @@
 //! A journal folder that grows under the reader, written by systemd's own writer.
 
 use super::*;
-use config::{Imagined, Request, load};
+use config::{FakeEnvironment, Request, load};
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ impl Node {
         );
         std::fs::write(dir.join("c.yaml"), text).expect("written");
         let request = Request { files: vec![dir.join("c.yaml")], ..Request::default() };
-        load(&request, &Imagined::default()).expect("a configuration").config
+        load(&request, &FakeEnvironment::default()).expect("a configuration").config
     }
 
     fn start(&self) -> (watch::Sender<bool>, JoinHandle<()>) {
@@ -105,7 +105,7 @@ impl Node {
                 return out;
             }
             for frame in &batch.frames {
-                let (_, _, raw) = model::envelope::open(&frame.payload).expect("a frame");
+                let (_, _, raw) = model::envelope::decode(&frame.payload).expect("a frame");
                 let request = ExportLogsServiceRequest::decode(raw).expect("a request");
                 let records = request.resource_logs.iter().flat_map(|r| &r.scope_logs).flat_map(|s| &s.log_records);
                 let mut texts: Vec<(u64, String)> =

@@ -2,7 +2,7 @@
 //!
 //! The credential's file is read at most once a second. While it is unreadable, requests are refused and senders retry.
 
-use super::errors::Fault;
+use super::errors::RequestError;
 use arc_swap::ArcSwapOption;
 use config::{Auth, Secret, SecretError};
 use http::HeaderMap;
@@ -14,32 +14,34 @@ use std::time::{Duration, Instant};
 /// How long a credential that was read from its file is used before it is read again.
 const REREAD: Duration = Duration::from_secs(1);
 
-pub(super) struct Gate {
+pub(super) struct Authorizer {
     auth: Auth,
-    known: ArcSwapOption<Known>,
+    known: ArcSwapOption<CachedCredential>,
 }
 
-struct Known {
+struct CachedCredential {
     read_at: Instant,
     header: Secret,
 }
 
-impl Gate {
-    pub(super) fn new(auth: Auth) -> Gate {
-        Gate { auth, known: ArcSwapOption::empty() }
+impl Authorizer {
+    pub(super) fn new(auth: Auth) -> Authorizer {
+        Authorizer { auth, known: ArcSwapOption::empty() }
     }
 
     /// Compares the `Authorization` header; client certificates were already judged by the handshake.
-    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<(), Fault> {
+    pub(super) fn admit(&self, headers: &HeaderMap) -> Result<(), RequestError> {
         if matches!(self.auth, Auth::Unset | Auth::Open | Auth::Mtls) {
             return Ok(());
         }
         let shown = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
-        let shown = shown.ok_or(Fault::Unauthenticated("no credential: an Authorization header is needed"))?;
+        let shown = shown.ok_or(RequestError::Unauthenticated("no credential: an Authorization header is needed"))?;
         let known = self.expected()?;
         match same(&normal(shown), known.header.expose().as_bytes()) {
             true => Ok(()),
-            false => Err(Fault::Unauthenticated("the credential in the Authorization header is not the right one")),
+            false => {
+                Err(RequestError::Unauthenticated("the credential in the Authorization header is not the right one"))
+            }
         }
     }
 
@@ -48,15 +50,15 @@ impl Gate {
         if let Auth::Basic(_) = self.auth { "Basic" } else { "Bearer" }
     }
 
-    fn expected(&self) -> Result<Arc<Known>, Fault> {
+    fn expected(&self) -> Result<Arc<CachedCredential>, RequestError> {
         if let Some(known) = self.known.load_full().filter(|known| known.read_at.elapsed() < REREAD) {
             return Ok(known);
         }
         let header = read(&self.auth).map_err(|error| {
             tracing::error!(%error, "the credential of an OTLP listener cannot be read: nobody is let in");
-            Fault::Unready("this receiver cannot check credentials at the moment".into())
+            RequestError::Unready("this receiver cannot check credentials at the moment".into())
         })?;
-        let known = Arc::new(Known { read_at: Instant::now(), header });
+        let known = Arc::new(CachedCredential { read_at: Instant::now(), header });
         self.known.store(Some(known.clone()));
         Ok(known)
     }

@@ -4,14 +4,14 @@
 //! that nobody declared are taken one chunk at a time through the budget's gate and charged in the same poll. A body that arrives whole
 //! in one chunk is never copied. Others are copied once.
 
-use super::errors::Fault;
+use super::errors::RequestError;
 use bytes::Bytes;
 use http_body::Body;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
-use store::budget::{Budget, Permit, Share};
+use store::budget::{Budget, BudgetShare, Permit};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 /// How far ahead of the bytes that are here room is reserved, in bytes.
@@ -24,18 +24,18 @@ pub(super) const BODY_IDLE: Duration = Duration::from_secs(10);
 pub(super) const BODY_RATE_MIN: u64 = 1024;
 
 /// The memory of one request and the patience it has left.
-pub(super) struct Meter {
+pub(super) struct RequestMemory {
     permit: Permit,
     patience: Duration,
 }
 
-impl Meter {
-    pub(super) fn new(budget: &Budget) -> Meter {
-        Meter { permit: budget.permit(Share::Ingest), patience: PATIENCE }
+impl RequestMemory {
+    pub(super) fn new(budget: &Budget) -> RequestMemory {
+        RequestMemory { permit: budget.permit(BudgetShare::Ingest), patience: PATIENCE }
     }
 
     /// Room for `total` bytes in all.
-    pub(super) async fn reach(&mut self, total: u64) -> Result<(), Fault> {
+    pub(super) async fn reach(&mut self, total: u64) -> Result<(), RequestError> {
         match total.checked_sub(self.permit.bytes()) {
             None | Some(0) => Ok(()),
             Some(more) => self.grow(more).await,
@@ -43,12 +43,12 @@ impl Meter {
     }
 
     /// Room for `more` bytes on top of what is held.
-    pub(super) async fn grow(&mut self, more: u64) -> Result<(), Fault> {
+    pub(super) async fn grow(&mut self, more: u64) -> Result<(), RequestError> {
         if self.permit.try_grow(more) {
             return Ok(());
         }
         let start = Instant::now();
-        let grown = self.permit.grow(more, self.patience).await.map_err(Fault::Memory);
+        let grown = self.permit.grow(more, self.patience).await.map_err(RequestError::NoMemory);
         self.patience = self.patience.saturating_sub(start.elapsed());
         grown
     }
@@ -65,7 +65,7 @@ impl Meter {
 /// A body being read.
 pub(super) struct Reader<B> {
     body: B,
-    pub(super) meter: Meter,
+    pub(super) meter: RequestMemory,
     started: Instant,
     /// Body bytes taken so far.
     pub(super) taken: u64,
@@ -77,11 +77,11 @@ where
     B::Error: std::fmt::Display,
 {
     pub(super) fn new(body: B, budget: &Budget) -> Reader<B> {
-        Reader { body, meter: Meter::new(budget), started: Instant::now(), taken: 0 }
+        Reader { body, meter: RequestMemory::new(budget), started: Instant::now(), taken: 0 }
     }
 
     /// Waits for the end of a body that should hold nothing more; false if something came.
-    pub(super) async fn ends(&mut self) -> Result<bool, Fault> {
+    pub(super) async fn ends(&mut self) -> Result<bool, RequestError> {
         if self.body.is_end_stream() {
             return Ok(true);
         }
@@ -95,16 +95,16 @@ where
     }
 
     /// The next piece of the body, charged to the budget; `None` at its end.
-    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, Fault> {
+    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
         self.next_chunk(false).await
     }
 
     /// `free`: looking costs nothing, because only the end is expected.
-    async fn next_chunk(&mut self, free: bool) -> Result<Option<Bytes>, Fault> {
+    async fn next_chunk(&mut self, free: bool) -> Result<Option<Bytes>, RequestError> {
         let Reader { body, meter, taken, .. } = self;
         let next = poll_fn(|context| {
             let paid = free || meter.permit.bytes() > *taken;
-            if !paid && !body.is_end_stream() && !meter.permit.gate_is_open(context) {
+            if !paid && !body.is_end_stream() && !meter.permit.poll_capacity(context) {
                 return Poll::Ready(Err(()));
             }
             Pin::new(&mut *body).poll_frame(context).map(Ok)
@@ -117,7 +117,7 @@ where
         };
         let data = match frame {
             None => return Ok(None),
-            Some(Err(error)) => return Err(Fault::Slow(format!("the request body broke off: {error}"))),
+            Some(Err(error)) => return Err(RequestError::BodyTimeout(format!("the request body broke off: {error}"))),
             Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
         self.charge(data.len() as u64);
@@ -128,13 +128,13 @@ where
     }
 
     /// The slow way: waits at the gate, within the request's patience.
-    async fn chunk_behind_gate(&mut self) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, Fault> {
+    async fn chunk_behind_gate(&mut self) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
         let start = Instant::now();
         let mut patience: Pin<Box<Sleep>> = Box::pin(sleep(self.meter.patience));
         let mut idle: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
         let Reader { body, meter, .. } = self;
         let frame = poll_fn(|context| {
-            if meter.permit.gate_is_open(context) {
+            if meter.permit.poll_capacity(context) {
                 if let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
                     return Poll::Ready(Some(frame));
                 }
@@ -155,23 +155,28 @@ where
         self.taken += bytes;
         let owed = self.taken.saturating_sub(self.meter.held());
         if owed > 0 {
-            self.meter.permit.owe(owed);
+            self.meter.permit.force_charge(owed);
         }
     }
 
-    fn stalled(&self) -> Fault {
+    fn stalled(&self) -> RequestError {
         let (got, took) = (self.taken, self.started.elapsed().as_secs());
-        Fault::Slow(format!("the request body came too slowly: {got} bytes in {took} s; send it again"))
+        RequestError::BodyTimeout(format!("the request body came too slowly: {got} bytes in {took} s; send it again"))
     }
 
-    fn no_room(&self) -> Fault {
-        Fault::Memory(self.meter.permit.short(1, PATIENCE))
+    fn no_room(&self) -> RequestError {
+        RequestError::NoMemory(self.meter.permit.short(1, PATIENCE))
     }
 
     /// Reads the rest into one piece: exactly `declared` bytes if that is known, else to the end, at most `max`.
     ///
     /// `first` is what is already here. A declared length must already have been compared with `max`.
-    pub(super) async fn gather(&mut self, first: Bytes, declared: Option<usize>, max: usize) -> Result<Bytes, Fault> {
+    pub(super) async fn gather(
+        &mut self,
+        first: Bytes,
+        declared: Option<usize>,
+        max: usize,
+    ) -> Result<Bytes, RequestError> {
         let mut first = first;
         if let Some(length) = declared {
             if first.is_empty() && length > 0 {
@@ -193,8 +198,12 @@ where
             all.extend_from_slice(&chunk);
             if all.len() > declared.unwrap_or(max) {
                 return Err(match declared {
-                    Some(length) => Fault::Malformed(format!("more bytes than the {length} that were announced")),
-                    None => Fault::TooLarge(format!("the request is larger than {max} bytes; send smaller batches")),
+                    Some(length) => {
+                        RequestError::Malformed(format!("more bytes than the {length} that were announced"))
+                    }
+                    None => {
+                        RequestError::TooLarge(format!("the request is larger than {max} bytes; send smaller batches"))
+                    }
                 });
             }
             if declared == Some(all.len()) {
@@ -203,7 +212,7 @@ where
         }
         match declared {
             Some(length) if length != all.len() => {
-                Err(Fault::Malformed(format!("{} bytes of {length} announced, then nothing more", all.len())))
+                Err(RequestError::Malformed(format!("{} bytes of {length} announced, then nothing more", all.len())))
             }
             _ => Ok(Bytes::from(all)),
         }

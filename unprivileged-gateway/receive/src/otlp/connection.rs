@@ -2,9 +2,9 @@
 //!
 //! The HTTP listener also takes HTTP/2, and gRPC on it: several SDKs speak gRPC to whatever endpoint they are given.
 
-use super::header_timeout::{Watch, Watched};
+use super::header_timeout::{HeaderTimer, TimedStream};
 use super::limits::{Admitted, Limits};
-use super::request::{HEADER_BYTES_MAX, Shared};
+use super::request::{HEADER_BYTES_MAX, ReceiverContext};
 use super::{grpc, http, http2_preface};
 use ::http::{HeaderValue, Request, header};
 use http_body_util::Either;
@@ -53,7 +53,7 @@ const HEADERS_MAX: usize = 64;
 const HTTP_ROOM_MAX: usize = 512 << 10;
 
 /// One listening address and how it speaks.
-pub(super) struct Door {
+pub(super) struct OtlpListener {
     /// Shared with whoever serves it next, after a change of the configuration.
     pub(super) listener: Arc<TcpListener>,
     /// As configured.
@@ -65,28 +65,28 @@ pub(super) struct Door {
 
 /// Accepts until `stop` says so, then waits for calls in flight: at most as long as `stop` says.
 pub(super) async fn serve<I: Intake>(
-    door: Door,
+    listener: OtlpListener,
     limits: Arc<Limits>,
-    shared: Arc<Shared<I>>,
+    shared: Arc<ReceiverContext<I>>,
     mut stop: watch::Receiver<Option<Duration>>,
 ) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             _ = stop.wait_for(Option::is_some) => break,
-            accepted = accept(&door.listener, &limits) => accepted,
+            accepted = accept(&listener.listener, &limits) => accepted,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
         let Some((socket, admitted)) = accepted else {
-            shared.counters.turned_away(door.source, "too_many");
+            shared.counters.turned_away(listener.source, "too_many");
             continue;
         };
         if admitted.is_brief {
-            shared.counters.turned_away(door.source, "over_limit");
+            shared.counters.turned_away(listener.source, "over_limit");
         }
-        connections.spawn(connection(socket, admitted, &door, shared.clone(), stop.clone()));
+        connections.spawn(connection(socket, admitted, &listener, shared.clone(), stop.clone()));
     }
-    drop(door.listener);
+    drop(listener.listener);
     let patience = stop.borrow().unwrap_or(DRAIN);
     let _ = timeout(patience, async { while connections.join_next().await.is_some() {} }).await;
 }
@@ -110,18 +110,20 @@ async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStre
 fn connection<I: Intake>(
     socket: TcpStream,
     admitted: Admitted,
-    door: &Door,
-    shared: Arc<Shared<I>>,
+    listener: &OtlpListener,
+    shared: Arc<ReceiverContext<I>>,
     stop: watch::Receiver<Option<Duration>>,
 ) -> impl Future<Output = ()> + Send + use<I> {
-    let (source, tls, max_age) = (door.source, door.tls.clone(), door.max_age);
+    let (source, tls, max_age) = (listener.source, listener.tls.clone(), listener.max_age);
     async move {
-        let life =
-            Life { old_at: Instant::now() + if admitted.is_brief { BRIEF_IDLE } else { jittered(max_age) }, stop };
+        let life = ConnectionLifetime {
+            old_at: Instant::now() + if admitted.is_brief { BRIEF_IDLE } else { jittered(max_age) },
+            stop,
+        };
         let _open = Open::new(&shared, source);
-        let Some(tls) = tls else { return speak(socket, source, admitted, &shared, life).await };
+        let Some(tls) = tls else { return serve_connection(socket, source, admitted, &shared, life).await };
         match timeout(HANDSHAKE, tls.accept(socket)).await {
-            Ok(Ok(stream)) => speak(stream, source, admitted, &shared, life).await,
+            Ok(Ok(stream)) => serve_connection(stream, source, admitted, &shared, life).await,
             _ => shared.counters.turned_away(source, "handshake"),
         }
     }
@@ -129,12 +131,12 @@ fn connection<I: Intake>(
 
 /// Counts a connection while it lives.
 struct Open<'a, I> {
-    shared: &'a Shared<I>,
+    shared: &'a ReceiverContext<I>,
     source: Source,
 }
 
 impl<'a, I> Open<'a, I> {
-    fn new(shared: &'a Shared<I>, source: Source) -> Open<'a, I> {
+    fn new(shared: &'a ReceiverContext<I>, source: Source) -> Open<'a, I> {
         shared.counters.connections(source, 1);
         Open { shared, source }
     }
@@ -152,13 +154,18 @@ fn jittered(age: Duration) -> Duration {
 }
 
 /// When a connection has to think of leaving.
-struct Life {
+struct ConnectionLifetime {
     old_at: Instant,
     stop: watch::Receiver<Option<Duration>>,
 }
 
-async fn speak<I: Intake, S>(stream: S, source: Source, admitted: Admitted, shared: &Arc<Shared<I>>, mut life: Life)
-where
+async fn serve_connection<I: Intake, S>(
+    stream: S,
+    source: Source,
+    admitted: Admitted,
+    shared: &Arc<ReceiverContext<I>>,
+    mut life: ConnectionLifetime,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let idle = match source {
@@ -188,8 +195,8 @@ async fn speak_http2<I: Intake, S>(
     stream: S,
     source: Source,
     admitted: Admitted,
-    shared: &Arc<Shared<I>>,
-    mut life: Life,
+    shared: &Arc<ReceiverContext<I>>,
+    mut life: ConnectionLifetime,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -229,12 +236,16 @@ async fn speak_http2<I: Intake, S>(
     let _ = timeout(LAST_CALLS, connection).await;
 }
 
-async fn speak_http1<I: Intake, S>(stream: S, admitted: Admitted, shared: &Arc<Shared<I>>, mut life: Life)
-where
+async fn speak_http1<I: Intake, S>(
+    stream: S,
+    admitted: Admitted,
+    shared: &Arc<ReceiverContext<I>>,
+    mut life: ConnectionLifetime,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (peer, is_brief, old_at) = (admitted.peer, admitted.is_brief, life.old_at);
-    let watch = Watch::new();
+    let watch = HeaderTimer::new();
     let (calls, heads) = (shared.clone(), watch.clone());
     let service = service_fn(move |request: Request<Incoming>| {
         let (shared, heads) = (calls.clone(), heads.clone());
@@ -247,7 +258,7 @@ where
             Ok::<_, Infallible>(response)
         }
     });
-    let io = TokioIo::new(Watched::new(stream, watch.clone()));
+    let io = TokioIo::new(TimedStream::new(stream, watch.clone()));
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
         .timer(TokioTimer::new())

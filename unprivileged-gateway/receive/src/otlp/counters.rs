@@ -33,7 +33,7 @@ pub mod reason {
 
 /// One finished call.
 #[derive(Clone, Copy, Debug)]
-pub struct Answered {
+pub struct FinishedCall {
     pub source: Source,
     /// Absent when the path names no signal.
     pub signal: Option<Signal>,
@@ -56,7 +56,7 @@ pub trait Counters: Send + Sync + 'static {
     fn accepted(&self, source: Source, signal: Signal, records: u32, bytes: u64);
     /// A refused request; `records` is 1 when it was refused before they could be counted.
     fn refused(&self, source: Source, signal: Option<Signal>, reason: &'static str, records: u32);
-    fn answered(&self, call: Answered);
+    fn answered(&self, call: FinishedCall);
 }
 
 impl Counters for Telemetry {
@@ -83,7 +83,7 @@ impl Counters for Telemetry {
         }
     }
 
-    fn answered(&self, call: Answered) {
+    fn answered(&self, call: FinishedCall) {
         if let Some(signal) = call.signal {
             self.call(call.source, signal, &call.code.to_string(), call.took.as_secs_f64());
         }
@@ -91,13 +91,13 @@ impl Counters for Telemetry {
 }
 
 /// Counts nothing; for tests and tools.
-pub struct Uncounted;
+pub struct NoCounters;
 
-impl Counters for Uncounted {
+impl Counters for NoCounters {
     fn connections(&self, _: Source, _: i64) {}
     fn turned_away(&self, _: Source, _: &'static str) {}
     fn accepted(&self, _: Source, _: Signal, _: u32, _: u64) {}
     fn refused(&self, _: Source, _: Option<Signal>, _: &'static str, _: u32) {}
     fn repaired(&self, _: Source) {}
-    fn answered(&self, _: Answered) {}
+    fn answered(&self, _: FinishedCall) {}
 }

@@ -2,8 +2,8 @@
 //!
 //! A panic in a decoder refuses the request. The compressed bytes and zstd's window are charged too.
 
-use super::body::Meter;
-use super::errors::Fault;
+use super::body::RequestMemory;
+use super::errors::RequestError;
 use bytes::{Buf, Bytes};
 use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ const LZ4_BLOCKS_HELD: u64 = 3;
 
 /// How a body is packed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Packing {
+pub(super) enum ContentCoding {
     Gzip,
     Zstd,
     /// RFC 1950; `deflate` on the wire means this too.
@@ -38,27 +38,27 @@ pub(super) const HTTP_PACKINGS: &str = "gzip, zstd, zlib, deflate, snappy, lz4";
 /// What `grpc-encoding` may name.
 pub(super) const GRPC_PACKINGS: &str = "identity,gzip,zstd,snappy";
 
-impl Packing {
+impl ContentCoding {
     /// `None` for identity.
-    pub(super) fn of_http(name: &str) -> Result<Option<Packing>, Fault> {
+    pub(super) fn of_http(name: &str) -> Result<Option<ContentCoding>, RequestError> {
         Ok(Some(match name.trim() {
             "" | "identity" => return Ok(None),
-            "gzip" => Packing::Gzip,
-            "zstd" => Packing::Zstd,
-            "zlib" | "deflate" => Packing::Zlib,
-            "snappy" => Packing::Snappy,
-            "lz4" => Packing::Lz4,
+            "gzip" => ContentCoding::Gzip,
+            "zstd" => ContentCoding::Zstd,
+            "zlib" | "deflate" => ContentCoding::Zlib,
+            "snappy" => ContentCoding::Snappy,
+            "lz4" => ContentCoding::Lz4,
             _ => return Err(unknown("Content-Encoding", HTTP_PACKINGS)),
         }))
     }
 
     /// `None` for identity.
-    pub(super) fn of_grpc(name: &str) -> Result<Option<Packing>, Fault> {
+    pub(super) fn of_grpc(name: &str) -> Result<Option<ContentCoding>, RequestError> {
         Ok(Some(match name.trim() {
             "" | "identity" => return Ok(None),
-            "gzip" => Packing::Gzip,
-            "zstd" => Packing::Zstd,
-            "snappy" => Packing::Snappy,
+            "gzip" => ContentCoding::Gzip,
+            "zstd" => ContentCoding::Zstd,
+            "snappy" => ContentCoding::Snappy,
             _ => return Err(unknown("grpc-encoding", GRPC_PACKINGS)),
         }))
     }
@@ -66,11 +66,11 @@ impl Packing {
     fn decoder(self, packed: Bytes) -> std::io::Result<Box<dyn Read + Send>> {
         let input = packed.reader();
         Ok(match self {
-            Packing::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
-            Packing::Zlib => Box::new(flate2::bufread::ZlibDecoder::new(input)),
-            Packing::Snappy => Box::new(snap::read::FrameDecoder::new(input)),
-            Packing::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
-            Packing::Zstd => {
+            ContentCoding::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(input)),
+            ContentCoding::Zlib => Box::new(flate2::bufread::ZlibDecoder::new(input)),
+            ContentCoding::Snappy => Box::new(snap::read::FrameDecoder::new(input)),
+            ContentCoding::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(input)),
+            ContentCoding::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(input)?;
                 decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
                 Box::new(decoder)
@@ -81,8 +81,8 @@ impl Packing {
     /// Bytes the decoder itself holds, beyond its output: at the start, and for each byte of output.
     fn scratch(self, packed: &[u8]) -> (u64, u64) {
         match self {
-            Packing::Zstd => (0, 1),
-            Packing::Lz4 => {
+            ContentCoding::Zstd => (0, 1),
+            ContentCoding::Lz4 => {
                 let code = packed.get(5).map_or(0, |byte| usize::from(byte >> 4 & 7));
                 (LZ4_BLOCKS[code.clamp(4, 7) - 4] * LZ4_BLOCKS_HELD, 0)
             }
@@ -91,22 +91,27 @@ impl Packing {
     }
 }
 
-fn unknown(header: &str, known: &str) -> Fault {
+fn unknown(header: &str, known: &str) -> RequestError {
     // The name itself is the client's text: it is neither repeated nor counted under a label.
-    Fault::Compression(format!("unsupported {header}; supported: {known}"))
+    RequestError::Compression(format!("unsupported {header}; supported: {known}"))
 }
 
-fn too_large(max: usize) -> Fault {
-    Fault::TooLarge(format!("the request is larger than {max} bytes after decompression; send smaller batches"))
+fn too_large(max: usize) -> RequestError {
+    RequestError::TooLarge(format!("the request is larger than {max} bytes after decompression; send smaller batches"))
 }
 
-fn broken(why: impl std::fmt::Display) -> Fault {
-    Fault::Malformed(format!("the compressed body cannot be read: {why}"))
+fn broken(why: impl std::fmt::Display) -> RequestError {
+    RequestError::Malformed(format!("the compressed body cannot be read: {why}"))
 }
 
 /// The unpacked bytes, at most `max`; `meter` then holds exactly them.
-pub(super) async fn inflate(packing: Packing, packed: Bytes, max: usize, meter: &mut Meter) -> Result<Bytes, Fault> {
-    if packing == Packing::Snappy && !packed.starts_with(SNAPPY_STREAM) {
+pub(super) async fn inflate(
+    packing: ContentCoding,
+    packed: Bytes,
+    max: usize,
+    meter: &mut RequestMemory,
+) -> Result<Bytes, RequestError> {
+    if packing == ContentCoding::Snappy && !packed.starts_with(SNAPPY_STREAM) {
         return snappy_block(packed, max, meter).await;
     }
     let (scratch, scratch_per_byte) = packing.scratch(&packed);
@@ -135,7 +140,7 @@ pub(super) async fn inflate(packing: Packing, packed: Bytes, max: usize, meter: 
 }
 
 /// A bare block states its size at the front.
-async fn snappy_block(packed: Bytes, max: usize, meter: &mut Meter) -> Result<Bytes, Fault> {
+async fn snappy_block(packed: Bytes, max: usize, meter: &mut RequestMemory) -> Result<Bytes, RequestError> {
     let length = snap::raw::decompress_len(&packed).map_err(broken)?;
     if length > max {
         return Err(too_large(max));

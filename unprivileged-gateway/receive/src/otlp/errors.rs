@@ -1,4 +1,4 @@
-//! The errors of a request ([`Fault`]), as a gRPC status or as an HTTP status with a `google.rpc.Status`.
+//! The errors of a request ([`RequestError`]), as a gRPC status or as an HTTP status with a `google.rpc.Status`.
 //!
 //! Retryable pressure always carries RetryInfo or Retry-After, because clients drop a RESOURCE_EXHAUSTED without it.
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
 use std::time::Duration;
-use store::budget::Short;
+use store::budget::BudgetExceeded;
 use store::intake::{Refusal, RefusalClass};
 use tonic::{Code, Status};
 
@@ -18,7 +18,7 @@ pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// A call that was not accepted. The sender still holds its data.
 #[derive(Debug)]
-pub enum Fault {
+pub enum RequestError {
     /// The bytes are not what they claim to be.
     Malformed(String),
     /// Over a size limit: sending it again will not help, sending it in smaller pieces will.
@@ -30,57 +30,57 @@ pub enum Fault {
     /// Credential missing or wrong.
     Unauthenticated(&'static str),
     /// The body broke off or came too slowly.
-    Slow(String),
+    BodyTimeout(String),
     /// No memory in time.
-    Memory(Short),
+    NoMemory(BudgetExceeded),
     /// Our own fault, for instance a credential file that cannot be read.
     Unready(String),
     /// The intake's own no, and how many records it was about.
     Refused(Refusal, u32),
 }
 
-impl Fault {
+impl RequestError {
     /// The label under which it is counted.
     pub fn reason(&self) -> &'static str {
         match self {
-            Fault::Malformed(_) => reason::MALFORMED,
-            Fault::TooLarge(_) | Fault::Memory(Short::Never { .. }) => reason::TOO_LARGE,
-            Fault::Compression(_) => reason::UNSUPPORTED,
-            Fault::Unserved(_) => reason::UNSERVED,
-            Fault::Unauthenticated(_) | Fault::Unready(_) => reason::AUTH,
-            Fault::Slow(_) => reason::SLOW,
-            Fault::Memory(_) => reason::BUDGET,
-            Fault::Refused(refusal, _) => refusal.reason,
+            RequestError::Malformed(_) => reason::MALFORMED,
+            RequestError::TooLarge(_) | RequestError::NoMemory(BudgetExceeded::Never { .. }) => reason::TOO_LARGE,
+            RequestError::Compression(_) => reason::UNSUPPORTED,
+            RequestError::Unserved(_) => reason::UNSERVED,
+            RequestError::Unauthenticated(_) | RequestError::Unready(_) => reason::AUTH,
+            RequestError::BodyTimeout(_) => reason::SLOW,
+            RequestError::NoMemory(_) => reason::BUDGET,
+            RequestError::Refused(refusal, _) => refusal.reason,
         }
     }
 
     /// Records in the refused request; a request that was not read counts as one.
     pub fn records(&self) -> u32 {
-        if let Fault::Refused(_, records) = self { *records } else { 1 }
+        if let RequestError::Refused(_, records) = self { *records } else { 1 }
     }
 
     fn message(&self) -> String {
         match self {
-            Fault::Malformed(text)
-            | Fault::TooLarge(text)
-            | Fault::Compression(text)
-            | Fault::Unserved(text)
-            | Fault::Slow(text)
-            | Fault::Unready(text) => text.clone(),
-            Fault::Unauthenticated(text) => (*text).to_owned(),
-            Fault::Memory(short) => short.to_string(),
-            Fault::Refused(refusal, _) => refusal.message.clone(),
+            RequestError::Malformed(text)
+            | RequestError::TooLarge(text)
+            | RequestError::Compression(text)
+            | RequestError::Unserved(text)
+            | RequestError::BodyTimeout(text)
+            | RequestError::Unready(text) => text.clone(),
+            RequestError::Unauthenticated(text) => (*text).to_owned(),
+            RequestError::NoMemory(short) => short.to_string(),
+            RequestError::Refused(refusal, _) => refusal.message.clone(),
         }
     }
 
     fn code(&self) -> Code {
         match self {
-            Fault::Malformed(_) => Code::InvalidArgument,
-            Fault::TooLarge(_) | Fault::Memory(Short::Never { .. }) => Code::ResourceExhausted,
-            Fault::Compression(_) | Fault::Unserved(_) => Code::Unimplemented,
-            Fault::Unauthenticated(_) => Code::Unauthenticated,
-            Fault::Slow(_) | Fault::Memory(_) | Fault::Unready(_) => Code::Unavailable,
-            Fault::Refused(refusal, _) => match refusal.class {
+            RequestError::Malformed(_) => Code::InvalidArgument,
+            RequestError::TooLarge(_) | RequestError::NoMemory(BudgetExceeded::Never { .. }) => Code::ResourceExhausted,
+            RequestError::Compression(_) | RequestError::Unserved(_) => Code::Unimplemented,
+            RequestError::Unauthenticated(_) => Code::Unauthenticated,
+            RequestError::BodyTimeout(_) | RequestError::NoMemory(_) | RequestError::Unready(_) => Code::Unavailable,
+            RequestError::Refused(refusal, _) => match refusal.class {
                 RefusalClass::Unavailable => Code::Unavailable,
                 RefusalClass::Exhausted => Code::ResourceExhausted,
                 RefusalClass::Invalid => Code::InvalidArgument,
@@ -91,8 +91,10 @@ impl Fault {
     /// When to try again; none if trying again is useless.
     pub fn retry_after(&self) -> Option<Duration> {
         let wait = match self {
-            Fault::Slow(_) | Fault::Memory(Short::Busy { .. }) | Fault::Unready(_) => RETRY_AFTER_DEFAULT,
-            Fault::Refused(refusal, _) if refusal.class != RefusalClass::Invalid => {
+            RequestError::BodyTimeout(_)
+            | RequestError::NoMemory(BudgetExceeded::Busy { .. })
+            | RequestError::Unready(_) => RETRY_AFTER_DEFAULT,
+            RequestError::Refused(refusal, _) if refusal.class != RefusalClass::Invalid => {
                 refusal.retry_after.unwrap_or(RETRY_AFTER_DEFAULT)
             }
             _ => return None,
@@ -115,8 +117,10 @@ impl Fault {
     /// The HTTP code. A body over the limit is 413 and not 429: it must not be sent again as it is.
     pub fn http(&self) -> StatusCode {
         match self {
-            Fault::TooLarge(_) | Fault::Memory(Short::Never { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
-            Fault::Compression(_) => StatusCode::BAD_REQUEST,
+            RequestError::TooLarge(_) | RequestError::NoMemory(BudgetExceeded::Never { .. }) => {
+                StatusCode::PAYLOAD_TOO_LARGE
+            }
+            RequestError::Compression(_) => StatusCode::BAD_REQUEST,
             _ => match self.code() {
                 Code::InvalidArgument => StatusCode::BAD_REQUEST,
                 Code::Unauthenticated => StatusCode::UNAUTHORIZED,

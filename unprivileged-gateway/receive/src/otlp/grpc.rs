@@ -5,9 +5,9 @@
 //! OTLP needs of gRPC is here (unary, no compressed answers).
 
 use super::body::{Reader, STEP};
-use super::decompress::{GRPC_PACKINGS, Packing, inflate};
-use super::errors::Fault;
-use super::request::{Call, Shared, Taken};
+use super::decompress::{ContentCoding, GRPC_PACKINGS, inflate};
+use super::errors::RequestError;
+use super::request::{Call, ReceiverContext, Taken};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame};
@@ -35,7 +35,7 @@ fn signal_of(path: &str) -> Option<Signal> {
 }
 
 /// Answers one call; never fails, never panics on what the peer sent.
-pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Answer>
+pub(super) async fn answer<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Answer>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -75,24 +75,24 @@ fn with_type(mut response: Response<Answer>) -> Response<Answer> {
     response
 }
 
-fn refused(fault: &Fault) -> Response<Answer> {
+fn refused(fault: &RequestError) -> Response<Answer> {
     let mut response = Response::new(Answer::empty());
     if fault.status().add_header(response.headers_mut()).is_err() {
         // A message that is no header value; the code alone is.
         let _ = Status::new(fault.status().code(), "").add_header(response.headers_mut());
     }
-    if let Fault::Compression(_) = fault {
+    if let RequestError::Compression(_) = fault {
         response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static(GRPC_PACKINGS));
     }
     response
 }
 
 async fn export<I, B>(
-    shared: &Shared<I>,
+    shared: &ReceiverContext<I>,
     peer: IpAddr,
     request: Request<B>,
     call: &mut Call<'_>,
-) -> Result<Taken, Fault>
+) -> Result<Taken, RequestError>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -100,12 +100,14 @@ where
 {
     let served = call.signal.filter(|signal| shared.intake.serves(*signal));
     let signal = served.ok_or_else(|| match call.signal {
-        Some(signal) => Fault::Unserved(format!("{signal} are not taken here: nothing is configured to receive them")),
-        None => Fault::Unserved("unknown method".into()),
+        Some(signal) => {
+            RequestError::Unserved(format!("{signal} are not taken here: nothing is configured to receive them"))
+        }
+        None => RequestError::Unserved("unknown method".into()),
     })?;
     shared.gate.admit(request.headers())?;
     let named = request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("?"));
-    let packing = Packing::of_grpc(named)?;
+    let packing = ContentCoding::of_grpc(named)?;
     let mut reader = Reader::new(request.into_body(), &shared.budget);
     let message = message(&mut reader, packing, shared.max_request).await;
     call.wire_bytes = reader.taken;
@@ -114,7 +116,7 @@ where
 }
 
 /// The one message of the call, unpacked.
-async fn message<B>(reader: &mut Reader<B>, packing: Option<Packing>, max: usize) -> Result<Bytes, Fault>
+async fn message<B>(reader: &mut Reader<B>, packing: Option<ContentCoding>, max: usize) -> Result<Bytes, RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
@@ -122,28 +124,28 @@ where
     let (prefix, first) = prefix(reader).await?;
     let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
     if length > max {
-        return Err(Fault::TooLarge(format!(
+        return Err(RequestError::TooLarge(format!(
             "the message is {length} bytes, at most {max} are taken; send smaller batches"
         )));
     }
     reader.meter.reach(reader.taken + (length.saturating_sub(first.len()) as u64).min(STEP)).await?;
     if first.len() > length {
-        return Err(Fault::Malformed("more than one message in a unary call".into()));
+        return Err(RequestError::Malformed("more than one message in a unary call".into()));
     }
     let message = reader.gather(first, Some(length), max).await?;
     if !reader.ends().await? {
-        return Err(Fault::Malformed("more than one message in a unary call".into()));
+        return Err(RequestError::Malformed("more than one message in a unary call".into()));
     }
     match (prefix[0], packing) {
         (0, _) => Ok(message),
         (1, Some(packing)) => inflate(packing, message, max, &mut reader.meter).await,
-        (1, None) => Err(Fault::Malformed("a compressed message without grpc-encoding".into())),
-        _ => Err(Fault::Malformed("not a gRPC message: its first byte is neither 0 nor 1".into())),
+        (1, None) => Err(RequestError::Malformed("a compressed message without grpc-encoding".into())),
+        _ => Err(RequestError::Malformed("not a gRPC message: its first byte is neither 0 nor 1".into())),
     }
 }
 
 /// The five bytes before the message, and what came with them.
-async fn prefix<B>(reader: &mut Reader<B>) -> Result<([u8; PREFIX_BYTES], Bytes), Fault>
+async fn prefix<B>(reader: &mut Reader<B>) -> Result<([u8; PREFIX_BYTES], Bytes), RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
@@ -154,7 +156,7 @@ where
             return Ok((*prefix, got.slice(PREFIX_BYTES..)));
         }
         let Some(chunk) = reader.chunk().await? else {
-            return Err(Fault::Malformed("the call ended before its message".into()));
+            return Err(RequestError::Malformed("the call ended before its message".into()));
         };
         got = match got.is_empty() {
             true => chunk,

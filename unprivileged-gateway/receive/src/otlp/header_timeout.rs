@@ -21,16 +21,16 @@ const READING_HEAD: u8 = 1;
 const BUSY: u8 = 2;
 
 /// What one connection is doing.
-pub(super) struct Watch {
+pub(super) struct HeaderTimer {
     phase: AtomicU8,
     /// Which head it is: tells a slow one from the next one.
     head: AtomicU64,
     begun: Notify,
 }
 
-impl Watch {
-    pub(super) fn new() -> Arc<Watch> {
-        Arc::new(Watch { phase: AtomicU8::new(IDLE), head: AtomicU64::new(0), begun: Notify::new() })
+impl HeaderTimer {
+    pub(super) fn new() -> Arc<HeaderTimer> {
+        Arc::new(HeaderTimer { phase: AtomicU8::new(IDLE), head: AtomicU64::new(0), begun: Notify::new() })
     }
 
     fn bytes_came(&self) {
@@ -41,9 +41,9 @@ impl Watch {
     }
 
     /// A whole head is here; the guard goes home until the answer is given.
-    pub(super) fn head_is_read(self: &Arc<Watch>) -> Busy {
+    pub(super) fn head_is_read(self: &Arc<HeaderTimer>) -> RequestInProgress {
         self.phase.store(BUSY, Ordering::Release);
-        Busy(self.clone())
+        RequestInProgress(self.clone())
     }
 
     /// Resolves when a head has been coming for longer than [`HEAD`].
@@ -65,27 +65,27 @@ impl Watch {
 }
 
 /// A request being answered.
-pub(super) struct Busy(Arc<Watch>);
+pub(super) struct RequestInProgress(Arc<HeaderTimer>);
 
-impl Drop for Busy {
+impl Drop for RequestInProgress {
     fn drop(&mut self) {
         self.0.phase.store(IDLE, Ordering::Release);
     }
 }
 
-/// A stream whose reads are seen by a [`Watch`].
-pub(super) struct Watched<S> {
+/// A stream whose reads are seen by a [`HeaderTimer`].
+pub(super) struct TimedStream<S> {
     stream: S,
-    watch: Arc<Watch>,
+    watch: Arc<HeaderTimer>,
 }
 
-impl<S> Watched<S> {
-    pub(super) fn new(stream: S, watch: Arc<Watch>) -> Watched<S> {
-        Watched { stream, watch }
+impl<S> TimedStream<S> {
+    pub(super) fn new(stream: S, watch: Arc<HeaderTimer>) -> TimedStream<S> {
+        TimedStream { stream, watch }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
@@ -96,7 +96,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TimedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

@@ -1,10 +1,10 @@
 //! OTLP over HTTP. Answers are in the encoding of the request, with the statuses that senders know from other receivers.
 
-use super::body::{Meter, Reader};
+use super::body::{Reader, RequestMemory};
 use super::counters::reason;
-use super::decompress::{Packing, inflate};
-use super::errors::{Fault, retry_after_seconds};
-use super::request::{Call, Shared, Taken};
+use super::decompress::{ContentCoding, inflate};
+use super::errors::{RequestError, retry_after_seconds};
+use super::request::{Call, ReceiverContext, Taken};
 use super::{cors, ingest, json};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -37,7 +37,11 @@ fn signal_of(path: &str) -> Option<Signal> {
 }
 
 /// Answers one request; never fails, never panics on what the peer sent.
-pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+pub(super) async fn answer<I, B>(
+    shared: &ReceiverContext<I>,
+    peer: IpAddr,
+    request: Request<B>,
+) -> Response<Full<Bytes>>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -55,7 +59,7 @@ where
     response
 }
 
-async fn route<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+async fn route<I, B>(shared: &ReceiverContext<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -82,7 +86,7 @@ where
 
 /// All that can be said before the body is looked at.
 fn judge<I: Intake, B>(
-    shared: &Shared<I>,
+    shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
     call: &Call<'_>,
@@ -97,7 +101,7 @@ fn judge<I: Intake, B>(
 
 /// May this sender send such a thing here?
 pub(super) fn admit<I: Intake, B>(
-    shared: &Shared<I>,
+    shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
     call: &Call<'_>,
@@ -146,13 +150,13 @@ fn encoding_of(headers: &HeaderMap) -> Option<Encoding> {
 }
 
 async fn export<I, B>(
-    shared: &Shared<I>,
+    shared: &ReceiverContext<I>,
     peer: IpAddr,
     request: Request<B>,
     signal: Signal,
     encoding: Encoding,
     call: &mut Call<'_>,
-) -> Result<Taken, Fault>
+) -> Result<Taken, RequestError>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -172,20 +176,20 @@ where
 
 /// The whole body, unpacked, with the memory that it holds.
 pub(super) async fn body_of<I, B>(
-    shared: &Shared<I>,
+    shared: &ReceiverContext<I>,
     request: Request<B>,
     call: &mut Call<'_>,
-) -> Result<(Bytes, Meter), Fault>
+) -> Result<(Bytes, RequestMemory), RequestError>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Display,
 {
     let max = shared.max_request;
     let named = request.headers().get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("?"));
-    let packing = Packing::of_http(named)?;
+    let packing = ContentCoding::of_http(named)?;
     let declared = request.body().size_hint().exact();
     if let Some(length) = declared.filter(|length| *length > max as u64) {
-        return Err(Fault::TooLarge(format!(
+        return Err(RequestError::TooLarge(format!(
             "the body is {length} bytes, at most {max} are taken; send smaller batches"
         )));
     }
@@ -200,7 +204,7 @@ where
 }
 
 /// For those who speak neither OTLP nor gRPC: the code counts, the text is for people.
-pub(super) fn refused_as_json(fault: &Fault) -> Response<Full<Bytes>> {
+pub(super) fn refused_as_json(fault: &RequestError) -> Response<Full<Bytes>> {
     refused(fault, Encoding::Json)
 }
 
@@ -223,7 +227,7 @@ fn accepted(signal: Signal, encoding: Encoding, taken: Taken) -> Response<Full<B
     respond(StatusCode::OK, JSON, body.into())
 }
 
-fn refused(fault: &Fault, encoding: Encoding) -> Response<Full<Bytes>> {
+fn refused(fault: &RequestError, encoding: Encoding) -> Response<Full<Bytes>> {
     let status = fault.rpc_status();
     let mut response = match encoding {
         Encoding::Protobuf => respond(fault.http(), PROTOBUF, Bytes::from(status.encode_to_vec())),

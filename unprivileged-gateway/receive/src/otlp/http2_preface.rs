@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 /// RFC 9113, section 3.4.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// What a sender of HTTP/1.1 is told, in its own words.
-const WRONG_DOOR: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+const WRONG_LISTENER: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this port takes OTLP over gRPC (HTTP/2); OTLP over HTTP/1.1 has a port of its own, usually 4318\n";
 
 /// Reads until the protocol is known. None: the peer left, sent nothing for `idle`, or took longer than `patience` from its first byte on.
@@ -37,7 +37,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
     /// Answers a sender of HTTP/1.1 on the gRPC listener.
     pub(super) async fn name_the_http_port(mut self) -> io::Result<()> {
         if self.front.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace()) {
-            self.write_all(WRONG_DOOR).await?;
+            self.write_all(WRONG_LISTENER).await?;
             self.shutdown().await?;
             // Unread bytes would turn the close into a reset, and the text would be lost on the way.
             tokio::io::copy(&mut self.take(READ_AFTER_ANSWER), &mut tokio::io::sink()).await?;
@@ -46,7 +46,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
     }
 }
 
-/// Bytes of a request at the wrong door that are read and thrown away after the answer.
+/// Bytes of a request at the wrong listener that are read and thrown away after the answer.
 const READ_AFTER_ANSWER: u64 = 64 << 10;
 
 /// A stream whose first bytes were already taken and are given again.

@@ -3,25 +3,29 @@
 //! The body is stored unparsed with its query and content type and forwarded unchanged, so every format works and series keep their
 //! names. An invalid one is noticed by the backend and quarantined.
 
-use super::errors::Fault;
+use super::errors::RequestError;
 use super::http::{admit, body_of, refused_as_json, respond};
-use super::request::{Call, Shared};
+use super::request::{Call, ReceiverContext};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::Full;
-use model::envelope::{CONTENT_TYPE, Kind, QUERY, Sidecar};
+use model::envelope::{CONTENT_TYPE, IntakeMetadata, Kind, QUERY};
 use model::signal::Signal;
 use std::fmt::Display;
 use std::net::IpAddr;
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use telemetry::now_ns;
 use telemetry::source::Source;
 
 pub(super) const PATH: &str = "/ingest";
 
 /// Answers one push: 200 once it is on the disk, which is the only success that SDKs know.
-pub(super) async fn answer<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>) -> Response<Full<Bytes>>
+pub(super) async fn answer<I, B>(
+    shared: &ReceiverContext<I>,
+    peer: IpAddr,
+    request: Request<B>,
+) -> Response<Full<Bytes>>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -42,7 +46,12 @@ where
     response
 }
 
-async fn take<I, B>(shared: &Shared<I>, peer: IpAddr, request: Request<B>, call: &mut Call<'_>) -> Result<(), Fault>
+async fn take<I, B>(
+    shared: &ReceiverContext<I>,
+    peer: IpAddr,
+    request: Request<B>,
+    call: &mut Call<'_>,
+) -> Result<(), RequestError>
 where
     I: Intake,
     B: Body<Data = Bytes> + Unpin,
@@ -50,7 +59,7 @@ where
 {
     let query = request.uri().query().unwrap_or_default().to_owned();
     if !query.split('&').any(|pair| pair.strip_prefix("name=").is_some_and(|name| !name.is_empty())) {
-        return Err(Fault::Malformed("no `name` in the query: it names the program and its labels".into()));
+        return Err(RequestError::Malformed("no `name` in the query: it names the program and its labels".into()));
     }
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let known = vec![(QUERY.to_owned(), query), (CONTENT_TYPE.to_owned(), kind.to_owned())];
@@ -60,15 +69,23 @@ where
     }
     let length = body.len() as u64;
     meter.shrink_to(length);
-    let sidecar = Sidecar {
+    let intake_meta = IntakeMetadata {
         received_at: now_ns(),
         peer: peer.to_canonical().to_string(),
         enrichment: known,
-        ..Sidecar::default()
+        ..IntakeMetadata::default()
     };
     let (signal, source) = (Signal::Profiles, Source::OtlpHttp);
-    let offered = Offered { signal, kind: Kind::Ingest, items: 1, sidecar, body: vec![body], source, origin: None };
-    shared.intake.accept(offered).await.map_err(|refusal| Fault::Refused(refusal, 1))?;
+    let offered = IncomingFrame {
+        signal,
+        kind: Kind::PyroscopeIngest,
+        items: 1,
+        intake_meta,
+        body: vec![body],
+        source,
+        origin: None,
+    };
+    shared.intake.accept(offered).await.map_err(|refusal| RequestError::Refused(refusal, 1))?;
     shared.counters.accepted(source, signal, 1, length);
     Ok(())
 }

@@ -27,13 +27,13 @@ use net::bind::BindError;
 pub use request::HEADER_BYTES_MAX;
 
 use config::Auth;
-use connection::Door;
+use connection::OtlpListener;
 use counters::Counters;
 use limits::Limits;
 use net::bind::{listen, raise_limit};
 use net::tls;
-use pods::Pods;
-use request::Shared;
+use pods::PodIndex;
+use request::ReceiverContext;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,26 +45,26 @@ use tokio::net::TcpListener;
 use tokio::sync::watch as signal;
 use tokio::task::JoinSet;
 
-/// Configuration keys of the two doors, as errors name them.
+/// Configuration keys of the two listeners, as errors name them.
 const GRPC_KEY: &str = "receive.otlp.grpc";
 const HTTP_KEY: &str = "receive.otlp.http";
 
-/// The OTLP doors. Start with [`Otlp::bind`].
+/// The OTLP listeners. Start with [`Otlp::bind`].
 pub struct Otlp;
 
-/// Doors that are open but not yet served: connections wait in the kernel.
-pub struct Bound {
-    doors: Vec<Door>,
+/// Listeners that are open but not yet served: connections wait in the kernel.
+pub struct BoundListeners {
+    listeners: Vec<OtlpListener>,
     auth: Auth,
     origins: Vec<String>,
     max_request: usize,
     max_connections: usize,
     budget: Budget,
     counters: Arc<dyn Counters>,
-    pods: Pods,
+    pods: PodIndex,
 }
 
-/// Open listeners of earlier doors, so that an address that stays is never closed: source, address as configured, socket.
+/// Open listeners of earlier listeners, so that an address that stays is never closed: source, address as configured, socket.
 #[derive(Clone, Default)]
 pub struct Listeners(Vec<(Source, SocketAddr, Arc<TcpListener>)>);
 
@@ -76,31 +76,31 @@ pub struct LocalAddrs {
 }
 
 impl Otlp {
-    /// Opens the configured doors. Must run inside a tokio runtime.
+    /// Opens the configured listeners. Must run inside a tokio runtime.
     ///
     /// `hosts` is `http.hosts`: pages of these hosts may send. Errors: a port that is taken, a certificate that does not load, a
-    /// door off loopback without auth; the caller exits 69.
+    /// listener off loopback without auth; the caller exits 69.
     pub fn bind(
         config: &config::Otlp,
         hosts: &[String],
         budget: Budget,
         counters: Arc<dyn Counters>,
-    ) -> Result<Bound, BindError> {
-        Otlp::bind_again(config, hosts, budget, counters, &Listeners::default())
+    ) -> Result<BoundListeners, BindError> {
+        Otlp::rebind(config, hosts, budget, counters, &Listeners::default())
     }
 
-    /// The same beside doors that are still served: `open` are their listeners, which are used again where the address stays.
-    pub fn bind_again(
+    /// The same beside listeners that are still served: `open` are their listeners, which are used again where the address stays.
+    pub fn rebind(
         config: &config::Otlp,
         hosts: &[String],
         budget: Budget,
         counters: Arc<dyn Counters>,
         open: &Listeners,
-    ) -> Result<Bound, BindError> {
+    ) -> Result<BoundListeners, BindError> {
         if config.auth == Auth::Mtls && config.tls.as_ref().is_none_or(|tls| tls.client_ca_file.is_none()) {
             return Err(BindError::NoClientCa);
         }
-        let mut doors = Vec::new();
+        let mut listeners = Vec::new();
         for (key, source, address, alpn) in [
             (GRPC_KEY, Source::OtlpGrpc, config.grpc, &[tls::ALPN_HTTP2][..]),
             (HTTP_KEY, Source::OtlpHttp, config.http, &[tls::ALPN_HTTP1, tls::ALPN_HTTP2]),
@@ -115,10 +115,10 @@ impl Otlp {
                 Some((_, _, listener)) => listener.clone(),
                 None => Arc::new(listen(key, address)?),
             };
-            doors.push(Door { listener, address, source, tls, max_age: config.max_connection_age });
+            listeners.push(OtlpListener { listener, address, source, tls, max_age: config.max_connection_age });
         }
-        Ok(Bound {
-            doors,
+        Ok(BoundListeners {
+            listeners,
             auth: config.auth.clone(),
             origins: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
             max_request: usize::try_from(config.max_request).unwrap_or(usize::MAX),
@@ -126,26 +126,34 @@ impl Otlp {
             max_connections: u64::from(config.max_connections).min(raise_limit() / 2) as usize,
             budget,
             counters,
-            pods: Pods::default(),
+            pods: PodIndex::default(),
         })
     }
 }
 
-impl Bound {
+impl BoundListeners {
     /// Names the pods behind what comes in.
-    pub fn with_pods(self, pods: Pods) -> Bound {
-        Bound { pods, ..self }
+    pub fn with_pods(self, pods: PodIndex) -> BoundListeners {
+        BoundListeners { pods, ..self }
     }
 
     pub fn local_addrs(&self) -> LocalAddrs {
         let of = |source| {
-            self.doors.iter().find(|door| door.source == source).and_then(|door| door.listener.local_addr().ok())
+            self.listeners
+                .iter()
+                .find(|listener| listener.source == source)
+                .and_then(|listener| listener.listener.local_addr().ok())
         };
         LocalAddrs { grpc: of(Source::OtlpGrpc), http: of(Source::OtlpHttp) }
     }
 
     pub fn listeners(&self) -> Listeners {
-        Listeners(self.doors.iter().map(|door| (door.source, door.address, door.listener.clone())).collect())
+        Listeners(
+            self.listeners
+                .iter()
+                .map(|listener| (listener.source, listener.address, listener.listener.clone()))
+                .collect(),
+        )
     }
 
     /// Answers calls until `shutdown` resolves; then accepts no more, and gives calls in flight [`DRAIN`] to finish.
@@ -160,25 +168,25 @@ impl Bound {
     /// The same, where `shutdown` says how long calls in flight may take.
     pub async fn serve_until<I: Intake>(self, intake: I, shutdown: impl Future<Output = Duration>) {
         let limits = Limits::new(self.max_connections, self.budget.limit());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ReceiverContext {
             intake,
             budget: self.budget,
             counters: self.counters,
-            gate: auth::Gate::new(self.auth),
+            gate: auth::Authorizer::new(self.auth),
             pods: self.pods,
             max_request: self.max_request,
             origins: self.origins,
         });
         let (stop, stopped) = signal::channel(None);
         let mut watchers = JoinSet::new();
-        let mut doors = JoinSet::new();
-        for door in self.doors {
-            if let Some(tls) = door.tls.clone() {
+        let mut listeners = JoinSet::new();
+        for listener in self.listeners {
+            if let Some(tls) = listener.tls.clone() {
                 watchers.spawn(tls.watch());
             }
-            doors.spawn(connection::serve(door, limits.clone(), shared.clone(), stopped.clone()));
+            listeners.spawn(connection::serve(listener, limits.clone(), shared.clone(), stopped.clone()));
         }
         let _ = stop.send(Some(shutdown.await));
-        while doors.join_next().await.is_some() {}
+        while listeners.join_next().await.is_some() {}
     }
 }

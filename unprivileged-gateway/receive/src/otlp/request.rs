@@ -2,22 +2,22 @@
 //!
 //! Limitation: the check reads every byte on the thread that read the socket; a 16 MiB request keeps that thread for some milliseconds.
 
-use super::auth::Gate;
-use super::body::Meter;
-use super::counters::{Answered, Counters, reason};
-use super::errors::Fault;
+use super::auth::Authorizer;
+use super::body::RequestMemory;
+use super::counters::{Counters, FinishedCall, reason};
+use super::errors::RequestError;
 use bytes::Bytes;
-use model::envelope::{Kind, Sidecar};
-use model::otlp::{Repair, Request, check, repaired};
+use model::envelope::{IntakeMetadata, Kind};
+use model::otlp::{Repair, RequestKind, check, repaired};
 use model::signal::Signal;
 use model::wire::{put_bytes, put_varint};
-use pods::Pods;
+use pods::PodIndex;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use store::budget::Budget;
 use store::enrich;
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 
 /// What was taken of a request: all of it, or all but some records that no backend can store.
@@ -50,13 +50,13 @@ impl Taken {
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// What every call of every connection needs.
-pub(super) struct Shared<I> {
+pub(super) struct ReceiverContext<I> {
     pub(super) intake: I,
     pub(super) budget: Budget,
     pub(super) counters: Arc<dyn Counters>,
-    pub(super) gate: Gate,
+    pub(super) gate: Authorizer,
     /// Who is behind an address; empty without Kubernetes.
-    pub(super) pods: Pods,
+    pub(super) pods: PodIndex,
     /// Largest request, before and after decompression, in bytes.
     pub(super) max_request: usize,
     /// Hosts whose pages may send, lower case, without port.
@@ -73,16 +73,16 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn start<I>(shared: &'a Shared<I>, source: Source, signal: Option<Signal>) -> Call<'a> {
+    pub(super) fn start<I>(shared: &'a ReceiverContext<I>, source: Source, signal: Option<Signal>) -> Call<'a> {
         Call { counters: &*shared.counters, source, signal, started: Instant::now(), wire_bytes: 0 }
     }
 
     pub(super) fn answered(&self, code: u16) {
         let Call { source, signal, wire_bytes, .. } = *self;
-        self.counters.answered(Answered { source, signal, code, took: self.started.elapsed(), wire_bytes });
+        self.counters.answered(FinishedCall { source, signal, code, took: self.started.elapsed(), wire_bytes });
     }
 
-    pub(super) fn refused(&self, fault: &Fault) {
+    pub(super) fn refused(&self, fault: &RequestError) {
         self.counters.refused(self.source, self.signal, fault.reason(), fault.records());
     }
 
@@ -91,7 +91,7 @@ impl<'a> Call<'a> {
     }
 }
 
-impl<I: Intake> Shared<I> {
+impl<I: Intake> ReceiverContext<I> {
     /// Resolves once the request is safe on the disk. The bytes stay charged to the budget until then.
     /// `repair`: what was done to it before it was protobuf.
     pub(super) async fn offer(
@@ -101,8 +101,8 @@ impl<I: Intake> Shared<I> {
         peer: IpAddr,
         bytes: Bytes,
         repair: Option<Repair>,
-        mut meter: Meter,
-    ) -> Result<Taken, Fault> {
+        mut meter: RequestMemory,
+    ) -> Result<Taken, RequestError> {
         let Judged { kind, items, bytes, repair } = judge(signal, bytes, repair, self.max_request, &mut meter).await?;
         let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
@@ -113,14 +113,19 @@ impl<I: Intake> Shared<I> {
         let received_at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
         self.pods.listed().await;
         let resources = enrich::otlp::resources(&self.pods, signal, peer, &bytes);
-        let sidecar = Sidecar { received_at, peer: peer.to_canonical().to_string(), resources, ..Sidecar::default() };
-        let offered = Offered { signal, kind, items, sidecar, body: vec![bytes], source, origin: None };
+        let intake_meta = IntakeMetadata {
+            received_at,
+            peer: peer.to_canonical().to_string(),
+            resources,
+            ..IntakeMetadata::default()
+        };
+        let offered = IncomingFrame { signal, kind, items, intake_meta, body: vec![bytes], source, origin: None };
         match self.intake.accept(offered).await {
             Ok(()) => {
                 self.counters.accepted(source, signal, items, length);
                 Ok(taken)
             }
-            Err(refusal) => Err(Fault::Refused(refusal, items)),
+            Err(refusal) => Err(RequestError::Refused(refusal, items)),
         }
     }
 
@@ -152,13 +157,13 @@ async fn judge(
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
-    meter: &mut Meter,
-) -> Result<Judged, Fault> {
+    meter: &mut RequestMemory,
+) -> Result<Judged, RequestError> {
     let (kind, request) = match signal {
-        Signal::Logs => (Kind::OtlpLogs, Request::Logs),
-        Signal::Traces => (Kind::OtlpTraces, Request::Traces),
-        Signal::Metrics => (Kind::OtlpMetrics, Request::Metrics),
-        Signal::Profiles => return Err(Fault::Unserved("profiles are not taken here".into())),
+        Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
+        Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
+        Signal::Metrics => (Kind::OtlpMetrics, RequestKind::Metrics),
+        Signal::Profiles => return Err(RequestError::Unserved("profiles are not taken here".into())),
     };
     let mut checked = check(request, &bytes);
     if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
@@ -170,11 +175,11 @@ async fn judge(
             checked = check(request, &bytes);
         }
     }
-    let items = checked.map_err(|error| Fault::Malformed(format!("not an OTLP request: {error}")))?.items;
+    let items = checked.map_err(|error| RequestError::Malformed(format!("not an OTLP request: {error}")))?.items;
     match repair {
         // Not one record can be read: it is something else, such as a request of another signal.
         Some(repair) if items == 0 && repair.malformed > 0 => {
-            Err(Fault::Malformed(format!("not an OTLP request: {}", repair.first_error)))
+            Err(RequestError::Malformed(format!("not an OTLP request: {}", repair.first_error)))
         }
         repair => Ok(Judged { kind, items, bytes, repair }),
     }

@@ -1,17 +1,17 @@
 //! Keeps a connection to the probe: reconnects immediately after a close, and with backoff up to a minute after protocol errors.
 
-use super::inbox::Inbox;
-use super::session::{self, Desk, End};
-use super::status::Board;
+use super::inbox::FrameReader;
+use super::session::{self, Disconnect, ProbeContext};
+use super::status::ProbeState;
 use config::Config;
 use model::pprof::Limits;
-use pods::Pods;
+use pods::PodIndex;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::budget::Budget;
-use store::enrich::lines::{Lines, PATIENCE};
+use store::enrich::lines::{LogFileMetadata, PATIENCE};
 use telemetry::Telemetry;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -36,18 +36,18 @@ pub struct Setup {
     pub budget: Budget,
     pub telemetry: Telemetry,
     /// Names for what comes; none on a bare node.
-    pub lines: Lines,
+    pub lines: LogFileMetadata,
     pub stop: watch::Receiver<bool>,
 }
 
 /// Starts the client, if the configuration expects a probe; `board` shows how it goes. Errors: a refused thread.
 pub fn start(
     config: &Config,
-    board: &Board,
+    board: &ProbeState,
     store: &Store,
     budget: &Budget,
     telemetry: &Telemetry,
-    pods: &Pods,
+    pods: &PodIndex,
     stop: &watch::Receiver<bool>,
 ) -> std::io::Result<Option<JoinHandle<()>>> {
     let Some(probe) = &config.probe else { return Ok(None) };
@@ -62,7 +62,7 @@ pub fn start(
         store: store.clone(),
         budget: budget.clone(),
         telemetry: telemetry.clone(),
-        lines: Lines::new(pods.clone(), PATIENCE),
+        lines: LogFileMetadata::new(pods.clone(), PATIENCE),
         stop: stop.clone(),
     }
     .start_on(board.clone())
@@ -70,31 +70,31 @@ pub fn start(
 }
 
 impl Setup {
-    pub fn start(self) -> std::io::Result<(Board, JoinHandle<()>)> {
-        let board = Board::new(&self.socket, self.telemetry.clone());
+    pub fn start(self) -> std::io::Result<(ProbeState, JoinHandle<()>)> {
+        let board = ProbeState::new(&self.socket, self.telemetry.clone());
         Ok((board.clone(), self.start_on(board)?))
     }
 
     /// One thread with its own event loop: turning stacks into profiles never shares a thread with intake.
-    fn start_on(self, board: Board) -> std::io::Result<JoinHandle<()>> {
+    fn start_on(self, board: ProbeState) -> std::io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(board)))
     }
 
-    async fn run(self, board: Board) {
+    async fn run(self, board: ProbeState) {
         let Setup { socket, node, sources, window, store, budget, telemetry, lines, mut stop } = self;
         let limits = Limits::default();
         let said = Default::default();
-        let mut desk = Desk { store, telemetry, board, node, sources, window, limits, lines, said };
-        let (mut absent, mut broken) = (Pause::new(ABSENT_FIRST, ABSENT_MAX), Pause::new(BROKEN_FIRST, BROKEN_MAX));
+        let mut context = ProbeContext { store, telemetry, board, node, sources, window, limits, lines, warned: said };
+        let (mut absent, mut broken) = (Backoff::new(ABSENT_FIRST, ABSENT_MAX), Backoff::new(BROKEN_FIRST, BROKEN_MAX));
         while !*stop.borrow() {
             let begun = Instant::now();
             let (end, greeted) = match UnixStream::connect(&socket).await {
                 Ok(stream) => {
                     let budget = budget.clone();
-                    session::run(&mut desk, |from| Inbox::new(from, budget), stream, stop.clone()).await
+                    session::run(&mut context, |from| FrameReader::new(from, budget), stream, stop.clone()).await
                 }
-                Err(e) => (End::Gone(format!("no probe answers at {}: {e}", socket.display())), false),
+                Err(e) => (Disconnect::Gone(format!("no probe answers at {}: {e}", socket.display())), false),
             };
             if greeted {
                 absent.reset();
@@ -103,38 +103,38 @@ impl Setup {
                 }
             }
             let (text, pause) = match end {
-                End::Stopped => break,
-                End::Gone(text) => (text, absent.next()),
-                End::Refused(text) => (format!("the log took frames back: {text}"), absent.next()),
-                End::Broken(text) => {
+                Disconnect::Stopped => break,
+                Disconnect::Gone(text) => (text, absent.next()),
+                Disconnect::Refused(text) => (format!("the log took frames back: {text}"), absent.next()),
+                Disconnect::Broken(text) => {
                     let pause = broken.next();
                     tracing::error!(
                         why = text,
                         pause_s = pause.as_secs(),
-                        "the probe does not keep to the door's protocol"
+                        "the probe does not keep to the socket's protocol"
                     );
                     (format!("the probe does not keep to the protocol: {text}"), pause)
                 }
             };
-            if desk.board.gone(Some(&text)) {
+            if context.board.gone(Some(&text)) {
                 tracing::warn!(why = text, "not connected to the probe; trying again");
             }
             tokio::select! { _ = stop.wait_for(|s| *s) => {} () = tokio::time::sleep(pause) => {} }
         }
-        desk.board.gone(None);
+        context.board.gone(None);
     }
 }
 
 /// A pause that doubles.
-struct Pause {
+struct Backoff {
     first: Duration,
     most: Duration,
     next: Duration,
 }
 
-impl Pause {
-    fn new(first: Duration, most: Duration) -> Pause {
-        Pause { first, most, next: first }
+impl Backoff {
+    fn new(first: Duration, most: Duration) -> Backoff {
+        Backoff { first, most, next: first }
     }
 
     fn next(&mut self) -> Duration {

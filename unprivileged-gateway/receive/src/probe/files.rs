@@ -6,13 +6,13 @@ use super::decode::Decoder;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 use ipc::{Closed, Opened, Root};
-use model::chunk::{PODS, Pod};
-use model::envelope::{FileRef, Kind, Sidecar};
+use model::chunk::{PODS, PodLogPath};
+use model::envelope::{FileRef, IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::sync::Arc;
-use store::intake::Offered;
+use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use wal::{FileKey, Origin, Stream};
 
@@ -35,7 +35,7 @@ pub(super) struct LogFile {
     pub(super) path: String,
     pub(super) key: FileKey,
     /// Whose log it is, if a container runtime wrote it.
-    pub(super) pod: Option<Pod>,
+    pub(super) pod: Option<PodLogPath>,
     /// None below a pod root: a runtime cuts long lines within a character.
     decoder: Option<Decoder>,
 }
@@ -58,7 +58,13 @@ impl LogFile {
     }
 
     /// A chunk of it, ready for the log, and whether its bytes seem to have another encoding.
-    pub(super) fn chunk(&self, known: &Known, names: &Names, offset: u64, bytes: Bytes) -> (Offered, bool) {
+    pub(super) fn chunk(
+        &self,
+        known: &ChunkContext,
+        names: &Names,
+        offset: u64,
+        bytes: Bytes,
+    ) -> (IncomingFrame, bool) {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
         let lines = text.iter().filter(|b| **b == b'\n').count().max(usize::from(!text.is_empty()));
@@ -74,38 +80,45 @@ impl LogFile {
     }
 
     /// The chunk that says that nothing follows; it holds no bytes and no record.
-    pub(super) fn last(&self, known: &Known, names: &Names, closed: &Closed) -> Offered {
+    pub(super) fn last(&self, known: &ChunkContext, names: &Names, closed: &Closed) -> IncomingFrame {
         offered(known, names, self.place(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
     }
 }
 
 /// What is known of every chunk of a connection.
 #[derive(Clone, Debug)]
-pub(super) struct Known {
+pub(super) struct ChunkContext {
     /// The host, as the probe names it.
     pub(super) host: String,
     /// Unix nanoseconds, of this frame.
     pub(super) received_at: u64,
 }
 
-/// What the watch knows of the pod behind a file, for the sidecar.
+/// What the watch knows of the pod behind a file, for the intake metadata.
 pub(super) type Names = Vec<(String, String)>;
 
-/// Who sent it, in sidecars.
+/// Who sent it, in intake metadata.
 pub(super) const PEER: &str = "probe";
 
-fn offered(known: &Known, names: &Names, file: FileRef, items: u32, bytes: Bytes, origin: Option<Origin>) -> Offered {
+fn offered(
+    known: &ChunkContext,
+    names: &Names,
+    file: FileRef,
+    items: u32,
+    bytes: Bytes,
+    origin: Option<Origin>,
+) -> IncomingFrame {
     let host = ("host.name".to_owned(), known.host.clone());
-    Offered {
+    IncomingFrame {
         signal: Signal::Logs,
         kind: Kind::LogChunk,
         items,
-        sidecar: Sidecar {
+        intake_meta: IntakeMetadata {
             received_at: known.received_at,
             peer: PEER.into(),
             enrichment: [host].into_iter().chain(names.iter().cloned()).collect(),
             file: Some(file),
-            ..Sidecar::default()
+            ..IntakeMetadata::default()
         },
         body: vec![bytes],
         source: Source::Probe,
@@ -115,15 +128,15 @@ fn offered(known: &Known, names: &Names, file: FileRef, items: u32, bytes: Bytes
 
 /// The coat-check.
 #[derive(Default)]
-pub(super) struct Files {
+pub(super) struct AnnouncedFiles {
     open: HashMap<u32, Arc<LogFile>>,
     path_bytes: usize,
     sources: Sources,
 }
 
-impl Files {
-    pub(super) fn new(sources: Sources) -> Files {
-        Files { sources, ..Files::default() }
+impl AnnouncedFiles {
+    pub(super) fn new(sources: Sources) -> AnnouncedFiles {
+        AnnouncedFiles { sources, ..AnnouncedFiles::default() }
     }
 
     /// A file was announced; the same number again may only bring a new path. Errors: a text for the log, the connection has no meaning.
@@ -137,7 +150,7 @@ impl Files {
         };
         let key = FileKey { id: opened.id, generation: opened.generation };
         let path = shown(&opened.path);
-        let pod = if root == PODS { Pod::parse(&path) } else { None };
+        let pod = if root == PODS { PodLogPath::parse(&path) } else { None };
         let decoder = (root != PODS).then(|| Decoder::new(opened.text, self.sources.get(&root).copied().flatten()));
         let file = Arc::new(LogFile { root, path, key, pod, decoder });
         match self.open.get(&opened.file) {
@@ -208,7 +221,7 @@ mod unit {
 
     #[test]
     fn a_number_means_one_file_until_it_is_closed() {
-        let mut files = Files::default();
+        let mut files = AnnouncedFiles::default();
         assert!(files.get(3).is_err() && files.close(3).is_err());
         files.open(&opened(3, 1, b"a")).unwrap();
         assert_eq!(files.open(&opened(3, 1, b"a.1")).unwrap().path, "a.1", "a rotated file has a new name");
@@ -221,7 +234,7 @@ mod unit {
 
     #[test]
     fn paths_are_bounded_all_together() {
-        let mut files = Files::default();
+        let mut files = AnnouncedFiles::default();
         let told = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());
         assert!(told.is_some_and(|t| t.contains("16 MiB")));
     }

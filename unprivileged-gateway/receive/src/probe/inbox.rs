@@ -4,7 +4,7 @@
 
 use ipc::{CONTROL_BYTES_MAX, Decoder, Frame, HEADER_BYTES, STACKS_BULK_BYTES_MAX};
 use std::time::Duration;
-use store::budget::{Budget, Permit, Share, Short};
+use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The probe says how it is each second; after this long without a byte it is not alive.
@@ -19,14 +19,14 @@ const STACKS_KIND: u8 = 5;
 const STACKS_FACTOR: u64 = 3;
 
 /// A frame, and the memory it takes until it lies in the log.
-pub(super) struct Arrived {
+pub(super) struct ReceivedFrame {
     pub(super) frame: Frame,
     pub(super) permit: Permit,
 }
 
 /// Why no frame comes.
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(super) enum FrameError {
     /// The other end is gone, or its machine is in trouble: nobody's fault.
     Gone(String),
     /// What came is not the protocol.
@@ -34,7 +34,7 @@ pub(super) enum Fault {
 }
 
 /// The reading half of a connection.
-pub(super) struct Inbox<R> {
+pub(super) struct FrameReader<R> {
     from: R,
     budget: Budget,
     decoder: Decoder,
@@ -46,9 +46,9 @@ pub(super) struct Inbox<R> {
     chunk: Box<[u8]>,
 }
 
-impl<R: AsyncRead + Unpin> Inbox<R> {
-    pub(super) fn new(from: R, budget: Budget) -> Inbox<R> {
-        Inbox {
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    pub(super) fn new(from: R, budget: Budget) -> FrameReader<R> {
+        FrameReader {
             from,
             budget,
             decoder: Decoder::new(),
@@ -61,7 +61,7 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
     }
 
     /// The next frame. Safe to cancel: what was read stays.
-    pub(super) async fn next(&mut self) -> Result<Arrived, Fault> {
+    pub(super) async fn next(&mut self) -> Result<ReceivedFrame, FrameError> {
         loop {
             while self.have < HEADER_BYTES {
                 let taken = read(&mut self.from, &mut self.head[self.have..]).await?;
@@ -89,7 +89,7 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
             }
             self.rest = Some(rest - taken);
             let fed = self.decoder.feed(&mut &self.chunk[..taken]);
-            if let Some(frame) = fed.map_err(|e| Fault::Broken(e.to_string()))? {
+            if let Some(frame) = fed.map_err(|e| FrameError::Broken(e.to_string()))? {
                 return Ok(self.whole(frame));
             }
         }
@@ -103,46 +103,48 @@ impl<R: AsyncRead + Unpin> Inbox<R> {
     }
 
     /// Waits for the frame's memory.
-    async fn pay(&mut self) -> Result<(), Fault> {
+    async fn pay(&mut self) -> Result<(), FrameError> {
         let factor = if self.head[4] == STACKS_KIND { STACKS_FACTOR } else { 1 };
         // A budget so small that a frame takes half of it still gets frames, one at a time.
         let need = (self.body() as u64 * factor).min(self.budget.limit() / 2).max(self.body() as u64);
         let budget = &self.budget;
-        let permit = self.permit.get_or_insert_with(|| budget.permit(Share::Ingest));
+        let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
         while permit.bytes() < need {
             match permit.grow(need - permit.bytes(), PATIENCE).await {
                 Ok(()) => {}
                 // Others hold the memory: the probe waits, as every sender does.
-                Err(Short::Busy { .. }) => {}
-                Err(e @ Short::Never { .. }) => return Err(Fault::Broken(format!("a frame of {need} bytes: {e}"))),
+                Err(BudgetExceeded::Busy { .. }) => {}
+                Err(e @ BudgetExceeded::Never { .. }) => {
+                    return Err(FrameError::Broken(format!("a frame of {need} bytes: {e}")));
+                }
             }
         }
         Ok(())
     }
 
-    fn feed(&mut self, bytes: &[u8]) -> Result<Option<Frame>, Fault> {
-        self.decoder.feed(&mut &*bytes).map_err(|e| Fault::Broken(e.to_string()))
+    fn feed(&mut self, bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
+        self.decoder.feed(&mut &*bytes).map_err(|e| FrameError::Broken(e.to_string()))
     }
 
-    fn whole(&mut self, frame: Frame) -> Arrived {
+    fn whole(&mut self, frame: Frame) -> ReceivedFrame {
         (self.have, self.rest) = (0, None);
         let budget = &self.budget;
-        let permit = self.permit.take().unwrap_or_else(|| budget.permit(Share::Ingest));
-        Arrived { frame, permit }
+        let permit = self.permit.take().unwrap_or_else(|| budget.permit(BudgetShare::Ingest));
+        ReceivedFrame { frame, permit }
     }
 
-    fn ended(&self) -> Fault {
+    fn ended(&self) -> FrameError {
         match self.have {
-            0 => Fault::Gone("the probe closed the connection".into()),
-            _ => Fault::Gone("the probe closed the connection in the middle of a frame".into()),
+            0 => FrameError::Gone("the probe closed the connection".into()),
+            _ => FrameError::Gone("the probe closed the connection in the middle of a frame".into()),
         }
     }
 }
 
-async fn read(from: &mut (impl AsyncRead + Unpin), into: &mut [u8]) -> Result<usize, Fault> {
+async fn read(from: &mut (impl AsyncRead + Unpin), into: &mut [u8]) -> Result<usize, FrameError> {
     match tokio::time::timeout(SILENCE, from.read(into)).await {
         Ok(Ok(taken)) => Ok(taken),
-        Ok(Err(e)) => Err(Fault::Gone(format!("reading from the probe failed: {e}"))),
-        Err(_) => Err(Fault::Gone(format!("the probe has said nothing for {} s", SILENCE.as_secs()))),
+        Ok(Err(e)) => Err(FrameError::Gone(format!("reading from the probe failed: {e}"))),
+        Err(_) => Err(FrameError::Gone(format!("the probe has said nothing for {} s", SILENCE.as_secs()))),
     }
 }

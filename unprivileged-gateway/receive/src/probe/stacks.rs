@@ -8,13 +8,13 @@ use super::files::PEER;
 use bytes::Bytes;
 use ipc::Stacks;
 use ipc::stacks::{self, Table};
-use model::envelope::{Kind, Sidecar};
-use model::pprof::{self, Limits, Location, Mapping, Shape, Stack, Tables};
+use model::envelope::{IntakeMetadata, Kind};
+use model::pprof::{self, Limits, Location, Mapping, ProfileHeader, Stack, Tables};
 use model::signal::Signal;
-use pods::Pods;
+use pods::PodIndex;
 use std::io::Write;
 use store::enrich;
-use store::intake::Offered;
+use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use wal::Origin;
 
@@ -23,7 +23,7 @@ const CONTAINER_DIGITS: usize = 12;
 
 /// A window, ready for the log: pieces in the order in which they are to be laid.
 pub(super) struct Window {
-    pub(super) pieces: Vec<Offered>,
+    pub(super) pieces: Vec<IncomingFrame>,
 }
 
 /// What a window is offered with.
@@ -32,7 +32,7 @@ pub(super) struct From<'a> {
     pub(super) seq: u64,
     /// The node's name, a label.
     pub(super) node: &'a str,
-    pub(super) pods: &'a Pods,
+    pub(super) pods: &'a PodIndex,
     /// Unix nanoseconds.
     pub(super) received_at: u64,
 }
@@ -40,11 +40,11 @@ pub(super) struct From<'a> {
 /// Errors: a text; the table is not one, and will not become one by being sent again.
 pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits) -> Result<Window, String> {
     let table = Table::decode(bulk).map_err(|e| e.to_string())?;
-    if !table.names_processes_below(head.processes.len()) {
+    if !table.process_indexes_valid(head.processes.len()) {
         return Err("a stack names a process that is not listed".into());
     }
     let period_ns = pprof::period_ns(head.hz).ok_or("a window of 0 samples a second")?;
-    let shape = Shape {
+    let shape = ProfileHeader {
         time_ns: head.from_ns,
         duration_ns: head.to_ns.saturating_sub(head.from_ns),
         period_ns,
@@ -53,15 +53,15 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits
     let pieces = build(&shape, head, &table, limits)?;
     let labels = labels(head, from);
     let last = pieces.len().saturating_sub(1);
-    let offered = |(at, gzip): (usize, Vec<u8>)| Offered {
+    let offered = |(at, gzip): (usize, Vec<u8>)| IncomingFrame {
         signal: Signal::Profiles,
         kind: Kind::Pprof,
         items: 1,
-        sidecar: Sidecar {
+        intake_meta: IntakeMetadata {
             received_at: from.received_at,
             peer: PEER.into(),
             enrichment: labels.clone(),
-            ..Sidecar::default()
+            ..IntakeMetadata::default()
         },
         body: vec![Bytes::from(gzip)],
         source: Source::Probe,
@@ -75,7 +75,7 @@ pub(super) fn stream_of(start: [u8; 16], piece: usize) -> [u8; 16] {
     (u128::from_le_bytes(start) ^ piece as u128).to_le_bytes()
 }
 
-fn build(shape: &Shape<'_>, head: &Stacks, table: &Table, limits: Limits) -> Result<Vec<Vec<u8>>, String> {
+fn build(shape: &ProfileHeader<'_>, head: &Stacks, table: &Table, limits: Limits) -> Result<Vec<Vec<u8>>, String> {
     let strings: Vec<&str> = table.strings.iter().map(String::as_str).collect();
     let mappings: Vec<Mapping> = table
         .mappings
@@ -121,7 +121,7 @@ fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     out.finish()
 }
 
-/// Series labels of a window (interface, "Labels"). Every backend's service is the container, or the program on a bare node.
+/// Series labels of a window. Every backend's service is the container, or the program on a bare node.
 fn labels(head: &Stacks, from: &From<'_>) -> Vec<(String, String)> {
     let known = enrich::stacks::container(from.pods, &head.container, &head.pod_uid);
     let id = head.container.get(..CONTAINER_DIGITS).unwrap_or(&head.container);

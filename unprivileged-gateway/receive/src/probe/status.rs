@@ -15,7 +15,7 @@ const LISTED_MAX: usize = 1024;
 
 /// Cheap to clone; all clones are one board.
 #[derive(Clone)]
-pub struct Board(Arc<Inner>);
+pub struct ProbeState(Arc<Inner>);
 
 struct Inner {
     socket: String,
@@ -32,12 +32,12 @@ struct State {
     /// Of the last probe that was there.
     hello: Option<Hello>,
     /// Oldest first, of one probe start.
-    notices: VecDeque<Status>,
+    recent_status: VecDeque<Status>,
 }
 
 /// `/api/v1/probe`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Shown {
+pub struct ProbeReport {
     pub configured: bool,
     pub connected: bool,
     pub socket: String,
@@ -64,10 +64,10 @@ pub struct CpuRate {
     pub per_s: f64,
 }
 
-impl Shown {
+impl ProbeReport {
     /// No probe is expected.
-    pub fn unconfigured() -> Shown {
-        Shown {
+    pub fn unconfigured() -> ProbeReport {
+        ProbeReport {
             configured: false,
             connected: false,
             socket: String::new(),
@@ -80,10 +80,10 @@ impl Shown {
     }
 }
 
-impl Board {
-    pub fn new(socket: &Path, telemetry: Telemetry) -> Board {
+impl ProbeState {
+    pub fn new(socket: &Path, telemetry: Telemetry) -> ProbeState {
         let state = State { since_ms: unix_ms(), ..State::default() };
-        Board(Arc::new(Inner { socket: socket.display().to_string(), telemetry, state: Mutex::new(state) }))
+        ProbeState(Arc::new(Inner { socket: socket.display().to_string(), telemetry, state: Mutex::new(state) }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -100,7 +100,7 @@ impl Board {
         }
         let mut state = self.state();
         if state.hello.as_ref().is_none_or(|h| h.start != hello.start) {
-            state.notices.clear();
+            state.recent_status.clear();
         }
         (state.connected, state.since_ms) = (true, unix_ms());
         state.hello = Some(hello);
@@ -119,14 +119,14 @@ impl Board {
         if let Some(hello) = &state.hello {
             self.0.telemetry.probe().status(hello.start, &status);
         }
-        // A clock that was set back would make rates of nonsense.
-        if state.notices.back().is_some_and(|last| last.at_ns >= status.at_ns) {
-            state.notices.clear();
+        // A clock that was set back would make rates of invalid data.
+        if state.recent_status.back().is_some_and(|last| last.at_ns >= status.at_ns) {
+            state.recent_status.clear();
         }
-        if state.notices.len() == KEPT {
-            state.notices.pop_front();
+        if state.recent_status.len() == KEPT {
+            state.recent_status.pop_front();
         }
-        state.notices.push_back(status);
+        state.recent_status.push_back(status);
     }
 
     /// No probe is there. True: this is news.
@@ -148,22 +148,22 @@ impl Board {
     }
 
     /// Everything at once.
-    pub fn shown(&self) -> Shown {
+    pub fn shown(&self) -> ProbeReport {
         let state = self.state();
         let hello = state.hello.as_ref().map(|h| {
             let start: String = h.start.iter().map(|b| format!("{b:02x}")).collect();
             json!({ "host": h.host, "kernel": h.kernel, "cpus": h.cpus, "hz": h.hz, "start": start, "boot": h.boot,
                 "version": h.version, "features": h.features })
         });
-        Shown {
+        ProbeReport {
             configured: true,
             connected: state.connected,
             socket: self.0.socket.clone(),
             since_ms: state.since_ms,
             last_error: state.last_error.as_ref().map(|e| json!({ "at_ms": e.at_ms, "text": e.text })),
             hello,
-            status: state.notices.back().and_then(|s| serde_json::to_value(s).ok()),
-            rates: if state.connected { rates(&state.notices) } else { Rates::default() },
+            status: state.recent_status.back().and_then(|s| serde_json::to_value(s).ok()),
+            rates: if state.connected { rates(&state.recent_status) } else { Rates::default() },
         }
     }
 }

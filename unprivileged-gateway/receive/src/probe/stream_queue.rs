@@ -1,10 +1,10 @@
 //! One stream of the probe socket: frames that wait, that are appended, and that can be acknowledged.
 //!
 //! Invariants: a refused frame stays in front; a frame is acknowledged when it and all before it are synced. If the WAL gives up an
-//! appended frame (two failed writes), the connection ends and the probe resends. Waiting frames are bounded ([`Lane::is_full`]).
+//! appended frame (two failed writes), the connection ends and the probe resends. Waiting frames are bounded ([`StreamQueue::is_full`]).
 
-use super::files::{Known, LogFile, Names};
-use super::session::End;
+use super::files::{ChunkContext, LogFile, Names};
+use super::session::Disconnect;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ipc::Closed;
@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 use store::budget::Permit;
-use store::enrich::lines::Lines;
+use store::enrich::lines::LogFileMetadata;
 use store::intake::{Refusal, RefusalClass};
-use store::{Laid, Receipt, SignalLog, Store};
+use store::{AppendResult, Receipt, SignalLog, Store};
 use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
@@ -26,40 +26,40 @@ pub(super) const LANE_BYTES_MAX: u64 = 6 << 20;
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// A frame on its way into the log.
-pub(super) enum Parcel {
+pub(super) enum QueuedFrame {
     Bytes {
         seq: u64,
         file: Arc<LogFile>,
         offset: u64,
         bytes: Bytes,
-        known: Known,
+        known: ChunkContext,
     },
     /// The end of a file; not numbered.
     Close {
         file: Arc<LogFile>,
         closed: Closed,
-        known: Known,
+        known: ChunkContext,
     },
     /// The pieces of a window that are not yet laid, in order. None: it was unreadable, and only its number goes into the log.
     Window {
         seq: u64,
         start: [u8; 16],
-        pieces: VecDeque<store::intake::Offered>,
+        pieces: VecDeque<store::intake::IncomingFrame>,
         unreadable: bool,
     },
 }
 
-struct Waiting {
-    parcel: Parcel,
+struct QueueEntry {
+    item: QueuedFrame,
     since: Instant,
     permit: Permit,
     /// Records and bytes of it that are laid, and the last receipt.
-    laid: Sum,
+    laid: AppendedTotals,
     refused: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Sum {
+struct AppendedTotals {
     receipt: Option<Receipt>,
     items: u64,
     bytes: u64,
@@ -67,7 +67,7 @@ struct Sum {
 
 struct Sent {
     seq: u64,
-    sum: Sum,
+    sum: AppendedTotals,
 }
 
 /// Part of a source that is gone for good: what was missing and how much of it.
@@ -77,9 +77,9 @@ pub(super) struct Gap {
 }
 
 /// One slip.
-pub(super) struct Lane {
+pub(super) struct StreamQueue {
     signal: Signal,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueueEntry>,
     bytes: u64,
     sent: VecDeque<Sent>,
     /// The frame that the next one must not overtake.
@@ -88,20 +88,20 @@ pub(super) struct Lane {
     newest: Option<u64>,
 }
 
-/// Why a parcel stays in front.
-enum Stuck {
+/// Why an item stays in front.
+enum BlockedReason {
     /// Its pod may be known in a moment.
     Nameless,
     Refused(Refusal),
-    Lost(End),
+    Lost(Disconnect),
 }
 
-impl Lane {
-    pub(super) fn new(signal: Signal) -> Lane {
-        Lane { signal, waiting: VecDeque::new(), bytes: 0, sent: VecDeque::new(), last: None, newest: None }
+impl StreamQueue {
+    pub(super) fn new(signal: Signal) -> StreamQueue {
+        StreamQueue { signal, waiting: VecDeque::new(), bytes: 0, sent: VecDeque::new(), last: None, newest: None }
     }
 
-    /// Holds a number against the order of the door. Stacks may leave numbers out: the probe's ring drops its oldest.
+    /// Holds a number against the order of the socket. Stacks may leave numbers out: the probe's ring drops its oldest.
     pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
         let (signal, newest) = (self.signal, self.newest);
         let next = match (newest, signal) {
@@ -116,10 +116,16 @@ impl Lane {
         Ok(())
     }
 
-    pub(super) fn push(&mut self, parcel: Parcel, mut permit: Permit) {
-        permit.shrink_to(parcel.bytes());
-        self.bytes += parcel.bytes();
-        self.waiting.push_back(Waiting { parcel, since: Instant::now(), permit, laid: Sum::default(), refused: false });
+    pub(super) fn push(&mut self, item: QueuedFrame, mut permit: Permit) {
+        permit.shrink_to(item.bytes());
+        self.bytes += item.bytes();
+        self.waiting.push_back(QueueEntry {
+            item,
+            since: Instant::now(),
+            permit,
+            laid: AppendedTotals::default(),
+            refused: false,
+        });
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -132,36 +138,36 @@ impl Lane {
 
     /// Lays what the log takes. `say` hears of every gap; the text of the refusal that holds the lane up, if one does. What waits for
     /// the names of its pod stays in front too, and is no refusal.
-    pub(super) fn lay(
+    pub(super) fn append(
         &mut self,
         store: &Store,
         telemetry: &Telemetry,
-        names: &mut Lines,
+        names: &mut LogFileMetadata,
         say: &mut dyn FnMut(Gap),
-    ) -> Result<Option<Refusal>, End> {
+    ) -> Result<Option<Refusal>, Disconnect> {
         let Some(log) = store.log(self.signal) else { return Ok(None) };
         while let Some(front) = self.waiting.front_mut() {
-            let before = front.parcel.bytes();
+            let before = front.item.bytes();
             let since = front.since;
             let mut lay =
-                Laying { store, telemetry, log, names, since, last: &mut self.last, sum: &mut front.laid, say };
-            let stuck = lay.parcel(&mut front.parcel);
-            let left = front.parcel.bytes();
+                AppendAttempt { store, telemetry, log, names, since, last: &mut self.last, sum: &mut front.laid, say };
+            let stuck = lay.item(&mut front.item);
+            let left = front.item.bytes();
             self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
             front.permit.shrink_to(left);
             match stuck {
                 Ok(()) => {}
-                Err(Stuck::Lost(end)) => return Err(end),
-                Err(Stuck::Nameless) => return Ok(None),
-                Err(Stuck::Refused(refusal)) => {
+                Err(BlockedReason::Lost(end)) => return Err(end),
+                Err(BlockedReason::Nameless) => return Ok(None),
+                Err(BlockedReason::Refused(refusal)) => {
                     if !std::mem::replace(&mut front.refused, true) {
-                        telemetry.refused(Source::Probe, self.signal, refusal.reason, front.parcel.items());
+                        telemetry.refused(Source::Probe, self.signal, refusal.reason, front.item.items());
                     }
                     return Ok(Some(refusal));
                 }
             }
             if let Some(done) = self.waiting.pop_front()
-                && let Some(seq) = done.parcel.seq()
+                && let Some(seq) = done.item.seq()
             {
                 self.bytes = self.bytes.saturating_sub(left);
                 self.sent.push_back(Sent { seq, sum: done.laid });
@@ -172,7 +178,7 @@ impl Lane {
 
     /// Waits until the next frame is synced and gives the number up to which all are. Never returns while nothing is laid.
     /// Safe to cancel. Errors: the log took a frame back.
-    pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<u64, End> {
+    pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<u64, Disconnect> {
         let Some(at) = self.sent.iter().position(|s| s.sum.receipt.is_some()) else {
             return std::future::pending().await;
         };
@@ -193,68 +199,74 @@ impl Lane {
         Ok(seq)
     }
 
-    async fn settled(&self, store: &Store, at: usize) -> Result<(), End> {
+    async fn settled(&self, store: &Store, at: usize) -> Result<(), Disconnect> {
         match self.sent.get(at).and_then(|s| s.sum.receipt) {
-            Some(receipt) => store.synced(receipt).await.map_err(|refusal| End::Refused(refusal.message)),
+            Some(receipt) => store.wait_synced(receipt).await.map_err(|refusal| Disconnect::Refused(refusal.message)),
             None => Ok(()),
         }
     }
 }
 
-impl Parcel {
+impl QueuedFrame {
     fn seq(&self) -> Option<u64> {
         match self {
-            Parcel::Bytes { seq, .. } | Parcel::Window { seq, .. } => Some(*seq),
-            Parcel::Close { .. } => None,
+            QueuedFrame::Bytes { seq, .. } | QueuedFrame::Window { seq, .. } => Some(*seq),
+            QueuedFrame::Close { .. } => None,
         }
     }
 
     /// In memory, of what is not yet laid.
     fn bytes(&self) -> u64 {
         match self {
-            Parcel::Bytes { bytes, .. } => bytes.len() as u64,
-            Parcel::Close { .. } => 0,
-            Parcel::Window { pieces, .. } => pieces.iter().flat_map(|p| &p.body).map(|b| b.len() as u64).sum(),
+            QueuedFrame::Bytes { bytes, .. } => bytes.len() as u64,
+            QueuedFrame::Close { .. } => 0,
+            QueuedFrame::Window { pieces, .. } => pieces.iter().flat_map(|p| &p.body).map(|b| b.len() as u64).sum(),
         }
     }
 
     /// Records in it, for the count of refusals.
     fn items(&self) -> u64 {
         match self {
-            Parcel::Bytes { bytes, .. } => bytes.iter().filter(|b| **b == b'\n').count().max(1) as u64,
-            Parcel::Close { .. } => 0,
-            Parcel::Window { pieces, .. } => pieces.len() as u64,
+            QueuedFrame::Bytes { bytes, .. } => bytes.iter().filter(|b| **b == b'\n').count().max(1) as u64,
+            QueuedFrame::Close { .. } => 0,
+            QueuedFrame::Window { pieces, .. } => pieces.len() as u64,
         }
     }
 }
 
 /// One attempt at the front of a lane.
-struct Laying<'a> {
+struct AppendAttempt<'a> {
     store: &'a Store,
     telemetry: &'a Telemetry,
     log: &'a SignalLog,
-    names: &'a mut Lines,
-    /// When the parcel came.
+    names: &'a mut LogFileMetadata,
+    /// When the item came.
     since: Instant,
     last: &'a mut Option<Receipt>,
-    sum: &'a mut Sum,
+    sum: &'a mut AppendedTotals,
     say: &'a mut dyn FnMut(Gap),
 }
 
-impl Laying<'_> {
-    fn parcel(&mut self, parcel: &mut Parcel) -> Result<(), Stuck> {
-        match parcel {
-            Parcel::Bytes { file, offset, bytes, known, .. } => self.bytes(file, offset, bytes, known),
-            Parcel::Close { file, closed, known } => self.close(file, closed, known),
-            Parcel::Window { seq, start, pieces, unreadable } => self.window(*seq, *start, pieces, *unreadable),
+impl AppendAttempt<'_> {
+    fn item(&mut self, item: &mut QueuedFrame) -> Result<(), BlockedReason> {
+        match item {
+            QueuedFrame::Bytes { file, offset, bytes, known, .. } => self.bytes(file, offset, bytes, known),
+            QueuedFrame::Close { file, closed, known } => self.close(file, closed, known),
+            QueuedFrame::Window { seq, start, pieces, unreadable } => self.window(*seq, *start, pieces, *unreadable),
         }
     }
 
     /// What is laid is taken off the front of `bytes`, so that the next attempt goes on behind it.
-    fn bytes(&mut self, file: &LogFile, offset: &mut u64, bytes: &mut Bytes, known: &Known) -> Result<(), Stuck> {
+    fn bytes(
+        &mut self,
+        file: &LogFile,
+        offset: &mut u64,
+        bytes: &mut Bytes,
+        known: &ChunkContext,
+    ) -> Result<(), BlockedReason> {
         let mut most = bytes.len();
-        if file.pod.as_ref().is_some_and(|pod| self.names.wait(pod, *offset == 0, self.since)) {
-            return Err(Stuck::Nameless);
+        if file.pod.as_ref().is_some_and(|pod| self.names.should_wait(pod, *offset == 0, self.since)) {
+            return Err(BlockedReason::Nameless);
         }
         let names = self.names_of(file);
         while !bytes.is_empty() {
@@ -264,7 +276,7 @@ impl Laying<'_> {
             })?;
             let len = most.min(bytes.len());
             let (offered, is_misread) = file.chunk(known, &names, *offset, bytes.slice(..len));
-            let laid = match self.store.lay(&offered, *self.last) {
+            let laid = match self.store.append(&offered, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
                     most = file.cut(*offset, &bytes[..len]);
                     continue;
@@ -272,27 +284,29 @@ impl Laying<'_> {
                 laid => laid.map_err(stuck)?,
             };
             let done = match laid {
-                Laid::New(receipt) => {
+                AppendResult::New(receipt) => {
                     self.count(receipt, offered.items.into(), len as u64);
                     if is_misread {
                         self.telemetry.probe().file_fault(&file.path, FileFault::Encoding);
                     }
                     len
                 }
-                Laid::Held(receipt) => {
+                AppendResult::Duplicate(receipt) => {
                     self.note(receipt);
                     len
                 }
                 // What lies before the new part is held; the new part goes alone.
-                Laid::Trim { from, to } => {
+                AppendResult::Trim { from, to } => {
                     most = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
                     usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
                 }
-                Laid::Rewind { to } => return Err(stuck(odd(format!("the log wants byte {to} of a file first")))),
+                AppendResult::Rewind { to } => {
+                    return Err(stuck(unexpected_append(format!("the log wants byte {to} of a file first"))));
+                }
                 // Bytes of a file have a place, which is written down whatever becomes of them.
-                Laid::Fallen => len,
+                AppendResult::Dropped => len,
             };
-            if !matches!(laid, Laid::Trim { .. }) {
+            if !matches!(laid, AppendResult::Trim { .. }) {
                 most = bytes.len();
             }
             *offset += done as u64;
@@ -306,13 +320,13 @@ impl Laying<'_> {
     }
 
     /// A file of which nothing is held needs no end.
-    fn close(&mut self, file: &LogFile, closed: &Closed, known: &Known) -> Result<(), Stuck> {
-        if self.log.log.mark(&file.stream()).is_none() {
+    fn close(&mut self, file: &LogFile, closed: &Closed, known: &ChunkContext) -> Result<(), BlockedReason> {
+        if self.log.log.watermark(&file.stream()).is_none() {
             return Ok(());
         }
-        match self.store.lay(&file.last(known, &self.names_of(file), closed), *self.last).map_err(stuck)? {
-            Laid::New(receipt) | Laid::Held(receipt) => self.note(receipt),
-            Laid::Trim { .. } | Laid::Rewind { .. } | Laid::Fallen => {}
+        match self.store.append(&file.last(known, &self.names_of(file), closed), *self.last).map_err(stuck)? {
+            AppendResult::New(receipt) | AppendResult::Duplicate(receipt) => self.note(receipt),
+            AppendResult::Trim { .. } | AppendResult::Rewind { .. } | AppendResult::Dropped => {}
         }
         Ok(())
     }
@@ -321,9 +335,9 @@ impl Laying<'_> {
         &mut self,
         seq: u64,
         start: [u8; 16],
-        pieces: &mut VecDeque<store::intake::Offered>,
+        pieces: &mut VecDeque<store::intake::IncomingFrame>,
         unreadable: bool,
-    ) -> Result<(), Stuck> {
+    ) -> Result<(), BlockedReason> {
         let stream = Stream::Stack(start);
         self.close_gap(&stream, 1, seq, |missing| Gap {
             what: format!("{missing} windows of stacks before number {seq}"),
@@ -337,13 +351,15 @@ impl Laying<'_> {
                 let (stream, from, _) = origin.range();
                 self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
-            match self.store.lay(piece, *self.last) {
-                Ok(Laid::New(receipt)) => {
+            match self.store.append(piece, *self.last) {
+                Ok(AppendResult::New(receipt)) => {
                     let bytes = piece.body.iter().map(|b| b.len() as u64).sum();
                     self.count(receipt, piece.items.into(), bytes);
                 }
-                Ok(Laid::Held(receipt)) => self.note(receipt),
-                Ok(other) => return Err(stuck(odd(format!("the log answered {other:?} to a window of stacks")))),
+                Ok(AppendResult::Duplicate(receipt)) => self.note(receipt),
+                Ok(other) => {
+                    return Err(stuck(unexpected_append(format!("the log answered {other:?} to a window of stacks"))));
+                }
                 Err(e) if e.class == RefusalClass::Invalid => {
                     (self.say)(Gap { what: format!("a profile: {e}"), amount: 1 });
                 }
@@ -359,8 +375,14 @@ impl Laying<'_> {
     }
 
     /// Declares what lies between what is held of a stream and `upto`, if anything does.
-    fn close_gap(&mut self, stream: &Stream, first: u64, upto: u64, gap: impl Fn(u64) -> Gap) -> Result<(), Stuck> {
-        let held = self.log.log.mark(stream).and_then(|m| m.contiguous_end());
+    fn close_gap(
+        &mut self,
+        stream: &Stream,
+        first: u64,
+        upto: u64,
+        gap: impl Fn(u64) -> Gap,
+    ) -> Result<(), BlockedReason> {
+        let held = self.log.log.watermark(stream).and_then(|m| m.contiguous_end());
         let from = held.unwrap_or(first).max(first);
         if from >= upto {
             return Ok(());
@@ -370,7 +392,7 @@ impl Laying<'_> {
             None => "the probe began here, or an earlier log held what is before",
         };
         let declared = self.log.log.gap(stream, from, upto, reason, now_ns());
-        declared.map_err(|e| stuck(Refusal { reason: "closed", ..odd(e.to_string()) }))?;
+        declared.map_err(|e| stuck(Refusal { reason: "closed", ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
             (self.say)(gap);
@@ -391,13 +413,13 @@ impl Laying<'_> {
 }
 
 /// A refusal means "later", unless the log has taken back the frame before: then the connection has no meaning any more.
-fn stuck(refusal: Refusal) -> Stuck {
+fn stuck(refusal: Refusal) -> BlockedReason {
     match refusal.reason {
-        "order" => Stuck::Lost(End::Refused(refusal.message)),
-        _ => Stuck::Refused(refusal),
+        "order" => BlockedReason::Lost(Disconnect::Refused(refusal.message)),
+        _ => BlockedReason::Refused(refusal),
     }
 }
 
-fn odd(message: String) -> Refusal {
+fn unexpected_append(message: String) -> Refusal {
     Refusal { class: RefusalClass::Unavailable, reason: "origin", message, retry_after: None }
 }

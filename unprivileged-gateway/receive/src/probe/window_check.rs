@@ -9,13 +9,13 @@ const SLACK: Duration = Duration::from_secs(2);
 
 /// The newest window seen on a connection. Unit: unix nanoseconds.
 #[derive(Default)]
-pub(super) struct Lengths {
+pub(super) struct WindowCheck {
     last: Option<(u64, u64)>,
 }
 
-impl Lengths {
+impl WindowCheck {
     /// A window came, once for each group of processes. Gives the length of the whole one before it if that is not `expected`.
-    pub(super) fn odd(&mut self, from_ns: u64, to_ns: u64, expected: Duration) -> Option<Duration> {
+    pub(super) fn unexpected_length(&mut self, from_ns: u64, to_ns: u64, expected: Duration) -> Option<Duration> {
         let last = self.last.replace((from_ns, to_ns)).filter(|last| *last != (from_ns, to_ns))?;
         let length = Duration::from_nanos(last.1.saturating_sub(last.0));
         let whole = Duration::from_nanos(from_ns.abs_diff(last.1)) < SLACK;
@@ -32,18 +32,18 @@ mod tests {
 
     #[test]
     fn a_window_is_judged_once_the_next_begins_where_it_ended() {
-        let mut lengths = Lengths::default();
+        let mut lengths = WindowCheck::default();
         let seen = [(0, 30), (0, 30), (30, 60), (30, 60), (60, 90)];
-        let said = seen.map(|(from, to)| lengths.odd(from * S, to * S, EXPECTED).map(|l| l.as_secs()));
+        let said = seen.map(|(from, to)| lengths.unexpected_length(from * S, to * S, EXPECTED).map(|l| l.as_secs()));
         assert_eq!(said, [None, None, Some(30), None, Some(30)]);
     }
 
     #[test]
     fn what_is_as_expected_or_cut_short_by_an_end_is_not_said() {
-        let mut lengths = Lengths::default();
+        let mut lengths = WindowCheck::default();
         // 15 s and a little more; then a probe that ended after 3 s and came again 40 s later.
         for (from, to) in [(0, 15), (15, 31), (31, 34), (74, 89), (89, 104)] {
-            assert_eq!(lengths.odd(from * S, to * S, EXPECTED), None, "{from} to {to}");
+            assert_eq!(lengths.unexpected_length(from * S, to * S, EXPECTED), None, "{from} to {to}");
         }
     }
 }

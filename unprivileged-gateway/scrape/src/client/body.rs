@@ -4,8 +4,8 @@
 //! budget, so it delays neither small targets nor senders. Targets whose last scrape failed share one of these slots.
 //! Limitation: a compressed body is in memory in both forms until it is decompressed.
 
-use super::Fault;
-use super::connection::{Line, Step};
+use super::FetchError;
+use super::connection::{RequestPhase, TargetConnection};
 use bytes::{Buf, Bytes};
 use http::{Response, header};
 use http_body::Body;
@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use store::budget::{Budget, Permit, Share, Short};
+use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
@@ -65,11 +65,11 @@ impl Room {
     }
 
     /// Waits for a slot of large bodies, and gives the budget back.
-    async fn enlarge(&mut self, memory: &Memory, line: &mut Line) {
+    async fn enlarge(&mut self, memory: &Memory, line: &mut TargetConnection) {
         if self.is_large() {
             return;
         }
-        (line.step, line.is_large) = (Step::Room, true);
+        (line.step, line.is_large) = (RequestPhase::Room, true);
         for slots in line.failed.then_some(&memory.large_of_failed).into_iter().chain([&memory.large]) {
             // Neither semaphore is ever closed.
             self.slots.extend(slots.clone().acquire_owned().await);
@@ -78,7 +78,13 @@ impl Room {
     }
 
     /// Makes room for `buffer` to grow to `bytes`, if that is large.
-    async fn reserve(&mut self, buffer: &mut Vec<u8>, (bytes, max): (u64, u64), memory: &Memory, line: &mut Line) {
+    async fn reserve(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        (bytes, max): (u64, u64),
+        memory: &Memory,
+        line: &mut TargetConnection,
+    ) {
         if memory.is_large(bytes) {
             self.enlarge(memory, line).await;
             // Pages that are not written to cost nothing. Without them the buffer grows in steps.
@@ -108,9 +114,9 @@ pub(super) async fn read(
     response: Response<Incoming>,
     limit: u64,
     memory: &Memory,
-    line: &mut Line,
+    line: &mut TargetConnection,
     deadline: Instant,
-) -> Result<(Bytes, Room), Fault> {
+) -> Result<(Bytes, Room), FetchError> {
     let max = if limit == 0 { memory.budget.limit() } else { limit };
     let packing = response.headers().get(header::CONTENT_ENCODING).map(|value| value.as_bytes().to_ascii_lowercase());
     let packed = match packing.as_deref() {
@@ -118,14 +124,17 @@ pub(super) async fn read(
         Some(b"gzip" | b"x-gzip") => true,
         Some(other) => {
             let other = String::from_utf8_lossy(other);
-            return Err(Fault::new("broken", format!("the body is packed as {other:?}, and only gzip was asked for")));
+            return Err(FetchError::new(
+                "broken",
+                format!("the body is packed as {other:?}, and only gzip was asked for"),
+            ));
         }
     };
     let body = response.into_body();
     if body.size_hint().lower() > max {
         return Err(too_large(max));
     }
-    let mut room = Room { permit: memory.budget.permit(Share::Scrape), slots: Vec::new() };
+    let mut room = Room { permit: memory.budget.permit(BudgetShare::Scrape), slots: Vec::new() };
     // Before a byte is read, so that it holds none of the budget while it waits.
     if line.is_large || memory.is_large(body.size_hint().lower()) {
         room.enlarge(memory, line).await;
@@ -138,12 +147,12 @@ pub(super) async fn read(
     Ok((bytes, room))
 }
 
-fn too_large(max: u64) -> Fault {
+fn too_large(max: u64) -> FetchError {
     let text = format!(
         "the body is larger than {}: raise `limits.body` of the job, which is `memory.budget` where it is not set",
         print_size(max)
     );
-    Fault::new("body_limit", text)
+    FetchError::new("body_limit", text)
 }
 
 async fn gather(
@@ -151,30 +160,30 @@ async fn gather(
     max: u64,
     room: &mut Room,
     memory: &Memory,
-    line: &mut Line,
-) -> Result<Bytes, Fault> {
+    line: &mut TargetConnection,
+) -> Result<Bytes, FetchError> {
     let mut taken = 0;
     let (mut first, mut all) = (Bytes::new(), Vec::new());
     loop {
         let next = poll_fn(|context| {
             // While the budget is short the body is not even looked at: its bytes stay in the target's window.
-            if !body.is_end_stream() && !room.is_large() && !room.permit.gate_is_open(context) {
-                line.step = Step::Room;
+            if !body.is_end_stream() && !room.is_large() && !room.permit.poll_capacity(context) {
+                line.step = RequestPhase::Room;
                 return Poll::Pending;
             }
-            line.step = Step::Body(taken);
+            line.step = RequestPhase::Body(taken);
             Pin::new(&mut body).poll_frame(context)
         });
         let Some(frame) = next.await else { break };
         let frame = frame
-            .map_err(|e| Fault::new("broken", format!("the body broke off after {taken} bytes: {}", chain(&e))))?;
+            .map_err(|e| FetchError::new("broken", format!("the body broke off after {taken} bytes: {}", chain(&e))))?;
         let Ok(data) = frame.into_data() else { continue };
         taken += data.len() as u64;
         if taken > max {
             return Err(too_large(max));
         }
         if !room.is_large() {
-            room.permit.owe(data.len() as u64);
+            room.permit.force_charge(data.len() as u64);
         }
         room.reserve(&mut all, (taken, max), memory, line).await;
         match first.is_empty() && all.is_empty() {
@@ -194,9 +203,9 @@ async fn unpack(
     max: u64,
     room: &mut Room,
     memory: &Memory,
-    line: &mut Line,
+    line: &mut TargetConnection,
     deadline: Instant,
-) -> Result<Bytes, Fault> {
+) -> Result<Bytes, FetchError> {
     let taken = packed.len() as u64;
     let mut size = promised(&packed).clamp(STEP_MIN, STEP_MAX);
     let mut decoder = flate2::bufread::MultiGzDecoder::new(packed.reader());
@@ -207,14 +216,14 @@ async fn unpack(
         let bytes = out.len() as u64 + more;
         room.reserve(&mut out, (bytes, max), memory, line).await;
         if !room.is_large() {
-            line.step = Step::Room;
+            line.step = RequestPhase::Room;
             let patience = deadline.saturating_duration_since(Instant::now());
-            room.permit.grow(more, patience).await.map_err(|short: Short| {
-                let reason = if matches!(short, Short::Busy { .. }) { Fault::BUSY } else { "memory" };
-                Fault::new(reason, short.to_string())
+            room.permit.grow(more, patience).await.map_err(|short: BudgetExceeded| {
+                let reason = if matches!(short, BudgetExceeded::Busy { .. }) { FetchError::BUSY } else { "memory" };
+                FetchError::new(reason, short.to_string())
             })?;
         }
-        line.step = Step::Body(taken);
+        line.step = RequestPhase::Body(taken);
         out.reserve_exact(more as usize);
         let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(more).read_to_end(&mut out)));
         match read {
@@ -237,6 +246,6 @@ fn promised(packed: &[u8]) -> u64 {
     packed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
 }
 
-fn unreadable(why: impl std::fmt::Display) -> Fault {
-    Fault::new("broken", format!("the packed body cannot be read: {why}"))
+fn unreadable(why: impl std::fmt::Display) -> FetchError {
+    FetchError::new("broken", format!("the packed body cannot be read: {why}"))
 }

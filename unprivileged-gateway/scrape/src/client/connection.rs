@@ -1,7 +1,7 @@
 //! What stays of a conversation with a target: an open connection without buffers, and how far the last question came.
 
-use super::Fault;
-use super::connection_limit::Place;
+use super::FetchError;
+use super::connection_limit::ConnectionSlot;
 use futures_util::FutureExt;
 use model::quantity::print_duration;
 use rustls::ClientConfig;
@@ -16,18 +16,18 @@ use tokio::time::Instant;
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// A socket, with TLS around it or not.
-pub(super) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Scheme, host and port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Door {
+pub(super) struct HostPort {
     pub(super) https: bool,
     /// `host:port`.
     pub(super) address: Arc<str>,
 }
 
-impl Door {
+impl HostPort {
     /// The address, if it is one rather than a name.
     pub(super) fn ip(&self) -> Option<IpAddr> {
         self.address.parse::<SocketAddr>().ok().map(|address| address.ip())
@@ -35,35 +35,35 @@ impl Door {
 }
 
 /// `http://10.0.0.1:9100`.
-impl fmt::Display for Door {
+impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}", if self.https { "https" } else { "http" }, self.address)
     }
 }
 
 /// An open connection.
-pub(super) struct Open {
-    pub(super) stream: Box<dyn Wire>,
-    pub(super) door: Door,
+pub(super) struct OpenConnection {
+    pub(super) stream: Box<dyn ByteStream>,
+    pub(super) endpoint: HostPort,
     /// With which it was opened: renewed certificates ask for a new connection.
     pub(super) keys: Option<Arc<ClientConfig>>,
-    pub(super) place: Place,
+    pub(super) place: ConnectionSlot,
 }
 
-/// What stays between two questions to one target. Keep one a target, and hand it to each [`super::Client::ask`].
+/// What stays between two questions to one target. Keep one a target, and hand it to each [`super::Client::get`].
 #[derive(Default)]
-pub struct Line {
-    idle: Option<Box<(Open, Instant)>>,
-    pub(super) step: Step,
+pub struct TargetConnection {
+    idle: Option<Box<(OpenConnection, Instant)>>,
+    pub(super) step: RequestPhase,
     /// The last question had no answer: the next one waits in the line of the ailing.
     pub(super) failed: bool,
     /// The last body was too large for the shared memory budget.
     pub(super) is_large: bool,
 }
 
-impl Line {
-    /// The idle connection, if it leads to this door and nobody has hung up.
-    pub(super) fn reuse(&mut self, door: &Door, keys: Option<&Arc<ClientConfig>>) -> Option<Open> {
+impl TargetConnection {
+    /// The idle connection, if it leads to this endpoint and nobody has hung up.
+    pub(super) fn reuse(&mut self, endpoint: &HostPort, keys: Option<&Arc<ClientConfig>>) -> Option<OpenConnection> {
         let (mut open, since) = *self.idle.take()?;
         let same_keys = match (&open.keys, keys) {
             (None, None) => true,
@@ -72,28 +72,28 @@ impl Line {
         };
         // An idle connection has nothing to say: an end or a byte means that it is no good.
         let mut quiet = || open.stream.read(&mut [0]).now_or_never().is_none();
-        (open.door == *door && same_keys && since.elapsed() < IDLE_MAX && quiet()).then_some(open)
+        (open.endpoint == *endpoint && same_keys && since.elapsed() < IDLE_MAX && quiet()).then_some(open)
     }
 
-    pub(super) fn keep(&mut self, open: Open) {
+    pub(super) fn store_idle(&mut self, open: OpenConnection) {
         self.idle = Some(Box::new((open, Instant::now())));
     }
 
     /// The time is up: who is to blame, and what was missing.
-    pub(super) fn late(&self, timeout: Duration) -> Fault {
+    pub(super) fn timeout_error(&self, timeout: Duration) -> FetchError {
         let reason = match self.step {
             // Whoever had no answer last time stays down until there is a place to ask again.
-            Step::Queue if self.failed => "timeout",
-            Step::Queue | Step::Room => Fault::BUSY,
+            RequestPhase::Queue if self.failed => "timeout",
+            RequestPhase::Queue | RequestPhase::Room => FetchError::BUSY,
             _ => "timeout",
         };
-        Fault::new(reason, format!("timed out after {}: {}", print_duration(timeout), self.step.missing()))
+        FetchError::new(reason, format!("timed out after {}: {}", print_duration(timeout), self.step.missing()))
     }
 }
 
 /// How far a question has come; says what was missing when the time was up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum RequestPhase {
     /// Waiting for a free connection of ours.
     #[default]
     Queue,
@@ -108,18 +108,18 @@ pub(super) enum Step {
     Room,
 }
 
-impl Step {
+impl RequestPhase {
     fn missing(self) -> String {
         match self {
-            Step::Queue => {
+            RequestPhase::Queue => {
                 "no connection was free: too many others wait for their targets; raise the limit of open files".into()
             }
-            Step::Name => "its name was not resolved".into(),
-            Step::Connect => "no connection was made".into(),
-            Step::Handshake => "the TLS handshake did not end".into(),
-            Step::Answer => "connected, but no answer began".into(),
-            Step::Body(bytes) => format!("the answer did not end: {bytes} bytes had come"),
-            Step::Room => "no room in the memory budget for the answer; raise memory.budget".into(),
+            RequestPhase::Name => "its name was not resolved".into(),
+            RequestPhase::Connect => "no connection was made".into(),
+            RequestPhase::Handshake => "the TLS handshake did not end".into(),
+            RequestPhase::Answer => "connected, but no answer began".into(),
+            RequestPhase::Body(bytes) => format!("the answer did not end: {bytes} bytes had come"),
+            RequestPhase::Room => "no room in the memory budget for the answer; raise memory.budget".into(),
         }
     }
 }

@@ -11,36 +11,40 @@ const FILES_OF_OTHERS: u64 = 1024;
 /// More connections than this are of no use: they would be one machine's whole range of ports to one address.
 const PLACES_MAX: u64 = 60_000;
 
-pub(super) struct Sockets {
+pub(super) struct ConnectionLimit {
     all: Arc<Semaphore>,
-    ailing: Arc<Semaphore>,
+    failing_targets: Arc<Semaphore>,
     total: usize,
 }
 
 /// The right to one open connection.
-pub(super) struct Place {
+pub(super) struct ConnectionSlot {
     _one: Option<OwnedSemaphorePermit>,
     /// Held only by those who came through the side entrance, and given back when they are well again.
-    ailing: Option<OwnedSemaphorePermit>,
+    failing_targets: Option<OwnedSemaphorePermit>,
 }
 
-impl Sockets {
+impl ConnectionLimit {
     /// `files`: what the process may have open.
-    pub(super) fn new(files: u64) -> Sockets {
+    pub(super) fn new(files: u64) -> ConnectionLimit {
         let total = files.saturating_sub(FILES_OF_OTHERS).max(files / 2).clamp(4, PLACES_MAX) as usize;
-        Sockets { all: Arc::new(Semaphore::new(total)), ailing: Arc::new(Semaphore::new(total / 4)), total }
+        ConnectionLimit {
+            all: Arc::new(Semaphore::new(total)),
+            failing_targets: Arc::new(Semaphore::new(total / 4)),
+            total,
+        }
     }
 
     /// Waits for a place. `failed`: the last question to this target had no answer.
-    pub(super) async fn place(&self, failed: bool) -> Place {
+    pub(super) async fn place(&self, failed: bool) -> ConnectionSlot {
         // Neither semaphore is ever closed.
-        let ailing = if failed { self.ailing.clone().acquire_owned().await.ok() } else { None };
-        Place { _one: self.all.clone().acquire_owned().await.ok(), ailing }
+        let ailing = if failed { self.failing_targets.clone().acquire_owned().await.ok() } else { None };
+        ConnectionSlot { _one: self.all.clone().acquire_owned().await.ok(), failing_targets: ailing }
     }
 
     /// May a connection stay open until its next question?
-    pub(super) fn may_keep(&self, place: &mut Place) -> bool {
-        place.ailing = None;
+    pub(super) fn may_keep(&self, place: &mut ConnectionSlot) -> bool {
+        place.failing_targets = None;
         self.all.available_permits() >= self.total / 4
     }
 }
@@ -52,7 +56,7 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_never_answer_fill_a_quarter_and_no_more() {
-        let sockets = Sockets::new(16);
+        let sockets = ConnectionLimit::new(16);
         assert_eq!(sockets.total, 8);
         let ailing = [sockets.place(true).await, sockets.place(true).await];
         assert!(sockets.place(true).now_or_never().is_none(), "the third waits");

@@ -1,11 +1,11 @@
 //! From a name to an open connection: address, socket, proxy, TLS.
 
-use super::connection::{Step, Wire};
-use super::{Fault, Way, secret_header};
+use super::connection::{ByteStream, RequestPhase};
+use super::{FetchError, RequestTarget, secret_header};
 use discovery::Access;
 use http::HeaderValue;
 use model::base64;
-use net::dns::Names;
+use net::dns::DnsResolver;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::io;
@@ -22,22 +22,22 @@ const ONE_ADDRESS: Duration = Duration::from_secs(2);
 /// Most bytes of a proxy's answer to CONNECT.
 const PROXY_HEAD_MAX: usize = 8 << 10;
 
-/// A connection over which HTTP/1.1 can be spoken with the door, or with the proxy before it.
+/// A connection over which HTTP/1.1 can be spoken with the endpoint, or with the proxy before it.
 pub(super) async fn dial(
-    names: &Names,
-    way: &Way,
+    names: &DnsResolver,
+    way: &RequestTarget,
     keys: Option<Arc<ClientConfig>>,
-    step: &mut Step,
-) -> Result<Box<dyn Wire>, Fault> {
-    let address = &way.door.address;
-    let mut wire: Box<dyn Wire> = match proxy(&way.access)? {
+    step: &mut RequestPhase,
+) -> Result<Box<dyn ByteStream>, FetchError> {
+    let address = &way.endpoint.address;
+    let mut wire: Box<dyn ByteStream> = match proxy(&way.access)? {
         None => Box::new(socket(names, address, step).await?),
         Some(proxy) => {
             let host = proxy.host_str().unwrap_or_default();
             let port = proxy.port_or_known_default().unwrap_or(80);
-            let mut wire: Box<dyn Wire> = Box::new(socket(names, &format!("{host}:{port}"), step).await?);
+            let mut wire: Box<dyn ByteStream> = Box::new(socket(names, &format!("{host}:{port}"), step).await?);
             if proxy.scheme() == "https" {
-                *step = Step::Handshake;
+                *step = RequestPhase::Handshake;
                 wire = secured(wire, super::tls_cache::system()?, host, host).await?;
             }
             if keys.is_some() {
@@ -47,37 +47,37 @@ pub(super) async fn dial(
         }
     };
     if let Some(keys) = keys {
-        *step = Step::Handshake;
+        *step = RequestPhase::Handshake;
         let host = split(address)?.0;
-        let expected = way.access.tls.server_name.as_deref().filter(|_| way.home).unwrap_or(host);
+        let expected = way.access.tls.server_name.as_deref().filter(|_| way.same_host).unwrap_or(host);
         wire = secured(wire, keys, expected, address).await?;
     }
     Ok(wire)
 }
 
 async fn secured(
-    wire: Box<dyn Wire>,
+    wire: Box<dyn ByteStream>,
     keys: Arc<ClientConfig>,
     name: &str,
     shown: &str,
-) -> Result<Box<dyn Wire>, Fault> {
-    let fault = |why: &dyn std::fmt::Display| Fault::new("tls", format!("no TLS with {shown}: {why}"));
+) -> Result<Box<dyn ByteStream>, FetchError> {
+    let fault = |why: &dyn std::fmt::Display| FetchError::new("tls", format!("no TLS with {shown}: {why}"));
     let name = ServerName::try_from(name.trim_matches(['[', ']']).to_owned()).map_err(|e| fault(&e))?;
     let stream = TlsConnector::from(keys).connect(name, wire).await.map_err(|e| fault(&plain(&e)))?;
     Ok(Box::new(stream))
 }
 
-async fn socket(names: &Names, address: &str, step: &mut Step) -> Result<TcpStream, Fault> {
+async fn socket(names: &DnsResolver, address: &str, step: &mut RequestPhase) -> Result<TcpStream, FetchError> {
     let addresses = match address.parse::<SocketAddr>() {
         Ok(address) => vec![address],
         Err(_) => {
-            *step = Step::Name;
+            *step = RequestPhase::Name;
             let (host, port) = split(address)?;
-            let found = names.addresses(host).await.map_err(|why| Fault::new("name", why))?;
+            let found = names.addresses(host).await.map_err(|why| FetchError::new("name", why))?;
             found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
         }
     };
-    *step = Step::Connect;
+    *step = RequestPhase::Connect;
     let mut last = None;
     for (at, address) in addresses.iter().enumerate() {
         let connect = TcpStream::connect(address);
@@ -91,18 +91,18 @@ async fn socket(names: &Names, address: &str, step: &mut Step) -> Result<TcpStre
                 let _ = stream.set_nodelay(true);
                 return Ok(stream);
             }
-            Err(e) => last = Some(Fault::new("connect", format!("no connection to {address}: {}", plain(&e)))),
+            Err(e) => last = Some(FetchError::new("connect", format!("no connection to {address}: {}", plain(&e)))),
         }
     }
-    Err(last.unwrap_or_else(|| Fault::new("name", format!("{address} has no address"))))
+    Err(last.unwrap_or_else(|| FetchError::new("name", format!("{address} has no address"))))
 }
 
 /// `host:port`; an IPv6 address keeps its brackets.
-fn split(address: &str) -> Result<(&str, u16), Fault> {
+fn split(address: &str) -> Result<(&str, u16), FetchError> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts
         .filter(|(host, _)| !host.is_empty())
-        .ok_or_else(|| Fault::new("name", format!("{address:?} is not HOST:PORT")))
+        .ok_or_else(|| FetchError::new("name", format!("{address:?} is not HOST:PORT")))
 }
 
 /// "Connection refused" without the number that only programs know.
@@ -111,28 +111,28 @@ fn plain(error: &io::Error) -> String {
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-fn proxy(access: &Access) -> Result<Option<reqwest::Url>, Fault> {
+fn proxy(access: &Access) -> Result<Option<reqwest::Url>, FetchError> {
     let Some(text) = &access.proxy else { return Ok(None) };
     let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
     // The text may hold a password and is not repeated.
-    url.map(Some).ok_or_else(|| Fault::new("connect", "the job's proxy is not an http:// or https:// URL"))
+    url.map(Some).ok_or_else(|| FetchError::new("connect", "the job's proxy is not an http:// or https:// URL"))
 }
 
 /// From `http://USER:PASSWORD@proxy`.
-pub(super) fn proxy_authorization(access: &Access) -> Result<Option<HeaderValue>, Fault> {
+pub(super) fn proxy_authorization(access: &Access) -> Result<Option<HeaderValue>, FetchError> {
     let Some(proxy) = proxy(access)?.filter(|proxy| !proxy.username().is_empty()) else { return Ok(None) };
     let pair = format!("{}:{}", proxy.username(), proxy.password().unwrap_or_default());
     secret_header(&format!("Basic {}", base64::encode(pair.as_bytes()))).map(Some)
 }
 
 /// Asks the proxy for a way through to `address`.
-async fn tunnel(wire: &mut Box<dyn Wire>, address: &str, access: &Access) -> Result<(), Fault> {
+async fn tunnel(wire: &mut Box<dyn ByteStream>, address: &str, access: &Access) -> Result<(), FetchError> {
     let fault =
-        |why: &dyn std::fmt::Display| Fault::new("connect", format!("the proxy gives no way to {address}: {why}"));
-    let badge = proxy_authorization(access)?;
-    let badge = badge.as_ref().and_then(|value| value.to_str().ok());
-    let badge = badge.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
-    let question = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{badge}\r\n");
+        |why: &dyn std::fmt::Display| FetchError::new("connect", format!("the proxy gives no way to {address}: {why}"));
+    let authorization = proxy_authorization(access)?;
+    let authorization = authorization.as_ref().and_then(|value| value.to_str().ok());
+    let authorization = authorization.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
+    let question = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{authorization}\r\n");
     wire.write_all(question.as_bytes()).await.map_err(|e| fault(&plain(&e)))?;
     // Byte by byte: what follows the head belongs to the target.
     let mut head = Vec::new();

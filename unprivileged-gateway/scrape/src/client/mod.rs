@@ -1,7 +1,7 @@
 //! The HTTP/1.1 client for scrape targets, bounded in time and memory.
 //!
 //! A request takes a slot ([`connection_limit`]), connects ([`dial`], [`tls_cache`]) and reads the [`body`]. Credentials go to the
-//! target only. An idle connection ([`Line`]) holds a socket and no buffer.
+//! target only. An idle connection ([`TargetConnection`]) holds a socket and no buffer.
 
 mod authorization;
 mod body;
@@ -14,17 +14,17 @@ mod tests;
 mod tls_cache;
 
 pub use body::Room;
-pub use connection::Line;
+pub use connection::TargetConnection;
 
 use bytes::Bytes;
-use connection::{Door, Step};
+use connection::{HostPort, RequestPhase};
 use discovery::{Access, Settings, Target};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use net::dns::Names;
+use net::dns::DnsResolver;
 use net::http::chain;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,15 +43,15 @@ pub struct Client(Arc<Inner>);
 
 struct Inner {
     memory: body::Memory,
-    names: Names,
-    keys: tls_cache::Keyring,
-    badges: authorization::Badges,
-    sockets: connection_limit::Sockets,
+    names: DnsResolver,
+    keys: tls_cache::TlsCache,
+    authorizations: authorization::AuthHeaders,
+    sockets: connection_limit::ConnectionLimit,
 }
 
 /// What a target answered with status 200.
 #[derive(Debug)]
-pub struct Answer {
+pub struct ScrapeResponse {
     /// As sent; empty if it was not.
     pub content_type: String,
     /// Unpacked.
@@ -63,49 +63,49 @@ pub struct Answer {
 /// Why there is no answer. Nothing of it was used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub struct Fault {
-    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`, `broken`, and [`Fault::BUSY`].
+pub struct FetchError {
+    /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`, `broken`, and [`FetchError::BUSY`].
     pub reason: &'static str,
     /// For people: what happened, and where.
     pub text: String,
 }
 
-impl Fault {
+impl FetchError {
     /// This gateway had no connection or no memory free in time: nothing is known of the target.
     pub const BUSY: &'static str = "busy";
 
-    pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> Fault {
-        Fault { reason, text: text.into() }
+    pub(crate) fn new(reason: &'static str, text: impl Into<String>) -> FetchError {
+        FetchError { reason, text: text.into() }
     }
 }
 
 /// Where a question goes and what it may show there.
-struct Way {
-    door: Door,
+struct RequestTarget {
+    endpoint: HostPort,
     /// Path and query.
     path: String,
     access: Arc<Access>,
     timeout: Duration,
     /// Still at the place that discovery gave: credentials and client certificates may be shown.
-    home: bool,
+    same_host: bool,
 }
 
 /// What one exchange led to.
 enum Reply {
-    Answer(Answer),
+    Answer(ScrapeResponse),
     /// The value of `Location`.
     Elsewhere(String),
 }
 
 impl Client {
     /// `budget` pays for bodies. Raises the process's limit of open files as far as it may.
-    pub fn new(budget: Budget, names: Names) -> Client {
-        let sockets = connection_limit::Sockets::new(net::bind::raise_limit());
+    pub fn new(budget: Budget, names: DnsResolver) -> Client {
+        let sockets = connection_limit::ConnectionLimit::new(net::bind::raise_limit());
         Client(Arc::new(Inner {
             memory: body::Memory::new(budget),
             names,
-            keys: tls_cache::Keyring::default(),
-            badges: authorization::Badges::default(),
+            keys: tls_cache::TlsCache::default(),
+            authorizations: authorization::AuthHeaders::default(),
             sockets,
         }))
     }
@@ -114,18 +114,18 @@ impl Client {
     ///
     /// The timeout is wall time up to the last byte. Errors name the step that failed. Anything but status 200
     /// is one.
-    pub async fn ask(
+    pub async fn get(
         &self,
         target: &Target,
         settings: &Settings,
         accept: &str,
-        line: &mut Line,
-    ) -> Result<Answer, Fault> {
+        line: &mut TargetConnection,
+    ) -> Result<ScrapeResponse, FetchError> {
         let begun = Instant::now();
         let deadline = begun + target.timeout;
-        line.step = Step::Queue;
+        line.step = RequestPhase::Queue;
         let asked = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
-        let answer = asked.unwrap_or_else(|| Err(line.late(target.timeout)));
+        let answer = asked.unwrap_or_else(|| Err(line.timeout_error(target.timeout)));
         line.failed = answer.is_err();
         answer
     }
@@ -135,81 +135,81 @@ impl Client {
         target: &Target,
         settings: &Settings,
         accept: &str,
-        line: &mut Line,
+        line: &mut TargetConnection,
         deadline: Instant,
-    ) -> Result<Answer, Fault> {
-        let mut way = Way {
-            door: Door { https: target.https, address: target.address.clone() },
+    ) -> Result<ScrapeResponse, FetchError> {
+        let mut way = RequestTarget {
+            endpoint: HostPort { https: target.https, address: target.address.clone() },
             path: target.path.to_string(),
             access: settings.access.clone(),
             timeout: target.timeout,
-            home: true,
+            same_host: true,
         };
-        if settings.only_addresses && way.door.ip().is_none() {
+        if settings.only_addresses && way.endpoint.ip().is_none() {
             let text =
-                format!("{} is not an IP address: targets that pods name themselves are not looked up", way.door);
-            return Err(Fault::new("name", text));
+                format!("{} is not an IP address: targets that pods name themselves are not looked up", way.endpoint);
+            return Err(FetchError::new("name", text));
         }
         for _ in 0..=REDIRECTS_MAX {
             let reply = self.once(&way, settings, accept, line, deadline).await;
-            if way.home && matches!(&reply, Err(fault) if fault.reason == "unauthorized") {
-                self.0.badges.refused(&way.access).await;
+            if way.same_host && matches!(&reply, Err(fault) if fault.reason == "unauthorized") {
+                self.0.authorizations.refused(&way.access).await;
             }
             match reply? {
                 Reply::Answer(answer) => return Ok(answer),
                 Reply::Elsewhere(to) if settings.follow_redirects => way = way.redirected(&to)?,
                 Reply::Elsewhere(to) => {
-                    return Err(Fault::new(
+                    return Err(FetchError::new(
                         "redirect",
                         format!("it sends us to {to:?}, and the job follows no redirects"),
                     ));
                 }
             }
         }
-        Err(Fault::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
+        Err(FetchError::new("redirect", format!("more than {REDIRECTS_MAX} redirects in a row")))
     }
 
     /// One exchange: over the line that is still open, or over a new one.
     async fn once(
         &self,
-        way: &Way,
+        way: &RequestTarget,
         settings: &Settings,
         accept: &str,
-        line: &mut Line,
+        line: &mut TargetConnection,
         deadline: Instant,
-    ) -> Result<Reply, Fault> {
-        let keys = match way.door.https {
-            true => Some(self.0.keys.config(&way.access, way.home)?),
+    ) -> Result<Reply, FetchError> {
+        let keys = match way.endpoint.https {
+            true => Some(self.0.keys.config(&way.access, way.same_host)?),
             false => None,
         };
-        let badge = if way.home { self.0.badges.header(&way.access).await? } else { None };
-        if let Some(open) = line.reuse(&way.door, keys.as_ref()) {
-            line.step = Step::Answer;
-            let request = way.request(accept, badge.as_ref())?;
+        let authorization = if way.same_host { self.0.authorizations.header(&way.access).await? } else { None };
+        if let Some(open) = line.reuse(&way.endpoint, keys.as_ref()) {
+            line.step = RequestPhase::Answer;
+            let request = way.request(accept, authorization.as_ref())?;
             let asked = self.exchange(open, request, settings, line, deadline).await;
             // The other side may have hung up in the very moment that we asked; a GET can be asked again.
-            if !(asked.is_err() && line.step == Step::Answer) {
+            if !(asked.is_err() && line.step == RequestPhase::Answer) {
                 return asked;
             }
         }
-        let request = way.request(accept, badge.as_ref())?;
-        line.step = Step::Queue;
+        let request = way.request(accept, authorization.as_ref())?;
+        line.step = RequestPhase::Queue;
         let place = self.0.sockets.place(line.failed).await;
         let stream = dial::dial(&self.0.names, way, keys.clone(), &mut line.step).await?;
-        line.step = Step::Answer;
-        let open = connection::Open { stream, door: way.door.clone(), keys, place };
+        line.step = RequestPhase::Answer;
+        let open = connection::OpenConnection { stream, endpoint: way.endpoint.clone(), keys, place };
         self.exchange(open, request, settings, line, deadline).await
     }
 
     async fn exchange(
         &self,
-        open: connection::Open,
+        open: connection::OpenConnection,
         request: Request<Empty<Bytes>>,
         settings: &Settings,
-        line: &mut Line,
+        line: &mut TargetConnection,
         deadline: Instant,
-    ) -> Result<Reply, Fault> {
-        let connection::Open { stream, door, keys, mut place } = open;
+    ) -> Result<Reply, FetchError> {
+        let connection::OpenConnection { stream, endpoint: remote, keys, mut place } = open;
         let mut builder = http1::Builder::new();
         builder.max_buf_size(READ_AHEAD);
         let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|e| broken(&e))?;
@@ -218,7 +218,7 @@ impl Client {
             let stays = stays_open(&response);
             let reply = self.read(response, settings, line, deadline).await?;
             drop(sender);
-            Ok::<_, Fault>((reply, stays))
+            Ok::<_, FetchError>((reply, stays))
         };
         // The connection does the reading and writing; when the talk is over it hands the socket back, without its buffers. Its own
         // errors reach the talk, which knows better what they interrupted.
@@ -226,7 +226,12 @@ impl Client {
         if let Some(parts) = back.filter(|parts| stays && parts.read_buf.is_empty())
             && self.0.sockets.may_keep(&mut place)
         {
-            line.keep(connection::Open { stream: parts.io.into_inner(), door, keys, place });
+            line.store_idle(connection::OpenConnection {
+                stream: parts.io.into_inner(),
+                endpoint: remote,
+                keys,
+                place,
+            });
         }
         Ok(reply)
     }
@@ -235,10 +240,10 @@ impl Client {
         &self,
         response: Response<Incoming>,
         settings: &Settings,
-        line: &mut Line,
+        line: &mut TargetConnection,
         deadline: Instant,
-    ) -> Result<Reply, Fault> {
-        line.step = Step::Body(0);
+    ) -> Result<Reply, FetchError> {
+        line.step = RequestPhase::Body(0);
         let status = response.status();
         let text = |name| response.headers().get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         if let (true, Some(to)) = (is_redirect(status), text(header::LOCATION)) {
@@ -247,11 +252,11 @@ impl Client {
         if status != StatusCode::OK {
             let reason = if status == StatusCode::UNAUTHORIZED { "unauthorized" } else { "status" };
             let excerpt = body::excerpt(response, deadline).await.map(|text| format!(": {text}")).unwrap_or_default();
-            return Err(Fault::new(reason, format!("server returned HTTP status {status}{excerpt}")));
+            return Err(FetchError::new(reason, format!("server returned HTTP status {status}{excerpt}")));
         }
         let content_type = text(header::CONTENT_TYPE).unwrap_or_default().to_owned();
         let (body, room) = body::read(response, settings.limits.body, &self.0.memory, line, deadline).await?;
-        Ok(Reply::Answer(Answer { content_type, body, room }))
+        Ok(Reply::Answer(ScrapeResponse { content_type, body, room }))
     }
 }
 
@@ -265,8 +270,8 @@ async fn until<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T>
     }
 }
 
-fn broken(error: &hyper::Error) -> Fault {
-    Fault::new("broken", format!("the exchange broke off: {}", chain(error)))
+fn broken(error: &hyper::Error) -> FetchError {
+    FetchError::new("broken", format!("the exchange broke off: {}", chain(error)))
 }
 
 fn is_redirect(status: StatusCode) -> bool {
@@ -283,30 +288,32 @@ fn stays_open<B>(response: &Response<B>) -> bool {
     }
 }
 
-impl Way {
-    /// The request line and the headers. `badge`: the credential.
-    fn request(&self, accept: &str, badge: Option<&HeaderValue>) -> Result<Request<Empty<Bytes>>, Fault> {
-        let through_proxy = self.access.proxy.is_some() && !self.door.https;
-        let uri = if through_proxy { format!("{}{}", self.door, self.path) } else { self.path.clone() };
+impl RequestTarget {
+    /// The request line and the headers. `authorization`: the credential.
+    fn request(&self, accept: &str, authorization: Option<&HeaderValue>) -> Result<Request<Empty<Bytes>>, FetchError> {
+        let through_proxy = self.access.proxy.is_some() && !self.endpoint.https;
+        let uri = if through_proxy { format!("{}{}", self.endpoint, self.path) } else { self.path.clone() };
         let mut request = Request::get(uri)
-            .header(header::HOST, &*self.door.address)
+            .header(header::HOST, &*self.endpoint.address)
             .header(header::USER_AGENT, AGENT)
             .header(header::ACCEPT, accept)
             .header(header::ACCEPT_ENCODING, "gzip")
             .header("X-Prometheus-Scrape-Timeout-Seconds", seconds(self.timeout));
-        if let Some(badge) = badge {
-            request = request.header(header::AUTHORIZATION, badge.clone());
+        if let Some(authorization) = authorization {
+            request = request.header(header::AUTHORIZATION, authorization.clone());
         }
         if through_proxy && let Some(value) = dial::proxy_authorization(&self.access)? {
             request = request.header(header::PROXY_AUTHORIZATION, value);
         }
-        request.body(Empty::new()).map_err(|e| Fault::new("name", format!("{}{} is no URL: {e}", self.door, self.path)))
+        request
+            .body(Empty::new())
+            .map_err(|e| FetchError::new("name", format!("{}{} is no URL: {e}", self.endpoint, self.path)))
     }
 
     /// Where `Location` points. Beyond scheme, host and port of the target nothing is shown any more.
-    fn redirected(self, to: &str) -> Result<Way, Fault> {
-        let bad = |why: &dyn std::fmt::Display| Fault::new("redirect", format!("it sends us to {to:?}: {why}"));
-        let here = reqwest::Url::parse(&format!("{}{}", self.door, self.path)).map_err(|e| bad(&e))?;
+    fn redirected(self, to: &str) -> Result<RequestTarget, FetchError> {
+        let bad = |why: &dyn std::fmt::Display| FetchError::new("redirect", format!("it sends us to {to:?}: {why}"));
+        let here = reqwest::Url::parse(&format!("{}{}", self.endpoint, self.path)).map_err(|e| bad(&e))?;
         let there = here.join(to).map_err(|e| bad(&e))?;
         let (https, host) = match (there.scheme(), there.host_str()) {
             ("http", Some(host)) => (false, host),
@@ -315,10 +322,10 @@ impl Way {
         };
         let port = there.port_or_known_default().unwrap_or(if https { 443 } else { 80 });
         let query = there.query().map(|query| format!("?{query}")).unwrap_or_default();
-        let home = self.home && here.origin() == there.origin();
-        let address = if home { self.door.address.clone() } else { format!("{host}:{port}").into() };
+        let home = self.same_host && here.origin() == there.origin();
+        let address = if home { self.endpoint.address.clone() } else { format!("{host}:{port}").into() };
         let path = format!("{}{query}", there.path());
-        Ok(Way { door: Door { https, address }, path, home, ..self })
+        Ok(RequestTarget { endpoint: HostPort { https, address }, path, same_host: home, ..self })
     }
 }
 
@@ -327,9 +334,9 @@ fn seconds(timeout: Duration) -> String {
     timeout.as_secs_f64().to_string()
 }
 
-fn secret_header(text: &str) -> Result<HeaderValue, Fault> {
+fn secret_header(text: &str) -> Result<HeaderValue, FetchError> {
     let mut value = HeaderValue::from_str(text)
-        .map_err(|_| Fault::new("credential", "the credential holds characters that no header can carry"))?;
+        .map_err(|_| FetchError::new("credential", "the credential holds characters that no header can carry"))?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -1,6 +1,6 @@
-//! Which forms of exposition are asked for, and which one came (alloy-parity 4.4).
+//! Which forms of exposition are asked for, and which one came.
 
-use super::Fault;
+use super::FetchError;
 use discovery::{Protocol, Settings};
 use model::scrape::Format;
 use std::borrow::Cow;
@@ -42,7 +42,7 @@ const fn media_type(protocol: Protocol) -> &'static str {
 /// What the header `Content-Type` of an answer says; where it says nothing usable, the job's fallback.
 ///
 /// Errors: there is no fallback.
-pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, Fault> {
+pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, FetchError> {
     let mut parts = content_type.split(';').map(|part| part.trim().to_ascii_lowercase());
     let media = parts.next().unwrap_or_default();
     let parameters: Vec<String> = parts.collect();
@@ -70,7 +70,7 @@ pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, 
             let shown: String = content_type.chars().take(100).collect();
             let text =
                 format!("the content type {shown:?} is no form of exposition, and the job has no fallback protocol");
-            Err(Fault::new("content_type", text))
+            Err(FetchError::new("content_type", text))
         }
     }
 }

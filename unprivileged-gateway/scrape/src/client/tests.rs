@@ -1,4 +1,4 @@
-//! The client at doors that behave, and at doors that do not: sockets on loopback that say exactly what a test tells them.
+//! The client at endpoints that behave, and at endpoints that do not: sockets on loopback that say exactly what a test tells them.
 
 use super::*;
 use config::{Secret, SecretSource};
@@ -10,9 +10,9 @@ use std::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What a door does with the next question on any connection.
+/// What an endpoint does with the next question on any connection.
 #[derive(Clone)]
-enum Say {
+enum ScriptedResponse {
     Bytes(Vec<u8>),
     /// Says this and hangs up.
     Last(Vec<u8>),
@@ -22,18 +22,19 @@ enum Say {
     Endless(Vec<u8>, Vec<u8>),
 }
 
-/// A door, the heads of the questions it got, and how many connections it accepted.
-struct Host {
+/// An endpoint, the heads of the questions it got, and how many connections it accepted.
+struct FakeTarget {
     address: SocketAddr,
     asked: Arc<Mutex<Vec<String>>>,
     connections: Arc<Mutex<usize>>,
 }
 
-impl Host {
-    async fn new(mut script: Vec<Say>) -> Host {
+impl FakeTarget {
+    async fn new(mut script: Vec<ScriptedResponse>) -> FakeTarget {
         script.reverse();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let host = Host { address: listener.local_addr().unwrap(), asked: Arc::default(), connections: Arc::default() };
+        let host =
+            FakeTarget { address: listener.local_addr().unwrap(), asked: Arc::default(), connections: Arc::default() };
         let (asked, connections, script) = (host.asked.clone(), host.connections.clone(), Arc::new(Mutex::new(script)));
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -53,7 +54,7 @@ impl Host {
     }
 }
 
-async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Arc<Mutex<Vec<Say>>>) {
+async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Arc<Mutex<Vec<ScriptedResponse>>>) {
     loop {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -65,13 +66,13 @@ async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Ar
         asked.lock().unwrap().push(String::from_utf8(head).unwrap());
         let Some(next) = script.lock().unwrap().pop() else { return };
         let (first, then) = match next {
-            Say::Bytes(bytes) => (bytes, None),
-            Say::Last(bytes) => {
+            ScriptedResponse::Bytes(bytes) => (bytes, None),
+            ScriptedResponse::Last(bytes) => {
                 let _ = socket.write_all(&bytes).await;
                 return;
             }
-            Say::Silence(bytes) => (bytes, Some(None)),
-            Say::Endless(first, again) => (first, Some(Some(again))),
+            ScriptedResponse::Silence(bytes) => (bytes, Some(None)),
+            ScriptedResponse::Endless(first, again) => (first, Some(Some(again))),
         };
         if socket.write_all(&first).await.is_err() {
             return;
@@ -96,12 +97,12 @@ fn target(address: &str, timeout: Duration) -> Target {
     (*found.targets[0]).clone()
 }
 
-fn preset(timeout: Duration) -> discovery::Preset {
-    discovery::Preset::new("t", &Settings { timeout, ..Settings::default() })
+fn preset(timeout: Duration) -> discovery::TargetDefaults {
+    discovery::TargetDefaults::new("t", &Settings { timeout, ..Settings::default() })
 }
 
 fn client() -> Client {
-    Client::new(Budget::new(64 << 20), Names::system())
+    Client::new(Budget::new(64 << 20), DnsResolver::system())
 }
 
 fn ok(headers: &str, body: &[u8]) -> Vec<u8> {
@@ -115,24 +116,27 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 }
 
 /// Asks once with default settings.
-async fn ask(say: Say) -> Result<(String, usize), Fault> {
+async fn ask(say: ScriptedResponse) -> Result<(String, usize), FetchError> {
     ask_with(say, Settings::default()).await
 }
 
-async fn ask_with(say: Say, settings: Settings) -> Result<(String, usize), Fault> {
-    let host = Host::new(vec![say]).await;
-    let answer = client().ask(&host.target(), &settings, "*/*", &mut Line::default()).await?;
+async fn ask_with(say: ScriptedResponse, settings: Settings) -> Result<(String, usize), FetchError> {
+    let host = FakeTarget::new(vec![say]).await;
+    let answer = client().get(&host.target(), &settings, "*/*", &mut TargetConnection::default()).await?;
     Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.permit.bytes() as usize))
 }
 
 #[tokio::test]
 async fn one_connection_serves_many_questions_and_each_says_what_prometheus_says() {
-    let host =
-        Host::new(vec![Say::Bytes(ok("Content-Type: text/plain\r\n", b"a 1\n")), Say::Bytes(ok("", b"a 2\n"))]).await;
-    let (client, target, mut line) = (client(), host.target(), Line::default());
-    let first = client.ask(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    let host = FakeTarget::new(vec![
+        ScriptedResponse::Bytes(ok("Content-Type: text/plain\r\n", b"a 1\n")),
+        ScriptedResponse::Bytes(ok("", b"a 2\n")),
+    ])
+    .await;
+    let (client, target, mut line) = (client(), host.target(), TargetConnection::default());
+    let first = client.get(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
     assert_eq!((first.content_type.as_str(), &first.body[..]), ("text/plain", &b"a 1\n"[..]));
-    let second = client.ask(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
+    let second = client.get(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
     assert_eq!(&second.body[..], b"a 2\n");
     assert_eq!(*host.connections.lock().unwrap(), 1);
     let head = &host.asked()[0].to_lowercase();
@@ -150,10 +154,11 @@ async fn one_connection_serves_many_questions_and_each_says_what_prometheus_says
 
 #[tokio::test]
 async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
-    let host = Host::new(vec![Say::Last(ok("", b"a 1\n")), Say::Last(ok("", b"a 2\n"))]).await;
-    let (client, target, mut line) = (client(), host.target(), Line::default());
+    let host =
+        FakeTarget::new(vec![ScriptedResponse::Last(ok("", b"a 1\n")), ScriptedResponse::Last(ok("", b"a 2\n"))]).await;
+    let (client, target, mut line) = (client(), host.target(), TargetConnection::default());
     for wanted in ["a 1\n", "a 2\n"] {
-        let answer = client.ask(&target, &Settings::default(), "*/*", &mut line).await.unwrap();
+        let answer = client.get(&target, &Settings::default(), "*/*", &mut line).await.unwrap();
         assert_eq!(answer.body, wanted.as_bytes());
     }
 }
@@ -161,58 +166,68 @@ async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
 #[tokio::test]
 async fn a_packed_body_is_unpacked_and_paid_for_exactly() {
     let text = "a_metric{label=\"value\"} 1\n".repeat(40_000);
-    let answer = ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
+    let answer = ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
     assert_eq!(answer, Ok((text.clone(), text.len())));
     // Chunked, in pieces that are no lines.
     let chunks: String =
         text.as_bytes().chunks(7777).map(|c| format!("{:x}\r\n{}\r\n", c.len(), String::from_utf8_lossy(c))).collect();
-    let answer =
-        ask(Say::Bytes(format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n").into())).await;
+    let answer = ask(ScriptedResponse::Bytes(
+        format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n").into(),
+    ))
+    .await;
     assert_eq!(answer, Ok((text.clone(), text.len())));
 }
 
 #[tokio::test]
 async fn bodies_that_are_no_answers_fail_with_their_reason() {
     let limited = Settings { limits: Limits { body: 1000, ..Limits::default() }, ..Settings::default() };
-    let fault = |result: Result<(String, usize), Fault>| result.expect_err("no answer");
+    let fault = |result: Result<(String, usize), FetchError>| result.expect_err("no answer");
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
-    let endless =
-        Say::Endless(chunked.clone(), b"100\r\n".iter().copied().chain([b'x'; 256]).chain(*b"\r\n").collect());
+    let endless = ScriptedResponse::Endless(
+        chunked.clone(),
+        b"100\r\n".iter().copied().chain([b'x'; 256]).chain(*b"\r\n").collect(),
+    );
 
     let too_large = fault(ask_with(endless.clone(), limited.clone()).await);
     assert_eq!(too_large.reason, "body_limit");
     assert!(too_large.text.contains("larger than 1kB"), "{too_large}");
     let announced = b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n".to_vec();
     assert_eq!(
-        fault(ask_with(Say::Silence(announced), limited.clone()).await).reason,
+        fault(ask_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason,
         "body_limit",
         "before a byte is read"
     );
-    let packed = Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
+    let packed = ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
     assert_eq!(fault(ask_with(packed, limited).await).reason, "body_limit");
 
-    let bomb = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await);
+    let bomb = fault(
+        ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await,
+    );
     assert!(bomb.reason == "body_limit" && bomb.text.contains("limits.body"), "{bomb}");
-    let error = fault(ask(Say::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await);
+    let error = fault(
+        ask(ScriptedResponse::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await,
+    );
     assert_eq!(error.text, "server returned HTTP status 500 Internal Server Error: no database");
 
-    let short = fault(ask(Say::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
+    let short =
+        fault(ask(ScriptedResponse::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
     assert_eq!(short.reason, "broken");
     assert!(short.text.contains("broke off after 4 bytes"), "{short}");
-    let not_packed = fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
+    let not_packed = fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
     assert!(not_packed.text.contains("packed body cannot be read"), "{not_packed}");
     let cut: Vec<u8> = gzip(&[b'x'; 5000]).into_iter().take(20).collect();
-    assert_eq!(fault(ask(Say::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
-    assert_eq!(fault(ask(Say::Bytes(ok("Content-Encoding: br\r\n", b"x"))).await).reason, "broken");
-    assert_eq!(fault(ask(Say::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
-    let status =
-        fault(ask(Say::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await);
+    assert_eq!(fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
+    assert_eq!(fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"x"))).await).reason, "broken");
+    assert_eq!(fault(ask(ScriptedResponse::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
+    let status = fault(
+        ask(ScriptedResponse::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await,
+    );
     assert_eq!(
         (status.reason, status.text.as_str()),
         ("status", "server returned HTTP status 503 Service Unavailable")
     );
     assert_eq!(
-        fault(ask(Say::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
+        fault(ask(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
         "status",
         "only 200 is a scrape"
     );
@@ -221,30 +236,31 @@ async fn bodies_that_are_no_answers_fail_with_their_reason() {
 #[tokio::test(start_paused = true)]
 async fn whoever_is_too_slow_is_told_how_far_it_came() {
     let slow = |say| async { ask(say).await.expect_err("too slow") };
-    let silent = slow(Say::Silence(Vec::new())).await;
+    let silent = slow(ScriptedResponse::Silence(Vec::new())).await;
     assert_eq!(
         (silent.reason, silent.text.as_str()),
         ("timeout", "timed out after 20s: connected, but no answer began")
     );
-    let stalled = slow(Say::Silence(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n".to_vec())).await;
+    let stalled = slow(ScriptedResponse::Silence(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na 1\n".to_vec())).await;
     assert_eq!(stalled.text, "timed out after 20s: the answer did not end: 4 bytes had come");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_without_memory_blames_itself() {
-    let host = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
+    let host = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
     let budget = Budget::new(1 << 20);
-    let _all = budget.take(store::budget::Share::Ingest, 1 << 20, Duration::ZERO).await.unwrap();
-    let client = Client::new(budget, Names::system());
-    let fault = client.ask(&host.target(), &Settings::default(), "*/*", &mut Line::default()).await.unwrap_err();
-    assert_eq!(fault.reason, Fault::BUSY, "{fault}");
+    let _all = budget.take(store::budget::BudgetShare::Ingest, 1 << 20, Duration::ZERO).await.unwrap();
+    let client = Client::new(budget, DnsResolver::system());
+    let fault =
+        client.get(&host.target(), &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
+    assert_eq!(fault.reason, FetchError::BUSY, "{fault}");
 }
 
 #[tokio::test]
 async fn nobody_at_home_is_said_with_the_address() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let target = target(&free.to_string(), Duration::from_secs(5));
-    let fault = client().ask(&target, &Settings::default(), "*/*", &mut Line::default()).await.unwrap_err();
+    let fault = client().get(&target, &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
     assert_eq!((fault.reason, fault.text), ("connect", format!("no connection to {free}: Connection refused")));
 }
 
@@ -255,15 +271,16 @@ fn with_token(redirects: bool) -> Settings {
     Settings { access: access.into(), follow_redirects: redirects, ..Settings::default() }
 }
 
-fn moved(to: &str) -> Say {
-    Say::Bytes(format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n").into())
+fn moved(to: &str) -> ScriptedResponse {
+    ScriptedResponse::Bytes(format!("HTTP/1.1 302 Found\r\nLocation: {to}\r\nContent-Length: 0\r\n\r\n").into())
 }
 
 #[tokio::test]
 async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
-    let elsewhere = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
-    let home = Host::new(vec![moved("/other?x=1"), moved(&format!("http://{}/there", elsewhere.address))]).await;
-    let answer = client().ask(&home.target(), &with_token(true), "*/*", &mut Line::default()).await.unwrap();
+    let elsewhere = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
+    let home = FakeTarget::new(vec![moved("/other?x=1"), moved(&format!("http://{}/there", elsewhere.address))]).await;
+    let answer =
+        client().get(&home.target(), &with_token(true), "*/*", &mut TargetConnection::default()).await.unwrap();
     assert_eq!(&answer.body[..], b"a 1\n");
     let asked = home.asked();
     assert!(asked[1].starts_with("GET /other?x=1 "), "{}", asked[1]);
@@ -274,13 +291,15 @@ async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
 
 #[tokio::test]
 async fn a_job_without_redirects_goes_nowhere() {
-    let elsewhere = Host::new(vec![Say::Bytes(ok("", b"a 1\n"))]).await;
-    let home = Host::new(vec![moved(&format!("http://{}/there", elsewhere.address))]).await;
-    let fault = client().ask(&home.target(), &with_token(false), "*/*", &mut Line::default()).await.unwrap_err();
+    let elsewhere = FakeTarget::new(vec![ScriptedResponse::Bytes(ok("", b"a 1\n"))]).await;
+    let home = FakeTarget::new(vec![moved(&format!("http://{}/there", elsewhere.address))]).await;
+    let fault =
+        client().get(&home.target(), &with_token(false), "*/*", &mut TargetConnection::default()).await.unwrap_err();
     assert_eq!(fault.reason, "redirect");
     assert!(elsewhere.asked().is_empty());
-    let round = Host::new(vec![moved("/"); 20]).await;
-    let fault = client().ask(&round.target(), &with_token(true), "*/*", &mut Line::default()).await.unwrap_err();
+    let round = FakeTarget::new(vec![moved("/"); 20]).await;
+    let fault =
+        client().get(&round.target(), &with_token(true), "*/*", &mut TargetConnection::default()).await.unwrap_err();
     assert_eq!(fault.text, "more than 10 redirects in a row");
 }
 
@@ -288,17 +307,22 @@ async fn a_job_without_redirects_goes_nowhere() {
 async fn a_target_that_a_pod_named_itself_is_not_looked_up() {
     let settings = Settings { only_addresses: true, ..Settings::default() };
     let target = target("localhost:1", Duration::from_secs(5));
-    let fault = client().ask(&target, &settings, "*/*", &mut Line::default()).await.unwrap_err();
+    let fault = client().get(&target, &settings, "*/*", &mut TargetConnection::default()).await.unwrap_err();
     assert_eq!(fault.reason, "name");
 }
 
 #[tokio::test]
 async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
-    let token = |text: &str| Say::Last(ok("", format!(r#"{{ "access_token": "{text}" }}"#).as_bytes()));
+    let token = |text: &str| ScriptedResponse::Last(ok("", format!(r#"{{ "access_token": "{text}" }}"#).as_bytes()));
     // Its questions have a body, which this host does not read: it hangs up after each answer.
-    let counter = Host::new(vec![token("first"), token("second")]).await;
+    let counter = FakeTarget::new(vec![token("first"), token("second")]).await;
     let refusal = b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n".to_vec();
-    let home = Host::new(vec![Say::Bytes(ok("", b"a 1\n")), Say::Bytes(refusal), Say::Bytes(ok("", b"a 2\n"))]).await;
+    let home = FakeTarget::new(vec![
+        ScriptedResponse::Bytes(ok("", b"a 1\n")),
+        ScriptedResponse::Bytes(refusal),
+        ScriptedResponse::Bytes(ok("", b"a 2\n")),
+    ])
+    .await;
     let secret = |text: &str| SecretSource::Inline(Secret::new(text));
     let who = net::oauth2::OAuth2 {
         client_id: secret("me"),
@@ -309,9 +333,9 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     };
     let access = Access { credential: Credential::OAuth2(Box::new(who)), ..Access::default() };
     let settings = Settings { access: access.into(), ..Settings::default() };
-    let (client, target, mut line) = (client(), home.target(), Line::default());
+    let (client, target, mut line) = (client(), home.target(), TargetConnection::default());
     for good in [true, false, true] {
-        assert_eq!(client.ask(&target, &settings, "*/*", &mut line).await.is_ok(), good);
+        assert_eq!(client.get(&target, &settings, "*/*", &mut line).await.is_ok(), good);
     }
     let shown: Vec<bool> = home.asked().iter().map(|head| head.contains("Bearer first")).collect();
     assert_eq!(shown, [true, true, false]);
@@ -342,22 +366,22 @@ async fn an_answer_that_came_in_time_counts_however_late_we_look() {
         }
         socket
     };
-    let (client, settings, mut line) = (client(), Settings::default(), Line::default());
-    let (answer, _socket) = tokio::join!(client.ask(&target, &settings, "*/*", &mut line), busy);
+    let (client, settings, mut line) = (client(), Settings::default(), TargetConnection::default());
+    let (answer, _socket) = tokio::join!(client.get(&target, &settings, "*/*", &mut line), busy);
     assert_eq!(&answer.expect("it was there").body[..], b"a 1\n");
 }
 
 #[tokio::test]
 async fn a_page_without_end_fails_at_its_limit_and_a_large_one_holds_none_of_the_budget() {
     let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
-    let endless = Say::Endless(chunked, [&b"1000\r\n"[..], &[b'x'; 4096], b"\r\n"].concat());
-    let host = Host::new(vec![endless, Say::Bytes(ok("", &vec![b'x'; 3 << 20]))]).await;
-    let (budget, mut line) = (Budget::new(1 << 20), Line::default());
-    let client = Client::new(budget.clone(), Names::system());
-    let fault = client.ask(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap_err();
+    let endless = ScriptedResponse::Endless(chunked, [&b"1000\r\n"[..], &[b'x'; 4096], b"\r\n"].concat());
+    let host = FakeTarget::new(vec![endless, ScriptedResponse::Bytes(ok("", &vec![b'x'; 3 << 20]))]).await;
+    let (budget, mut line) = (Budget::new(1 << 20), TargetConnection::default());
+    let client = Client::new(budget.clone(), DnsResolver::system());
+    let fault = client.get(&host.target(), &Settings::default(), "*/*", &mut line).await.unwrap_err();
     assert_eq!(fault.reason, "body_limit", "{fault}");
     let raised = Settings { limits: Limits { body: 4 << 20, ..Limits::default() }, ..Settings::default() };
-    let answer = client.ask(&host.target(), &raised, "*/*", &mut line).await.unwrap();
+    let answer = client.get(&host.target(), &raised, "*/*", &mut line).await.unwrap();
     assert_eq!((answer.body.len(), budget.used()), (3 << 20, 0));
 }
 

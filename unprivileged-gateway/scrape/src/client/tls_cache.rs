@@ -2,9 +2,9 @@
 //!
 //! Connections of the old settings are not reused. A redirect to another host gets no client certificate.
 
-use super::Fault;
+use super::FetchError;
 use discovery::{Access, Pem, Tls};
-use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, Stamp};
+use net::tls::{ALPN_HTTP1, AnyCertificate, CHECK_EVERY, FileVersion};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
@@ -16,19 +16,19 @@ use std::time::Instant;
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Default)]
-pub(super) struct Keyring(Mutex<HashMap<(usize, bool), Hook>>);
+pub(super) struct TlsCache(Mutex<HashMap<(usize, bool), CachedTls>>);
 
-struct Hook {
+struct CachedTls {
     /// Whose key it is: an address may be used again once its owner is gone.
     access: Weak<Access>,
     config: Arc<ClientConfig>,
-    seen: Vec<Option<Stamp>>,
+    seen: Vec<Option<FileVersion>>,
     looked: Instant,
 }
 
-impl Keyring {
+impl TlsCache {
     /// The configuration for the next connection. `home`: with our own certificate, if the job has one.
-    pub(super) fn config(&self, access: &Arc<Access>, home: bool) -> Result<Arc<ClientConfig>, Fault> {
+    pub(super) fn config(&self, access: &Arc<Access>, home: bool) -> Result<Arc<ClientConfig>, FetchError> {
         let key = (Arc::as_ptr(access) as usize, home);
         let mut hooks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = hooks.get_mut(&key).filter(|hook| std::ptr::eq(hook.access.as_ptr(), Arc::as_ptr(access)));
@@ -45,28 +45,28 @@ impl Keyring {
         let seen = stamps(&access.tls);
         let config = Arc::new(cut(&access.tls, home)?);
         hooks.retain(|_, hook| hook.access.strong_count() > 0);
-        let hook = Hook { access: Arc::downgrade(access), config: config.clone(), seen, looked: Instant::now() };
+        let hook = CachedTls { access: Arc::downgrade(access), config: config.clone(), seen, looked: Instant::now() };
         hooks.insert(key, hook);
         Ok(config)
     }
 }
 
-fn stamps(tls: &Tls) -> Vec<Option<Stamp>> {
+fn stamps(tls: &Tls) -> Vec<Option<FileVersion>> {
     let files = [&tls.ca, &tls.cert, &tls.key].into_iter().flatten().filter_map(|pem| match pem {
         Pem::File(path) => Some(path),
         Pem::Text(_) => None,
     });
-    files.map(|path| Stamp::of(path)).collect()
+    files.map(|path| FileVersion::of(path)).collect()
 }
 
 /// What trusts this system's authorities and shows nothing.
-pub(super) fn system() -> Result<Arc<ClientConfig>, Fault> {
+pub(super) fn system() -> Result<Arc<ClientConfig>, FetchError> {
     cut(&Tls::default(), false).map(Arc::new)
 }
 
-fn cut(tls: &Tls, home: bool) -> Result<ClientConfig, Fault> {
+fn cut(tls: &Tls, home: bool) -> Result<ClientConfig, FetchError> {
     let fault =
-        |why: &dyn std::fmt::Display| Fault::new("tls", format!("the job's TLS settings cannot be used: {why}"));
+        |why: &dyn std::fmt::Display| FetchError::new("tls", format!("the job's TLS settings cannot be used: {why}"));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(&versions(tls)?).map_err(|e| fault(&e))?;
@@ -86,26 +86,26 @@ fn cut(tls: &Tls, home: bool) -> Result<ClientConfig, Fault> {
     Ok(config)
 }
 
-fn versions(tls: &Tls) -> Result<Vec<&'static SupportedProtocolVersion>, Fault> {
+fn versions(tls: &Tls) -> Result<Vec<&'static SupportedProtocolVersion>, FetchError> {
     let number = |text: &Option<String>, open: u8| match text.as_deref() {
         None | Some("") => Ok(open),
         // Older ones are not spoken; as the least version they ask for nothing.
         Some("TLS10" | "TLS11") => Ok(11),
         Some("TLS12") => Ok(12),
         Some("TLS13") => Ok(13),
-        Some(other) => Err(Fault::new("tls", format!("{other:?} is no version of TLS; write TLS12 or TLS13"))),
+        Some(other) => Err(FetchError::new("tls", format!("{other:?} is no version of TLS; write TLS12 or TLS13"))),
     };
     let (least, most) = (number(&tls.min_version, 12)?, number(&tls.max_version, 13)?);
     let all = [(12, &version::TLS12), (13, &version::TLS13)];
     let spoken: Vec<_> =
         all.into_iter().filter(|(n, _)| (least..=most).contains(n)).map(|(_, version)| version).collect();
     if spoken.is_empty() {
-        return Err(Fault::new("tls", "the job's versions of TLS leave none that is spoken here (TLS12, TLS13)"));
+        return Err(FetchError::new("tls", "the job's versions of TLS leave none that is spoken here (TLS12, TLS13)"));
     }
     Ok(spoken)
 }
 
-fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, Fault> {
+fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, FetchError> {
     // Read once: some hundred certificates, the same for every job.
     static SYSTEM: OnceLock<Arc<RootCertStore>> = OnceLock::new();
     let store = |certificates| {
@@ -119,22 +119,22 @@ fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, Fault> {
     };
     match store.is_empty() {
         false => Ok(store),
-        true => Err(Fault::new("tls", "no authority to trust: install ca-certificates, or give the job a CA")),
+        true => Err(FetchError::new("tls", "no authority to trust: install ca-certificates, or give the job a CA")),
     }
 }
 
-fn certificates(what: &str, pem: &Pem) -> Result<Vec<CertificateDer<'static>>, Fault> {
+fn certificates(what: &str, pem: &Pem) -> Result<Vec<CertificateDer<'static>>, FetchError> {
     let bytes = bytes(what, pem)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let found = found.map_err(|e| Fault::new("tls", format!("the {what} is not PEM: {e}")))?;
-    if found.is_empty() { Err(Fault::new("tls", format!("the {what} holds no certificate"))) } else { Ok(found) }
+    let found = found.map_err(|e| FetchError::new("tls", format!("the {what} is not PEM: {e}")))?;
+    if found.is_empty() { Err(FetchError::new("tls", format!("the {what} holds no certificate"))) } else { Ok(found) }
 }
 
-fn bytes(what: &str, pem: &Pem) -> Result<Vec<u8>, Fault> {
+fn bytes(what: &str, pem: &Pem) -> Result<Vec<u8>, FetchError> {
     let path = match pem {
         Pem::Text(text) => return Ok(text.expose().as_bytes().to_vec()),
         Pem::File(path) => path,
     };
     let read = config::text_file::read_pem(path, PEM_BYTES_MAX);
-    read.map_err(|e| Fault::new("tls", format!("the {what} in {} cannot be read: {e}", path.display())))
+    read.map_err(|e| FetchError::new("tls", format!("the {what} in {} cannot be read: {e}", path.display())))
 }

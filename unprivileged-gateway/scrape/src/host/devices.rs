@@ -3,8 +3,8 @@
 //! Devices that node-exporter leaves out are left out here: partitions, RAM and loop disks, and the loopback interface. The number of
 //! devices is limited.
 
-use super::Page;
-use super::files::{Root, Unread, malformed, number};
+use super::SampleWriter;
+use super::files::{HostReadError, Root, malformed, number};
 use model::series::Type::{self, Counter, Gauge};
 
 /// Devices of one table that become series.
@@ -49,7 +49,7 @@ const DISK: [Column; 17] = [
     ),
 ];
 
-pub(super) fn disks(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn disks(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("diskstats")?;
     let mut rows = Vec::new();
     for line in text.lines() {
@@ -95,7 +95,7 @@ fn is_part_or_memory(device: &str) -> bool {
 const RECEIVED: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "frame", "compressed", "multicast"];
 const SENT: [&str; 8] = ["bytes", "packets", "errs", "drop", "fifo", "colls", "carrier", "compressed"];
 
-pub(super) fn network(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn network(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("net/dev")?;
     let mut rows = Vec::new();
     for line in text.lines().skip(2) {

@@ -50,13 +50,13 @@ impl Reason {
 
 /// A part that could not be read.
 #[derive(Debug)]
-pub(super) struct Unread {
+pub(super) struct HostReadError {
     pub(super) what: String,
     pub(super) reason: Reason,
     pub(super) detail: String,
 }
 
-impl fmt::Display for Unread {
+impl fmt::Display for HostReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} cannot be read ({}): {}", self.what, self.reason.name(), self.detail)
     }
@@ -69,9 +69,9 @@ impl Root {
     }
 
     /// The text of `/proc/NAME`; bytes that are no text are replaced.
-    pub(super) fn read(&self, name: &str) -> Result<String, Unread> {
+    pub(super) fn read(&self, name: &str) -> Result<String, HostReadError> {
         let path = self.proc.join(name);
-        let unread = |reason, detail: String| Unread { what: path.display().to_string(), reason, detail };
+        let unread = |reason, detail: String| HostReadError { what: path.display().to_string(), reason, detail };
         let mut bytes = Vec::new();
         let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
         match read {
@@ -92,8 +92,8 @@ impl Root {
 }
 
 /// What a collector says of a file that it does not understand.
-pub(super) fn malformed(file: &str, expected: &str) -> Unread {
-    Unread { what: format!("/proc/{file}"), reason: Reason::Malformed, detail: format!("no {expected} in it") }
+pub(super) fn malformed(file: &str, expected: &str) -> HostReadError {
+    HostReadError { what: format!("/proc/{file}"), reason: Reason::Malformed, detail: format!("no {expected} in it") }
 }
 
 pub(super) fn number(text: &str) -> Option<f64> {

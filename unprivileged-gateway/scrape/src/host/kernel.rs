@@ -3,8 +3,8 @@
 //! Each function is one of node-exporter's collectors: it reads its file, understands it whole, and only then writes rows.
 //! Limitation: names and units were learnt from node-exporter 1.5; what a later one renames is found by the comparing test alone.
 
-use super::Page;
-use super::files::{Root, Unread, malformed, number};
+use super::SampleWriter;
+use super::files::{HostReadError, Root, malformed, number};
 use model::series::Type::{Counter, Gauge, Unknown};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,7 +16,7 @@ const KIB: f64 = 1024.0;
 /// Most fields of one file that become series.
 const FIELDS_MAX: usize = 512;
 
-pub(super) fn cpu(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn cpu(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     const MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
     let text = root.read("stat")?;
     let mut cpus = Vec::new();
@@ -47,7 +47,7 @@ pub(super) fn cpu(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn stat(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn stat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let rows = [
         ("btime", "node_boot_time_seconds", Gauge, "Node boot time, in unixtime."),
         ("ctxt", "node_context_switches_total", Counter, "Total number of context switches."),
@@ -70,7 +70,7 @@ pub(super) fn stat(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn load(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn load(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("loadavg")?;
     let loads: Option<Vec<f64>> = text.split_ascii_whitespace().take(3).map(number).collect();
     let loads = loads.filter(|loads| loads.len() == 3).ok_or_else(|| malformed("loadavg", "three averages"))?;
@@ -80,7 +80,7 @@ pub(super) fn load(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn memory(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn memory(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("meminfo")?;
     let mut fields = Vec::new();
     for line in text.lines().take(FIELDS_MAX) {
@@ -111,7 +111,7 @@ pub(super) fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-pub(super) fn vmstat(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn vmstat(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("vmstat")?;
     let mut fields = Vec::new();
     let mut seen = BTreeSet::new();
@@ -131,7 +131,7 @@ pub(super) fn vmstat(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn pressure(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn pressure(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let rows = [
         ("cpu", "some", "cpu_waiting", "Total time in seconds that processes have waited for CPU time"),
         ("io", "some", "io_waiting", "Total time in seconds that processes have waited due to IO congestion"),
@@ -161,7 +161,7 @@ pub(super) fn pressure(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn file_descriptors(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn file_descriptors(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let text = root.read("sys/fs/file-nr")?;
     let numbers: Vec<f64> = text.split_ascii_whitespace().filter_map(number).collect();
     let [allocated, _, maximum] = numbers[..] else { return Err(malformed("sys/fs/file-nr", "three numbers")) };
@@ -170,7 +170,7 @@ pub(super) fn file_descriptors(root: &Root, page: &mut Page<'_>) -> Result<(), U
     Ok(())
 }
 
-pub(super) fn entropy(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn entropy(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let of = |file: &str| {
         let path = format!("sys/kernel/random/{file}");
         root.read(&path).and_then(|text| number(text.trim()).ok_or_else(|| malformed(&path, "number")))
@@ -181,13 +181,13 @@ pub(super) fn entropy(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
     Ok(())
 }
 
-pub(super) fn time(_: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn time(_: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
     page.one("node_time_seconds", Gauge, "System time in seconds since epoch (1970).", now);
     Ok(())
 }
 
-pub(super) fn uname(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn uname(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let of = |file: &str| root.read(&format!("sys/kernel/{file}")).map(|text| text.trim_end_matches('\n').to_owned());
     let texts = ["ostype", "osrelease", "version", "hostname", "domainname"].map(of);
     let [sysname, release, version, nodename, domainname] = texts;

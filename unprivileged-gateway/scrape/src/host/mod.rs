@@ -15,9 +15,9 @@ mod tests;
 
 pub use files::{Reason, Root};
 
-use crate::Target;
-use files::Unread;
-use model::series::{Type, Writer};
+use crate::LocalTarget;
+use files::HostReadError;
+use model::series::{SeriesWriter, Type};
 use mounts::Mounts;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -26,12 +26,12 @@ use telemetry::Telemetry;
 use telemetry::source::Source;
 
 /// Rows of one scrape on their way into its request.
-pub(crate) struct Page<'a> {
-    writer: &'a mut Writer,
+pub(crate) struct SampleWriter<'a> {
+    writer: &'a mut SeriesWriter,
     at_ms: i64,
 }
 
-impl Page<'_> {
+impl SampleWriter<'_> {
     fn family(&mut self, name: &str, kind: Type, help: &str) {
         self.writer.family(name, kind, help);
     }
@@ -47,7 +47,7 @@ impl Page<'_> {
     }
 }
 
-type Collector = fn(&Root, &mut Page<'_>) -> Result<(), Unread>;
+type Collector = fn(&Root, &mut SampleWriter<'_>) -> Result<(), HostReadError>;
 
 /// Node-exporter's names of what is read, in its order; `filesystem` is read on a thread of its own.
 const COLLECTORS: [(&str, Collector); 14] = [
@@ -73,22 +73,22 @@ pub struct Host {
     mounts: Mounts,
     telemetry: Telemetry,
     /// What could not be read in the last round: said once, not each round.
-    said: Mutex<BTreeMap<&'static str, Reason>>,
+    reported_errors: Mutex<BTreeMap<&'static str, Reason>>,
 }
 
 impl Host {
     pub fn new(root: Root, telemetry: Telemetry) -> Host {
-        Host { root, mounts: Mounts::default(), telemetry, said: Mutex::default() }
+        Host { root, mounts: Mounts::default(), telemetry, reported_errors: Mutex::default() }
     }
 
-    fn collect(&self, name: &'static str, page: &mut Page<'_>, outcomes: &mut Vec<(&'static str, bool, f64)>) {
+    fn collect(&self, name: &'static str, page: &mut SampleWriter<'_>, outcomes: &mut Vec<(&'static str, bool, f64)>) {
         let begun = Instant::now();
         let read = match COLLECTORS.iter().find(|(known, _)| *known == name) {
             Some((_, collector)) => collector(&self.root, page),
             None => self.mounts.collect(&self.root, page),
         };
         outcomes.push((name, read.is_ok(), begun.elapsed().as_secs_f64()));
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.reported_errors.lock().unwrap_or_else(PoisonError::into_inner);
         match read {
             Ok(()) => {
                 said.remove(name);
@@ -103,7 +103,7 @@ impl Host {
     }
 }
 
-impl Target for Host {
+impl LocalTarget for Host {
     fn job(&self) -> &'static str {
         "host"
     }
@@ -112,8 +112,8 @@ impl Target for Host {
         Source::Host
     }
 
-    fn read(&self, writer: &mut Writer, at_ms: i64) -> Result<(), String> {
-        let mut page = Page { writer, at_ms };
+    fn read(&self, writer: &mut SeriesWriter, at_ms: i64) -> Result<(), String> {
+        let mut page = SampleWriter { writer, at_ms };
         let mut outcomes = Vec::new();
         for name in COLLECTORS.iter().map(|(name, _)| *name).chain(["filesystem"]) {
             self.collect(name, &mut page, &mut outcomes);

@@ -3,8 +3,8 @@
 //! A dead network mount blocks for ever, so a helper thread queries all mounts. While it has not returned, file systems are left out
 //! and no other helper is started.
 
-use super::Page;
-use super::files::{Reason, Root, Unread, malformed};
+use super::SampleWriter;
+use super::files::{HostReadError, Reason, Root, malformed};
 use model::series::Type::Gauge;
 use nix::sys::statfs::{Statfs, statfs};
 use std::collections::BTreeSet;
@@ -64,11 +64,11 @@ pub(super) struct Mounts {
 }
 
 impl Mounts {
-    pub(super) fn collect(&self, root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+    pub(super) fn collect(&self, root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
         // The first process sees the host's mounts; who may not look at it sees his own.
         let text = root.read("1/mounts").or_else(|_| root.read("self/mounts"))?;
         let mounts = listed(&text)?;
-        let stuck = |detail: &str| Unread {
+        let stuck = |detail: &str| HostReadError {
             what: "a file system".to_owned(),
             reason: Reason::Stuck,
             detail: format!("{detail}; a network mount whose server is gone does that"),
@@ -86,7 +86,11 @@ impl Mounts {
         });
         if let Err(error) = helper {
             self.asking.store(false, Ordering::SeqCst);
-            return Err(Unread { what: "file systems".into(), reason: Reason::Failed, detail: error.to_string() });
+            return Err(HostReadError {
+                what: "file systems".into(),
+                reason: Reason::Failed,
+                detail: error.to_string(),
+            });
         }
         let answered = answers.recv_timeout(PATIENCE).map_err(|_| stuck("one did not answer within 2 s"))?;
         write(page, &mounts, &answered);
@@ -95,7 +99,7 @@ impl Mounts {
 }
 
 /// The mounts that count, each once.
-fn listed(text: &str) -> Result<Vec<Mount>, Unread> {
+fn listed(text: &str) -> Result<Vec<Mount>, HostReadError> {
     let mut seen = BTreeSet::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -125,7 +129,7 @@ fn unescaped(point: &str) -> String {
     point.replace("\\040", " ").replace("\\011", "\t")
 }
 
-fn write(page: &mut Page<'_>, mounts: &[Mount], answered: &[Option<Statfs>]) {
+fn write(page: &mut SampleWriter<'_>, mounts: &[Mount], answered: &[Option<Statfs>]) {
     type Of = fn(&Statfs) -> f64;
     let families: [(&str, &str, Of); 5] = [
         ("avail_bytes", "Filesystem space available to non-root users in bytes.", |s| {
@@ -178,8 +182,8 @@ mod tests {
     fn a_helper_that_is_still_out_is_not_sent_again() {
         let mounts = Mounts::default();
         mounts.asking.store(true, Ordering::SeqCst);
-        let mut writer = model::series::Writer::new(&[]);
-        let unread = mounts.collect(&Root::default(), &mut Page { writer: &mut writer, at_ms: 0 }).unwrap_err();
+        let mut writer = model::series::SeriesWriter::new(&[]);
+        let unread = mounts.collect(&Root::default(), &mut SampleWriter { writer: &mut writer, at_ms: 0 }).unwrap_err();
         assert_eq!((unread.reason, writer.samples()), (Reason::Stuck, 0));
     }
 }

@@ -3,8 +3,8 @@
 //! Two files of labelled numbers in the kernel's own spelling, which node-exporter puts behind a prefix and leaves as it is.
 //! Limitation: without IPv6 some files do not exist; then their rows are missing, which is no failure.
 
-use super::Page;
-use super::files::{Reason, Root, Unread, malformed, number};
+use super::SampleWriter;
+use super::files::{HostReadError, Reason, Root, malformed, number};
 use super::kernel::is_name;
 use model::series::Type::{Gauge, Unknown};
 
@@ -34,7 +34,7 @@ const PROTOCOL_FIELDS: [(&str, &[&str]); 10] = [
 ];
 const UDP: &[&str] = &["InDatagrams", "OutDatagrams", "InErrors", "NoPorts", "RcvbufErrors", "SndbufErrors"];
 
-pub(super) fn protocols(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn protocols(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let mut found = Vec::new();
     for file in ["net/netstat", "net/snmp"] {
         two_lines(file, &root.read(file)?, &mut found)?;
@@ -56,7 +56,7 @@ fn is_wanted(protocol: &str, field: &str) -> bool {
 }
 
 /// `Tcp: names...` and on the next line `Tcp: numbers...`.
-fn two_lines(file: &str, text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), Unread> {
+fn two_lines(file: &str, text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), HostReadError> {
     let lines: Vec<&str> = text.lines().collect();
     for pair in lines.chunks(2) {
         let parsed = (|| {
@@ -76,7 +76,7 @@ fn two_lines(file: &str, text: &str, found: &mut Vec<(String, String, f64)>) -> 
 }
 
 /// `Udp6InDatagrams  123` a line.
-fn one_each(text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), Unread> {
+fn one_each(text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), HostReadError> {
     for line in text.lines() {
         let mut words = line.split_ascii_whitespace();
         let (Some(key), Some(value)) = (words.next(), words.next()) else { continue };
@@ -91,7 +91,7 @@ fn one_each(text: &str, found: &mut Vec<(String, String, f64)>) -> Result<(), Un
     Ok(())
 }
 
-pub(super) fn sockets(root: &Root, page: &mut Page<'_>) -> Result<(), Unread> {
+pub(super) fn sockets(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
     let mut rows = Vec::new();
     for file in ["net/sockstat", "net/sockstat6"] {
         let Some(text) = if_there(root.read(file))? else { continue };
@@ -126,7 +126,7 @@ fn page_bytes() -> f64 {
 }
 
 /// A file that not every kernel has.
-fn if_there(read: Result<String, Unread>) -> Result<Option<String>, Unread> {
+fn if_there(read: Result<String, HostReadError>) -> Result<Option<String>, HostReadError> {
     match read {
         Ok(text) => Ok(Some(text)),
         Err(unread) if unread.reason == Reason::Missing => Ok(None),

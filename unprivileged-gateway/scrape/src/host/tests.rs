@@ -15,7 +15,7 @@ type Values = BTreeMap<String, f64>;
 type Types = BTreeMap<String, &'static str>;
 
 fn read(host: &Host) -> (Values, Types) {
-    let mut writer = Writer::new(&[]);
+    let mut writer = SeriesWriter::new(&[]);
     host.read(&mut writer, 0).unwrap();
     assert_eq!(writer.cut(), 0);
     let (mut values, mut types) = (Values::new(), Types::new());
@@ -110,7 +110,7 @@ fn no_byte_in_any_file_brings_the_round_to_a_fall() {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, bytes).unwrap();
         }
-        let mut writer = Writer::new(&[]);
+        let mut writer = SeriesWriter::new(&[]);
         let _ = Host::new(Root::at(folder.path()), Telemetry::new()).read(&mut writer, 0);
         assert!(parts(&writer.finish()).all(|part| part.is_ok()));
     }

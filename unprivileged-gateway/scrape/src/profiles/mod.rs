@@ -9,24 +9,24 @@ mod static_jobs;
 
 use crate::Parts;
 use crate::client::Client;
-use crate::scrape_loop::{Roll, Rounds};
+use crate::scrape_loop::{LoopStatus, ScrapeLoop};
 use config::Pull;
-use discovery::Board;
-use net::dns::Names;
+use discovery::JobRegistry;
+use net::dns::DnsResolver;
 use std::sync::Arc;
 use telemetry::now_ns;
 
 /// Pins up the programs that the configuration lists. Pods are pinned up by whoever watches them.
-pub fn list(config: Option<&Pull>, board: &Board) {
-    board.publish("static", config.map(static_jobs::jobs).unwrap_or_default());
+pub fn list(config: Option<&Pull>, board: &JobRegistry) {
+    board.replace_jobs("static", config.map(static_jobs::jobs).unwrap_or_default());
 }
 
 /// Asks everybody on `board`.
-pub fn rounds(parts: &Parts<'_>, board: &Board) -> impl Future<Output = ()> + Send + use<> {
-    let client = Client::new(parts.budget.clone(), Names::system());
-    let errand = pull::Puller { client, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
+pub fn rounds(parts: &Parts<'_>, board: &JobRegistry) -> impl Future<Output = ()> + Send + use<> {
+    let client = Client::new(parts.budget.clone(), DnsResolver::system());
+    let task = pull::Puller { client, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
     let clock = Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX));
-    let (board, owner, roll) = (board.clone(), parts.owner.clone(), Roll::default());
+    let (board, owner, roll) = (board.clone(), parts.owner.clone(), LoopStatus::default());
     owner.watch(board.clone(), roll.lag_check());
-    Rounds { board, owner, errand: Arc::new(errand), clock, roll }.run(parts.stopped.clone())
+    ScrapeLoop { board, owner, task: Arc::new(task), clock, roll }.run(parts.stopped.clone())
 }

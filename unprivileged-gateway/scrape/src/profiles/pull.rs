@@ -1,15 +1,15 @@
 //! What is done at a target for its profiles: ask, look, lay into the log.
 
 use super::response::{profiles, summed};
-use crate::client::{Client, Line};
-use crate::scrape_loop::{Errand, Failure, Visit};
+use crate::client::{Client, TargetConnection};
+use crate::scrape_loop::{ScheduledScrape, ScrapeFailure, TargetTask};
 use bytes::Bytes;
 use discovery::Target;
 use discovery::annotated_profiles::Profile;
-use model::envelope::{Kind, Sidecar};
-use model::pprof::Before;
+use model::envelope::{IntakeMetadata, Kind};
+use model::pprof::PreviousProfile;
 use model::signal::Signal;
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use telemetry::Telemetry;
 use telemetry::source::Source;
 
@@ -22,19 +22,19 @@ pub(super) struct Puller<I> {
 
 /// Remembered of a target from one profile to the next.
 #[derive(Default)]
-pub(super) struct Notes {
-    line: Line,
-    before: Before,
+pub(super) struct PullState {
+    line: TargetConnection,
+    before: PreviousProfile,
 }
 
-impl<I: Intake> Errand for Puller<I> {
-    type Memory = Notes;
+impl<I: Intake> TargetTask for Puller<I> {
+    type Memory = PullState;
 
-    async fn ask(&self, visit: &Visit, notes: &mut Notes) -> Result<(), Failure> {
+    async fn fetch(&self, visit: &ScheduledScrape, notes: &mut PullState) -> Result<(), ScrapeFailure> {
         let watched = &visit.watched;
-        let bad = |text: &str| Failure::Target(text.to_owned());
+        let bad = |text: &str| ScrapeFailure::Target(text.to_owned());
         if let Some(why) = &watched.forbidden {
-            return Err(Failure::Target(why.to_string()));
+            return Err(ScrapeFailure::Target(why.to_string()));
         }
         let profile = type_of(&watched.job).ok_or_else(|| bad("its job names no type of profile"))?;
         let mut target = Target::clone(&watched.target);
@@ -42,7 +42,7 @@ impl<I: Intake> Errand for Puller<I> {
             // It measures first and answers then.
             target.timeout += target.interval;
         }
-        let answer = self.client.ask(&target, &watched.settings, "application/octet-stream", &mut notes.line).await;
+        let answer = self.client.get(&target, &watched.settings, "application/octet-stream", &mut notes.line).await;
         let answer = answer?;
         let mut before = std::mem::take(&mut notes.before);
         let work = tokio::task::spawn_blocking(move || {
@@ -53,19 +53,19 @@ impl<I: Intake> Errand for Puller<I> {
         let (made, before) =
             work.await.map_err(|_| bad("looking into its profile ended by a bug; the next one begins anew"))?;
         notes.before = before;
-        for body in made.map_err(Failure::Target)? {
-            self.keep(visit, profile, body).await.map_err(|text| Failure::Ours("refused", text))?;
+        for body in made.map_err(ScrapeFailure::Target)? {
+            self.keep(visit, profile, body).await.map_err(|text| ScrapeFailure::Ours("refused", text))?;
         }
         Ok(())
     }
 
     /// Nothing ends a profile: there will be no more of them.
-    async fn end(&self, _: &Visit, _: Notes) {}
+    async fn target_removed(&self, _: &ScheduledScrape, _: PullState) {}
 }
 
 impl<I: Intake> Puller<I> {
     /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
-    async fn keep(&self, visit: &Visit, profile: Profile, body: Bytes) -> Result<(), String> {
+    async fn keep(&self, visit: &ScheduledScrape, profile: Profile, body: Bytes) -> Result<(), String> {
         let target = &visit.watched.target;
         let mut labels: Vec<(String, String)> =
             target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -75,15 +75,15 @@ impl<I: Intake> Puller<I> {
             labels.push(("__delta__".to_owned(), "false".to_owned()));
         }
         let length = body.len() as u64;
-        let offered = Offered {
+        let offered = IncomingFrame {
             signal: Signal::Profiles,
             kind: Kind::Pprof,
             items: 1,
-            sidecar: Sidecar {
+            intake_meta: IntakeMetadata {
                 received_at: u64::try_from(visit.at_ms).unwrap_or(0) * 1_000_000,
                 peer: target.url(),
                 enrichment: labels,
-                ..Sidecar::default()
+                ..IntakeMetadata::default()
             },
             body: vec![body],
             source: Source::Scrape,

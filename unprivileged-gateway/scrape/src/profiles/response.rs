@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use discovery::annotated_profiles::Profile;
-use model::pprof::{Before, Foreign, Limits};
+use model::pprof::{ExternalProfile, Limits, PreviousProfile};
 use std::io::{Read, Write};
 
 /// A profile may be this large unpacked. Unit: bytes.
@@ -24,7 +24,7 @@ pub(super) fn profiles(
     profile: Profile,
     content_type: &str,
     body: &Bytes,
-    before: &mut Before,
+    before: &mut PreviousProfile,
 ) -> Result<Vec<Bytes>, String> {
     if !content_type.starts_with("application/octet-stream") || !body.starts_with(&[0x1f, 0x8b]) {
         let kind = if content_type.is_empty() { "nothing" } else { content_type };
@@ -37,7 +37,7 @@ pub(super) fn profiles(
         return Err(format!("its profile is larger than {} MiB unpacked", INFLATED_BYTES_MAX >> 20));
     }
     let (summed, limits) = (summed(profile), Limits::default());
-    let foreign = Foreign::open(&raw).map_err(|e| e.to_string())?;
+    let foreign = ExternalProfile::open(&raw).map_err(|e| e.to_string())?;
     let parts = match summed.is_empty() {
         true if foreign.samples() == 0 => return Ok(Vec::new()),
         true if foreign.samples() <= limits.samples && raw.len() <= limits.bytes => return Ok(vec![body.clone()]),
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_profile_of_now_goes_on_as_it_came_and_one_since_the_start_as_its_difference() {
-        let before = &mut Before::default();
+        let before = &mut PreviousProfile::default();
         let cpu = profile(&["samples", "cpu"], &[1, 9], 3);
         assert_eq!(profiles(Profile::Cpu, OCTETS, &cpu, before), Ok(vec![cpu.clone()]));
         let mutex = |delay| profile(&["contentions", "delay"], &[1, delay], 1);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn too_many_samples_become_several_profiles_and_none_none() {
-        let before = &mut Before::default();
+        let before = &mut PreviousProfile::default();
         let large = profile(&["goroutine"], &[1], 40_000);
         assert_eq!(profiles(Profile::Goroutine, OCTETS, &large, before).expect("three").len(), 3);
         assert_eq!(profiles(Profile::Cpu, OCTETS, &profile(&["cpu"], &[1], 0), before), Ok(vec![]));
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn what_is_no_gzip_pprof_is_refused_with_its_reason() {
-        let before = &mut Before::default();
+        let before = &mut PreviousProfile::default();
         let bomb = gzip(&vec![0; 65 << 20]).expect("a vector grows");
         let table: [(&str, Bytes, &str); 5] = [
             ("text/plain", profile(&["cpu"], &[1], 1), "text/plain"),

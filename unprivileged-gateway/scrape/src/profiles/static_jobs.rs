@@ -5,7 +5,7 @@
 use config::Pull;
 use discovery::Jobs;
 use discovery::annotated_profiles::{settings, types};
-use discovery::relabel::{self, Preset};
+use discovery::relabel::{self, TargetDefaults};
 use model::labels::Labels;
 use model::relabel::Rules;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(super) fn jobs(config: &Pull) -> Jobs {
     for profile in types(config) {
         for (name, program) in &config.listed {
             let settings = settings(config);
-            let mut preset = Preset::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
+            let mut preset = TargetDefaults::new(&format!("pyroscope.scrape.{}", profile.word()), &settings);
             preset.path = profile.path().to_owned();
             if profile.is_timed() {
                 let seconds = config.interval.as_secs().saturating_sub(1).max(1);

@@ -7,35 +7,35 @@
 //! Waiting delays the lines behind, so after a wait without result there is none for a while.
 
 use super::names;
-use model::chunk::{POD_NAME, POD_UID, Pod};
-use pods::Pods;
+use model::chunk::{POD_NAME, POD_UID, PodLogPath};
+use pods::PodIndex;
 use std::time::{Duration, Instant};
 
-/// How long bytes wait for the pod's metadata, from when they came (DESIGN 5).
+/// How long bytes wait for the pod's metadata, from when they came.
 pub const PATIENCE: Duration = Duration::from_secs(2);
 /// After a wait in vain nobody waits for this long.
 const DISAPPOINTED: Duration = Duration::from_secs(60);
 
 /// Names for lines of one probe.
-pub struct Lines {
-    pods: Pods,
+pub struct LogFileMetadata {
+    pods: PodIndex,
     patience: Duration,
     /// Nobody waits before.
-    hopeful_from: Option<Instant>,
+    next_wait_from: Option<Instant>,
 }
 
-impl Lines {
+impl LogFileMetadata {
     /// `patience`: usually [`PATIENCE`].
-    pub fn new(pods: Pods, patience: Duration) -> Lines {
-        Lines { pods, patience, hopeful_from: None }
+    pub fn new(pods: PodIndex, patience: Duration) -> LogFileMetadata {
+        LogFileMetadata { pods, patience, next_wait_from: None }
     }
 
-    pub fn pods(&self) -> &Pods {
+    pub fn pods(&self) -> &PodIndex {
         &self.pods
     }
 
-    /// What is known now, as pairs for [`model::envelope::Sidecar::enrichment`]; nothing of a pod that is not known.
-    pub fn known(&self, file: &Pod) -> Vec<(String, String)> {
+    /// What is known now, as pairs for [`model::envelope::IntakeMetadata::enrichment`]; nothing of a pod that is not known.
+    pub fn known(&self, file: &PodLogPath) -> Vec<(String, String)> {
         let Some(pod) = self.pods.by_uid(&file.uid) else { return Vec::new() };
         let container = pod.containers.iter().find(|c| c.name == file.container);
         let runtime = container.and_then(|c| c.id.split_once("://")).map(|(runtime, _)| runtime.to_owned());
@@ -54,17 +54,17 @@ impl Lines {
 
     /// Whether bytes that came at `since` should wait a little longer for their pod. `first`: they begin their file; later ones belong to
     /// a pod that had its time.
-    pub fn wait(&mut self, file: &Pod, first: bool, since: Instant) -> bool {
+    pub fn should_wait(&mut self, file: &PodLogPath, first: bool, since: Instant) -> bool {
         if !(self.pods.is_expected() || first && self.pods.is_watched()) || self.pods.by_uid(&file.uid).is_some() {
             return false;
         }
         let now = Instant::now();
-        if self.hopeful_from.is_some_and(|from| now < from) {
+        if self.next_wait_from.is_some_and(|from| now < from) {
             return false;
         }
         let late = now.saturating_duration_since(since) >= self.patience;
         if late {
-            self.hopeful_from = Some(now + DISAPPOINTED);
+            self.next_wait_from = Some(now + DISAPPOINTED);
         }
         !late
     }
@@ -76,20 +76,20 @@ mod tests {
     use pods::sample;
     use std::sync::Arc;
 
-    fn file(uid: &str) -> Pod {
+    fn file(uid: &str) -> PodLogPath {
         let [namespace, pod, uid, container] = ["shop", "cart", uid, "web"].map(str::to_owned);
-        Pod { namespace, pod, uid, container, restart: 0 }
+        PodLogPath { namespace, pod, uid, container, restart: 0 }
     }
 
-    fn known(lines: &Lines, uid: &str) -> String {
+    fn known(lines: &LogFileMetadata, uid: &str) -> String {
         let pairs = lines.known(&file(uid));
         pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
     fn lines_are_told_what_their_path_does_not_say() {
-        let pods = Pods::default();
-        let lines = Lines::new(pods.clone(), PATIENCE);
+        let pods = PodIndex::default();
+        let lines = LogFileMetadata::new(pods.clone(), PATIENCE);
         assert_eq!(known(&lines, "a"), "");
         let mut pod = sample("a", "10.0.0.1");
         pod.meta.labels.insert("app.kubernetes.io/name".into(), "cart".into());
@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn a_static_pod_gets_the_uid_by_which_the_api_knows_it() {
-        let pods = Pods::default();
-        let lines = Lines::new(pods.clone(), PATIENCE);
+        let pods = PodIndex::default();
+        let lines = LogFileMetadata::new(pods.clone(), PATIENCE);
         let mut pod = sample("api-uid", "10.0.0.1");
         pod.mirror = Some("0123abcd".into());
         pod.containers[0].id = String::new();
@@ -112,19 +112,19 @@ mod tests {
 
     #[test]
     fn only_the_first_bytes_of_a_file_wait_and_only_where_a_watch_works() {
-        let (pods, now) = (Pods::default(), Instant::now());
-        let mut lines = Lines::new(pods.clone(), PATIENCE);
-        assert!(!lines.wait(&file("late"), true, now), "there is no API server");
+        let (pods, now) = (PodIndex::default(), Instant::now());
+        let mut lines = LogFileMetadata::new(pods.clone(), PATIENCE);
+        assert!(!lines.should_wait(&file("late"), true, now), "there is no API server");
         pods.replace_all(Vec::new());
-        assert!(lines.wait(&file("late"), true, now));
-        assert!(!lines.wait(&file("late"), false, now));
+        assert!(lines.should_wait(&file("late"), true, now));
+        assert!(!lines.should_wait(&file("late"), false, now));
         pods.watched(false);
-        assert!(!lines.wait(&file("late"), true, now), "the API server is gone");
+        assert!(!lines.should_wait(&file("late"), true, now), "the API server is gone");
         pods.watched(true);
         pods.put(Arc::new(sample("late", "10.0.0.1")));
-        assert!(!lines.wait(&file("late"), true, now), "it has come");
+        assert!(!lines.should_wait(&file("late"), true, now), "it has come");
         let long_ago = now.checked_sub(PATIENCE).expect("the machine runs for longer");
-        assert!(!lines.wait(&file("never"), true, long_ago));
-        assert!(!lines.wait(&file("another"), true, now), "one wait in vain is enough for a while");
+        assert!(!lines.should_wait(&file("never"), true, long_ago));
+        assert!(!lines.should_wait(&file("another"), true, now), "one wait in vain is enough for a while");
     }
 }

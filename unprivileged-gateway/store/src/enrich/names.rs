@@ -31,9 +31,9 @@ const ALL: [&str; 10] = [
 
 /// Some of [`ALL`], a bit each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Names(u16);
+pub(super) struct AttributeSet(u16);
 
-impl Names {
+impl AttributeSet {
     pub(super) fn note(&mut self, name: &[u8]) {
         if let Some(at) = ALL.iter().position(|known| known.as_bytes() == name) {
             self.0 |= 1 << at;
@@ -41,8 +41,8 @@ impl Names {
     }
 }
 
-/// What is known of a pod and does not stand in `without`, for [`model::attributes::Table`].
-pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signal, without: Names) -> Vec<u8> {
+/// What is known of a pod and does not stand in `without`, for [`model::attributes::ResourceAttributes`].
+pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signal, without: AttributeSet) -> Vec<u8> {
     let image = container.map(|c| Image::of(&c.image)).unwrap_or_default();
     let values = [
         Some(&*pod.meta.key.namespace),

@@ -7,11 +7,11 @@
 //! One pass over the attributes of each resource and one lookup; records are stepped over by their length. Limitation: behind a node that
 //! rewrites addresses, or in a node's own network, only what the resource says helps.
 
-use super::names::{self, Names};
-use model::attributes::{Table, TableWriter};
+use super::names::{self, AttributeSet};
+use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
 use model::signal::Signal;
 use model::wire::{Fields, Value};
-use pods::Pods;
+use pods::PodIndex;
 use pods::object::{Container, Pod};
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,16 +21,16 @@ use std::sync::Arc;
 const FORWARDERS: [&str; 2] = ["jaeger-agent", "jaeger-collector"];
 
 /// What is known of each resource of a request that [`model::otlp::check`] found good. Without Kubernetes: nothing, at the price of a load.
-pub fn resources(pods: &Pods, signal: Signal, peer: IpAddr, request: &[u8]) -> Table {
+pub fn resources(pods: &PodIndex, signal: Signal, peer: IpAddr, request: &[u8]) -> ResourceAttributes {
     if !pods.is_fed() {
-        return Table::default();
+        return ResourceAttributes::default();
     }
-    let mut table = TableWriter::default();
+    let mut table = ResourceAttributesBuilder::default();
     // A collector sends many resources of the same few pods.
-    let mut known: HashMap<(*const Pod, Option<usize>, Names), u32> = HashMap::new();
+    let mut known: HashMap<(*const Pod, Option<usize>, AttributeSet), u32> = HashMap::new();
     for field in Fields(request).map_while(Result::ok) {
         let (1, Value::Bytes(content)) = field else { continue };
-        let clues = Clues::read(content);
+        let clues = ResourceIdentity::read(content);
         let set = clues.pod(pods, peer).map_or(0, |pod| {
             let container = clues.container(&pod);
             *known.entry((Arc::as_ptr(&pod), container, clues.has)).or_insert_with(|| {
@@ -45,7 +45,7 @@ pub fn resources(pods: &Pods, signal: Signal, peer: IpAddr, request: &[u8]) -> T
 
 /// What a resource says of where it comes from. Empty: nothing.
 #[derive(Debug, Default)]
-struct Clues<'a> {
+struct ResourceIdentity<'a> {
     pod_ip: &'a str,
     ip: &'a str,
     host: &'a str,
@@ -55,13 +55,13 @@ struct Clues<'a> {
     namespace: &'a str,
     pod: &'a str,
     /// Attributes that it has, whatever their value.
-    has: Names,
+    has: AttributeSet,
 }
 
-impl<'a> Clues<'a> {
+impl<'a> ResourceIdentity<'a> {
     /// `content`: of a `Resource{Logs,Spans,Metrics}`, whose resource is field 1.
-    fn read(content: &'a [u8]) -> Clues<'a> {
-        let mut clues = Clues::default();
+    fn read(content: &'a [u8]) -> ResourceIdentity<'a> {
+        let mut clues = ResourceIdentity::default();
         let messages = |bytes| {
             Fields(bytes).map_while(Result::ok).filter_map(|field| match field {
                 (1, Value::Bytes(message)) => Some(message),
@@ -100,7 +100,7 @@ impl<'a> Clues<'a> {
         }
     }
 
-    fn pod(&self, pods: &Pods, peer: IpAddr) -> Option<Arc<Pod>> {
+    fn pod(&self, pods: &PodIndex, peer: IpAddr) -> Option<Arc<Pod>> {
         let address = |text: &str| text.parse().ok().and_then(|ip| pods.by_ip(ip));
         let said = |text: &'a str| Some(text).filter(|text| !text.is_empty());
         let found = said(self.pod_ip)

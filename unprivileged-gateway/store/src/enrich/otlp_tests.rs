@@ -10,7 +10,7 @@ use std::time::Duration;
 const PEER: &str = "10.0.0.1";
 
 /// Two pods: `a` at 10.0.0.1 with one container, `b` at 10.0.0.2 with two and a deployment.
-fn cluster() -> Pods {
+fn cluster() -> PodIndex {
     let mut a = sample("a", PEER);
     a.started = Some("2026-01-01T00:00:00Z".into());
     a.containers[0].image = "ghcr.io/shop/cart:1.4".into();
@@ -19,7 +19,7 @@ fn cluster() -> Pods {
     b.containers.push(Container { name: "proxy".into(), id: "containerd://proxy-b".into(), ..Container::default() });
     b.meta.labels.insert("pod-template-hash".into(), "5d9f".into());
     b.controller = Some(("ReplicaSet".into(), "checkout-5d9f".into()));
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.replace_all(vec![Arc::new(a), Arc::new(b)]);
     pods
 }
@@ -37,14 +37,14 @@ fn request(resources: &[&[(&str, &str)]]) -> Vec<u8> {
     ExportTraceServiceRequest { resource_spans: resources.iter().map(of).collect() }.encode_to_vec()
 }
 
-fn names(pods: &Pods, signal: Signal, peer: &str, resources: &[&[(&str, &str)]]) -> Vec<String> {
+fn names(pods: &PodIndex, signal: Signal, peer: &str, resources: &[&[(&str, &str)]]) -> Vec<String> {
     let table = super::resources(pods, signal, peer.parse().unwrap(), &request(resources));
     let text = |set| model::attributes::pairs(set).map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join(" ");
     (0..resources.len()).map(|i| text(table.of(i))).collect()
 }
 
 /// Uid of the pod behind a resource.
-fn who(pods: &Pods, peer: &str, resource: &[(&str, &str)]) -> Option<String> {
+fn who(pods: &PodIndex, peer: &str, resource: &[(&str, &str)]) -> Option<String> {
     let names = names(pods, Signal::Traces, peer, &[resource]).remove(0);
     Some(names.split_once("k8s.pod.uid=")?.1.split(' ').next()?.to_owned())
 }
@@ -121,7 +121,7 @@ fn what_the_sender_wrote_is_left_alone_resource_by_resource() {
 
 #[test]
 fn a_node_address_is_nobodys_and_a_forwarders_is_not_its_senders() {
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.put(Arc::new(Pod { host_network: true, ..sample("agent", "192.168.0.1") }));
     let mut forwarder = sample("f", "10.0.0.3");
     forwarder.meta.key.name = "jaeger-collector-0".into();
@@ -134,7 +134,7 @@ fn a_node_address_is_nobodys_and_a_forwarders_is_not_its_senders() {
 #[test]
 fn without_kubernetes_nothing_is_known_and_bytes_that_are_no_request_do_no_harm() {
     let peer = PEER.parse().unwrap();
-    assert!(super::resources(&Pods::default(), Signal::Traces, peer, &request(&[&[]])).is_empty());
+    assert!(super::resources(&PodIndex::default(), Signal::Traces, peer, &request(&[&[]])).is_empty());
     for bytes in [&b"\xff"[..], b"\x0a\x05\x0a\x03\x0a\x01\xff", b"\x0a\xff", b"\x08\x01"] {
         super::resources(&cluster(), Signal::Traces, peer, bytes);
     }
@@ -142,16 +142,16 @@ fn without_kubernetes_nothing_is_known_and_bytes_that_are_no_request_do_no_harm(
 
 #[tokio::test(start_paused = true)]
 async fn a_start_waits_for_the_first_list_and_not_for_ever() {
-    let silent = Pods::default();
+    let silent = PodIndex::default();
     silent.listed().await; // nothing is expected
     silent.expect();
     silent.listed().await; // and nobody answers
     assert!(!silent.is_expected());
-    let away = Pods::default();
+    let away = PodIndex::default();
     away.expect();
     away.watched(false);
     assert!(!away.is_expected(), "whoever knows that nobody will answer need not wait");
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     pods.expect();
     let late = pods.clone();
     let list = tokio::spawn(async move {

@@ -3,11 +3,11 @@
 //! The probe reads a container's id and its pod's uid off the path of a control group; the watch knows both. Limitation: a container that
 //! has been restarted since is known by its pod alone, which is enough if it is the only one in there.
 
-use pods::Pods;
+use pods::PodIndex;
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// Annotations that say what a pod's profiles are to be called, the strongest first (alloy-parity 7.1).
+/// Annotations that say what a pod's profiles are to be called, the strongest first.
 const SERVICE: [&str; 3] =
     ["profiles.grafana.com/service_name", "pyroscope.io/service_name", "resource.opentelemetry.io/service.name"];
 
@@ -23,7 +23,7 @@ pub struct Container {
 
 /// Who runs in a container. `uid`: of its pod; either may be empty. None: nobody knows, or the pod has several containers and the id is
 /// none of them.
-pub fn container(pods: &Pods, id: &str, uid: &str) -> Option<Container> {
+pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
     let known = |text: &str| !text.is_empty();
     let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));
     let pod: Arc<Pod> = by_id.or_else(|| Some(uid).filter(|uid| known(uid)).and_then(|uid| pods.by_uid(uid)))?;

@@ -1,9 +1,9 @@
 use super::*;
 use crate::intake::Intake;
-use crate::{Laid, Store, Taken};
-use config::{Imagined, Request, load};
+use crate::{AppendResult, Store, SubmitResult};
+use config::{FakeEnvironment, Request, load};
 use model::attributes::put;
-use model::envelope::Sidecar;
+use model::envelope::IntakeMetadata;
 use model::wire::put_bytes;
 use wal::{Origin, Stream};
 
@@ -21,25 +21,25 @@ fn config(dir: &Path, stages: &str) -> Config {
         format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{ window: 1m }}\n{stages}", storage.display());
     std::fs::write(&file, text).expect("a temporary folder takes a file");
     let request = Request { files: vec![file], ..Request::default() };
-    load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config
+    load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config
 }
 
-fn store(dir: &Path, stages: &str, pods: &Pods) -> (Store, Telemetry) {
+fn store(dir: &Path, stages: &str, pods: &PodIndex) -> (Store, Telemetry) {
     let (config, telemetry) = (config(dir, stages), Telemetry::new());
     let store = Store::open(&config, telemetry.clone()).expect("the folder opens");
     store.process(Stages::new(&config, pods).expect("there is no key"));
     (store, telemetry)
 }
 
-fn piece(offset: u64, text: &str) -> Offered {
+fn piece(offset: u64, text: &str) -> IncomingFrame {
     let (key, len) = (FileKey { id: [7; 16], generation: 1 }, text.len() as u64);
     let path = format!("shop_cart-1_{UID}/web/0.log");
     let file = FileRef { root: "pods".into(), path, id: key.id, generation: 1, offset, ..FileRef::default() };
-    Offered {
+    IncomingFrame {
         signal: Signal::Logs,
         kind: Kind::LogChunk,
         items: text.matches('\n').count() as u32,
-        sidecar: Sidecar { received_at: 1, file: Some(file), ..Sidecar::default() },
+        intake_meta: IntakeMetadata { received_at: 1, file: Some(file), ..IntakeMetadata::default() },
         body: vec![Bytes::copy_from_slice(text.as_bytes())],
         source: telemetry::source::Source::Probe,
         origin: Some(Origin::LogBytes { file: key, offset, len }),
@@ -47,7 +47,7 @@ fn piece(offset: u64, text: &str) -> Offered {
 }
 
 /// An OTLP request with a line a record.
-fn request(lines: &[&str]) -> Offered {
+fn request(lines: &[&str]) -> IncomingFrame {
     let (mut scope, mut resource, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for line in lines {
         let (mut body, mut record) = (Vec::new(), Vec::new());
@@ -60,9 +60,9 @@ fn request(lines: &[&str]) -> Offered {
     put_bytes(&mut resource, 1, &about);
     put_bytes(&mut resource, 2, &scope);
     put_bytes(&mut all, 1, &resource);
-    let sidecar = Sidecar { received_at: 1, ..Sidecar::default() };
+    let intake_meta = IntakeMetadata { received_at: 1, ..IntakeMetadata::default() };
     let (signal, kind, source) = (Signal::Logs, Kind::OtlpLogs, telemetry::source::Source::OtlpHttp);
-    Offered { signal, kind, items: lines.len() as u32, sidecar, body: vec![all.into()], source, origin: None }
+    IncomingFrame { signal, kind, items: lines.len() as u32, intake_meta, body: vec![all.into()], source, origin: None }
 }
 
 /// Items, file and text of every frame in the log.
@@ -70,8 +70,8 @@ fn frames(store: &Store) -> Vec<(u32, Option<FileRef>, String)> {
     let log = &store.log(Signal::Logs).expect("logs are served").log;
     let read = log.reader(0).read(1 << 20).expect("the log is readable");
     let opened = read.frames.iter().map(|frame| {
-        let letter = crate::frame_codec::open(frame).expect("we wrote it");
-        (frame.items, letter.sidecar.file, String::from_utf8_lossy(&letter.raw).into_owned())
+        let decoded = crate::frame_codec::open(frame).expect("we wrote it");
+        (frame.items, decoded.intake_meta.file, String::from_utf8_lossy(&decoded.raw).into_owned())
     });
     opened.collect()
 }
@@ -79,14 +79,14 @@ fn frames(store: &Store) -> Vec<(u32, Option<FileRef>, String)> {
 #[tokio::test]
 async fn what_falls_is_told_yes_and_counted_and_lies_in_no_log() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (store, telemetry) = store(dir.path(), STAGES, &Pods::default());
+    let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
     assert_eq!(
         telemetry.processed_so_far()[&Signal::Logs],
         [("noise".to_owned(), 0)].into(),
         "a rate has a first point"
     );
-    assert_eq!(store.lay(&request(&["noise 1", "noise 2"]), None), Ok(Laid::Fallen));
-    assert_eq!(store.offer(request(&["noise 3"])).await, Ok(Taken::New));
+    assert_eq!(store.append(&request(&["noise 1", "noise 2"]), None), Ok(AppendResult::Dropped));
+    assert_eq!(store.append_and_sync(request(&["noise 3"])).await, Ok(SubmitResult::New));
     assert_eq!(store.accept(request(&["noise 4", "card 12345678"])).await, Ok(()));
     let frames = frames(&store);
     let [(1, None, text)] = &frames[..] else { panic!("{frames:?}") };
@@ -101,14 +101,18 @@ async fn a_file_goes_on_behind_what_fell_also_after_a_restart() {
     let line = |text: &str| format!("2026-01-01T00:00:00Z stdout F {text}\n");
     let (noise, other) =
         ([line("noise 1"), line("noise 2")].concat(), [line("noise 3"), line("card 12345678")].concat());
-    let (first, telemetry) = store(dir.path(), STAGES, &Pods::default());
-    assert_eq!(first.offer(piece(0, &noise)).await, Ok(Taken::New));
-    assert_eq!(first.offer(piece(0, &noise)).await, Ok(Taken::Held), "nobody reads it again for ever");
-    assert_eq!(first.offer(piece(noise.len() as u64, &other)).await, Ok(Taken::New));
+    let (first, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
+    assert_eq!(first.append_and_sync(piece(0, &noise)).await, Ok(SubmitResult::New));
+    assert_eq!(
+        first.append_and_sync(piece(0, &noise)).await,
+        Ok(SubmitResult::Duplicate),
+        "nobody reads it again for ever"
+    );
+    assert_eq!(first.append_and_sync(piece(noise.len() as u64, &other)).await, Ok(SubmitResult::New));
     assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 3, "what was held already is not counted again");
     first.close();
     drop(first);
-    let (second, _) = store(dir.path(), STAGES, &Pods::default());
+    let (second, _) = store(dir.path(), STAGES, &PodIndex::default());
     let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
     let end = (noise.len() + other.len()) as u64;
     assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|mark| mark.contiguous_end()), Some(end));
@@ -130,22 +134,22 @@ async fn a_file_goes_on_behind_what_fell_also_after_a_restart() {
 #[test]
 fn a_line_that_falls_falls_whole_across_a_rotation() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (store, telemetry) = store(dir.path(), STAGES, &Pods::default());
+    let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
     let part = |tag: &str, text: &str| format!("2026-01-01T00:00:00Z stdout {tag} {text}\n");
     let begun = part("P", "noise that ");
     let mut end = piece(begun.len() as u64, "");
     (end.items, end.origin) = (0, None);
-    end.sidecar.file.as_mut().expect("a file").end = Some("rotated".to_owned());
+    end.intake_meta.file.as_mut().expect("a file").end = Some("rotated".to_owned());
     let other = |offset: usize, text: &str| {
         let mut piece = piece(offset as u64, text);
         let key = FileKey { id: [8; 16], generation: 1 };
-        piece.sidecar.file.as_mut().expect("a file").id = key.id;
+        piece.intake_meta.file.as_mut().expect("a file").id = key.id;
         piece.origin = Some(Origin::LogBytes { file: key, offset: offset as u64, len: text.len() as u64 });
         piece
     };
     let rest = [part("F", "goes on"), part("P", "hello ")].concat();
     for piece in [piece(0, &begun), end, other(0, &rest), other(rest.len(), &part("F", "noise of its own"))] {
-        assert!(matches!(store.lay(&piece, None), Ok(Laid::New(_))), "{piece:?}");
+        assert!(matches!(store.append(&piece, None), Ok(AppendResult::New(_))), "{piece:?}");
     }
     store.close();
     let texts: String = frames(&store).into_iter().map(|frame| frame.2).collect();
@@ -157,15 +161,15 @@ fn a_line_that_falls_falls_whole_across_a_rotation() {
 #[tokio::test]
 async fn the_journal_goes_on_behind_entries_that_fell() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (store, _) = store(dir.path(), STAGES, &Pods::default());
+    let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
     let entries = |seq, cursor: &str, lines: &[&str]| {
         let origin = Some(Origin::Journal { journal: [5; 16], seq, cursor: cursor.to_owned() });
-        Offered { source: telemetry::source::Source::Journal, origin, ..request(lines) }
+        IncomingFrame { source: telemetry::source::Source::Journal, origin, ..request(lines) }
     };
-    assert_eq!(store.offer(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(Taken::New));
+    assert_eq!(store.append_and_sync(entries(0, "a", &["noise 1", "noise 2"])).await, Ok(SubmitResult::New));
     let mark = || store.mark_synced(Signal::Logs, &Stream::Journal([5; 16])).expect("it was seen");
     assert_eq!((mark().text.as_str(), mark().contiguous_end()), ("a", Some(1)));
-    assert_eq!(store.offer(entries(1, "b", &["hello"])).await, Ok(Taken::New));
+    assert_eq!(store.append_and_sync(entries(1, "b", &["hello"])).await, Ok(SubmitResult::New));
     assert_eq!(mark().text, "b");
     let items: Vec<u32> = frames(&store).iter().map(|frame| frame.0).collect();
     assert_eq!(items, [0, 1]);
@@ -175,12 +179,12 @@ async fn the_journal_goes_on_behind_entries_that_fell() {
 #[tokio::test]
 async fn labels_of_a_pod_can_be_asked_for_and_what_is_set_lies_beside_its_lines() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let pods = Pods::default();
+    let pods = PodIndex::default();
     let mut pod = pods::sample(UID, "10.0.0.1");
     pod.meta.labels.insert("tier".into(), "backend".into());
     pods.put(Arc::new(pod));
     let (store, _) = store(dir.path(), STAGES, &pods);
-    assert_eq!(store.offer(piece(0, "hello\n")).await, Ok(Taken::New));
+    assert_eq!(store.append_and_sync(piece(0, "hello\n")).await, Ok(SubmitResult::New));
     let frames = frames(&store);
     let [(1, Some(file), text)] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!(
@@ -202,6 +206,6 @@ fn a_key_makes_another_hash_and_a_missing_one_is_named() {
     let key = dir.path().join("absent").display().to_string();
     let stage =
         format!("process: [ {{ name: x, signal: logs, redact: {{ line: a, with: hash, key_file: {key} }} }} ]\n");
-    let Err(why) = Stages::new(&config(dir.path(), &stage), &Pods::default()) else { panic!("there is no key") };
+    let Err(why) = Stages::new(&config(dir.path(), &stage), &PodIndex::default()) else { panic!("there is no key") };
     assert!(why.contains("stage `x`"), "{why}");
 }

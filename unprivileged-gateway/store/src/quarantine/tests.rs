@@ -2,28 +2,28 @@
 
 use super::*;
 use crate::{Store, log_json};
-use config::{Imagined, Request, load};
+use config::{FakeEnvironment, Request, load};
 use serde_json::json;
 
-struct Cupboard {
+struct Fixture {
     _dir: tempfile::TempDir,
     store: Store,
 }
 
-impl Cupboard {
-    fn new() -> Cupboard {
-        Cupboard::within("4GiB")
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::within("4GiB")
     }
 
-    fn within(max: &str) -> Cupboard {
+    fn within(max: &str) -> Fixture {
         let dir = tempfile::tempdir().expect("a folder");
         let file = dir.path().join("c.yaml");
         let text = format!("storage: {{ path: '{}/s', max: {max}, commit_window: 5ms }}\n", dir.path().display());
         std::fs::write(&file, text).expect("written");
         let request = Request { files: vec![file], ..Request::default() };
-        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let store = Store::open(&config, Telemetry::new()).expect("a fresh store opens");
-        Cupboard { _dir: dir, store }
+        Fixture { _dir: dir, store }
     }
 
     fn view(&self) -> LogView {
@@ -38,7 +38,7 @@ impl Cupboard {
     }
 }
 
-impl Drop for Cupboard {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.store.close();
     }
@@ -51,8 +51,8 @@ fn piece(n: u64, bytes: usize) -> QuarantineItem {
 
 #[tokio::test]
 async fn many_pieces_wait_for_few_syncs_and_none_is_kept_twice() {
-    let cupboard = Cupboard::new();
-    let quarantine = cupboard.store.quarantine();
+    let quarantined = Fixture::new();
+    let quarantine = quarantined.store.quarantine();
     let pieces: Vec<QuarantineItem> = (0..3_000).map(|n| piece(n, 300)).collect();
     let before = quarantine.log().stats().commits;
     quarantine.keep_all(&pieces).await.expect("there is room");
@@ -67,14 +67,14 @@ async fn many_pieces_wait_for_few_syncs_and_none_is_kept_twice() {
 
 #[tokio::test]
 async fn a_look_at_few_of_many_pieces_reads_few() {
-    let cupboard = Cupboard::new();
-    let quarantine = cupboard.store.quarantine();
+    let quarantined = Fixture::new();
+    let quarantine = quarantined.store.quarantine();
     let mut read = Vec::new();
     for total in [1_000, 20_000] {
         let more: Vec<QuarantineItem> = (quarantine.kept()..total).map(|n| piece(n, 300)).collect();
         quarantine.keep_all(&more).await.expect("there is room");
         quarantine.count();
-        let (view, mut summary) = (cupboard.view(), quarantine.summary());
+        let (view, mut summary) = (quarantined.view(), quarantine.summary());
         let list = log_json::quarantine_list(&view, &mut summary, 100, None);
         assert_eq!((&list["total"], &list["items"][0]["id"]), (&json!(total), &json!(total)));
         assert_eq!(list["bytes"], 300 * total);
@@ -87,29 +87,29 @@ async fn a_look_at_few_of_many_pieces_reads_few() {
 
 #[tokio::test]
 async fn totals_and_pages_follow_what_is_crossed_off_and_passed() {
-    let cupboard = Cupboard::new();
-    let quarantine = cupboard.store.quarantine();
+    let quarantined = Fixture::new();
+    let quarantine = quarantined.store.quarantine();
     let pieces: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
     quarantine.keep_all(&pieces).await.expect("there is room");
-    assert_eq!(cupboard.list(2, None), (vec![3_000, 2_999], 3_000));
-    assert_eq!(cupboard.list(2, Some(11)), (vec![10, 9], 3_000));
-    let hashes: Vec<u128> = log_json::frames(&cupboard.view(), 2_990).take(10).map(|frame| frame.hash).collect();
-    quarantine.cross_off(&hashes).await.expect("there is room");
-    assert_eq!(cupboard.list(2, None), (vec![3_000, 2_989], 2_990));
-    quarantine.pass(1_501, 1_500);
-    assert_eq!(cupboard.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
-    quarantine.keep(&piece(7, 10)).await.expect("there is room");
-    assert_eq!(cupboard.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
-    let afresh = log_json::quarantine_list(&cupboard.view(), &mut Summary::default(), 1, None);
+    assert_eq!(quarantined.list(2, None), (vec![3_000, 2_999], 3_000));
+    assert_eq!(quarantined.list(2, Some(11)), (vec![10, 9], 3_000));
+    let hashes: Vec<u128> = log_json::frames(&quarantined.view(), 2_990).take(10).map(|frame| frame.hash).collect();
+    quarantine.mark_resolved(&hashes).await.expect("there is room");
+    assert_eq!(quarantined.list(2, None), (vec![3_000, 2_989], 2_990));
+    quarantine.release_up_to(1_501, 1_500);
+    assert_eq!(quarantined.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
+    quarantine.store(&piece(7, 10)).await.expect("there is room");
+    assert_eq!(quarantined.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
+    let afresh = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
     assert_eq!((&afresh["total"], &afresh["records"]), (&json!(1_491), &json!(1_491)));
-    quarantine.pass(3_003, 1_491);
-    assert_eq!(cupboard.list(2, None), (vec![], 0));
+    quarantine.release_up_to(3_003, 1_491);
+    assert_eq!(quarantined.list(2, None), (vec![], 0));
 }
 
 #[tokio::test]
 async fn more_pieces_than_there_is_room_for_drop_the_oldest_and_are_all_taken() {
-    let cupboard = Cupboard::within("64MiB");
-    let quarantine = cupboard.store.quarantine();
+    let quarantined = Fixture::within("64MiB");
+    let quarantine = quarantined.store.quarantine();
     // The share of quarantine is a fiftieth, and what is free of the others'.
     let pieces: Vec<QuarantineItem> = (0..200).map(|n| piece(n, 500 << 10)).collect();
     quarantine.keep_all(&pieces).await.expect("the oldest make room");

@@ -1,10 +1,10 @@
 //! Computes how far a destination's cursor may advance.
 //!
 //! Parts of batches finish in any order; the cursor stops at the first batch with an unfinished part. Records finished beyond it are
-//! counted immediately ([`Step::ahead`]). An unfinished line holds the cursor at the batch where it began ([`Belt::needs`]).
+//! counted immediately ([`CursorStep::ahead`]). An unfinished line holds the cursor at the batch where it began ([`CursorTracker::hold_cursor_at`]).
 
 use std::collections::{BTreeMap, VecDeque};
-use telemetry::Loss;
+use telemetry::RecordsAndBytes;
 
 /// Batches from which on finished ones are put together.
 const SQUEEZE_FROM: usize = 256;
@@ -12,9 +12,9 @@ const SQUEEZE_FROM: usize = 256;
 /// What became of the records of a batch. Unit: records; `bytes` as sent over the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Filled in by [`Belt::step`]: what is left of the batch when the other fates are taken off.
+    /// Filled in by [`CursorTracker::step`]: what is left of the batch when the other fates are taken off.
     pub sent: u64,
-    pub quarantined: BTreeMap<&'static str, Loss>,
+    pub quarantined: BTreeMap<&'static str, RecordsAndBytes>,
     pub damaged: u64,
     /// By rule: it takes nothing new (`intake_off`), or somebody wanted them left out.
     pub dropped: BTreeMap<&'static str, u64>,
@@ -38,7 +38,7 @@ impl Counts {
     }
 
     pub fn quarantined(reason: &'static str, records: u64, bytes: u64) -> Counts {
-        Counts { quarantined: [(reason, Loss { records, bytes })].into(), ..Counts::default() }
+        Counts { quarantined: [(reason, RecordsAndBytes { records, bytes })].into(), ..Counts::default() }
     }
 }
 
@@ -61,7 +61,7 @@ impl std::ops::AddAssign for Counts {
 
 /// A step of the cursor: everything below `seq` is finished, everything below `sent_upto` has been sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct CursorStep {
     pub seq: u64,
     pub sent_upto: u64,
     pub items: u64,
@@ -75,30 +75,29 @@ struct Batch {
     id: u64,
     end: u64,
     items: u64,
-    open: u32,
+    pending_parts: u32,
     /// The first frame that is read again after a stop behind this batch; the batch's end if nothing is open there.
     needs: u64,
     counts: Counts,
     is_counted: bool,
 }
 
-/// The belt.
 #[derive(Default)]
-pub struct Belt {
+pub struct CursorTracker {
     batches: VecDeque<Batch>,
     next_id: u64,
     sent_upto: u64,
 }
 
-impl Belt {
+impl CursorTracker {
     /// A batch of `items` records that ends before `end`, with one open piece. Returns its id.
-    pub fn place(&mut self, end: u64, items: u64) -> u64 {
+    pub fn add_batch(&mut self, end: u64, items: u64) -> u64 {
         self.next_id += 1;
         self.batches.push_back(Batch {
             id: self.next_id,
             end,
             items,
-            open: 1,
+            pending_parts: 1,
             needs: end,
             counts: Counts::default(),
             is_counted: false,
@@ -109,7 +108,7 @@ impl Belt {
     /// One piece of batch `id` is finished. Unknown ids are ignored: the batch has already been passed.
     pub fn finish(&mut self, id: u64, counts: Counts) {
         if let Some(b) = self.find(id) {
-            b.open = b.open.saturating_sub(1);
+            b.pending_parts = b.pending_parts.saturating_sub(1);
             b.counts += counts;
         }
     }
@@ -122,7 +121,7 @@ impl Belt {
     /// One more piece of batch `id` stays open.
     pub fn hold(&mut self, id: u64) {
         if let Some(b) = self.find(id) {
-            b.open += 1;
+            b.pending_parts += 1;
         }
     }
 
@@ -133,38 +132,38 @@ impl Belt {
     }
 
     /// Behind batch `id`, lines are open that began in frame `seq`: the cursor must not pass it while that is so.
-    pub fn needs(&mut self, id: u64, seq: u64) {
+    pub fn hold_cursor_at(&mut self, id: u64, seq: u64) {
         if let Some(b) = self.find(id) {
             b.needs = b.needs.min(seq);
         }
     }
 
     /// Counts what is finished, and moves over all of it at the front that is not needed for a line that is open behind it.
-    pub fn step(&mut self) -> Option<Step> {
-        let mut step = Step::default();
-        for b in self.batches.iter_mut().filter(|b| b.open == 0 && !b.is_counted) {
+    pub fn step(&mut self) -> Option<CursorStep> {
+        let mut step = CursorStep::default();
+        for b in self.batches.iter_mut().filter(|b| b.pending_parts == 0 && !b.is_counted) {
             step.counts += b.settled();
             b.is_counted = true;
         }
-        let finished = self.batches.iter().take_while(|b| b.open == 0).count();
+        let finished = self.batches.iter().take_while(|b| b.pending_parts == 0).count();
         let last = finished.checked_sub(1).and_then(|last| self.batches.get(last)).map(|last| (last.needs, last.end));
         let (needs, sent_upto) = last.unwrap_or_default();
         step.sent_upto = sent_upto;
-        while self.batches.front().is_some_and(|b| b.open == 0 && b.end <= needs) {
+        while self.batches.front().is_some_and(|b| b.pending_parts == 0 && b.end <= needs) {
             let Some(b) = self.batches.pop_front() else { break };
             step.seq = b.end;
             step.items += b.items;
         }
-        self.squeeze();
+        self.merge_finished();
         step.ahead = self.batches.iter().filter(|b| b.is_counted).map(|b| b.items).sum();
         let moved = step.seq > 0 || sent_upto > self.sent_upto || step.counts != Counts::default();
         self.sent_upto = self.sent_upto.max(sent_upto);
         moved.then_some(step)
     }
 
-    /// Neighbours that are finished become one if there are many: only their number of records is of interest, and the belt stays short
+    /// Neighbours that are finished become one if there are many: only their number of records is of interest, and the list stays short
     /// behind a batch that is not.
-    fn squeeze(&mut self) {
+    fn merge_finished(&mut self) {
         if self.batches.len() < SQUEEZE_FROM {
             return;
         }
@@ -220,62 +219,62 @@ mod tests {
 
     #[test]
     fn the_cursor_waits_for_the_slowest_piece() {
-        let mut belt = Belt::default();
-        let a = belt.place(10, 100);
-        let b = belt.place(20, 50);
-        belt.hold(a);
-        belt.finish(b, Counts::sent(1));
-        belt.finish(a, Counts::sent(1));
-        let step = belt.step().expect("the second batch is finished");
+        let mut tracker = CursorTracker::default();
+        let a = tracker.add_batch(10, 100);
+        let b = tracker.add_batch(20, 50);
+        tracker.hold(a);
+        tracker.finish(b, Counts::sent(1));
+        tracker.finish(a, Counts::sent(1));
+        let step = tracker.step().expect("the second batch is finished");
         assert_eq!(
             (step.seq, step.items, step.counts.sent, step.ahead),
             (0, 0, 50, 50),
             "a piece of the first one is open"
         );
-        assert_eq!(belt.step(), None, "nothing has changed since");
-        belt.finish(a, Counts::quarantined("refused", 10, 7));
-        let step = belt.step().expect("both batches are finished");
+        assert_eq!(tracker.step(), None, "nothing has changed since");
+        tracker.finish(a, Counts::quarantined("refused", 10, 7));
+        let step = tracker.step().expect("both batches are finished");
         assert_eq!((step.seq, step.items, step.ahead), (20, 150, 0));
         assert_eq!((step.counts.sent, step.counts.bytes), (90, 1));
-        assert_eq!(step.counts.quarantined["refused"], Loss { records: 10, bytes: 7 });
-        assert!(belt.is_empty());
+        assert_eq!(step.counts.quarantined["refused"], RecordsAndBytes { records: 10, bytes: 7 });
+        assert!(tracker.is_empty());
     }
 
     #[test]
     fn an_open_line_holds_the_cursor_but_not_what_is_sent() {
-        let mut belt = Belt::default();
-        let ids: Vec<u64> = (1..=3).map(|i| belt.place(i * 10, 5)).collect();
-        belt.needs(ids[1], 13);
-        belt.needs(ids[2], 25);
-        belt.finish(ids[0], Counts::default());
-        belt.finish(ids[1], Counts::default());
-        let step = belt.step().expect("the first batch can go");
+        let mut tracker = CursorTracker::default();
+        let ids: Vec<u64> = (1..=3).map(|i| tracker.add_batch(i * 10, 5)).collect();
+        tracker.hold_cursor_at(ids[1], 13);
+        tracker.hold_cursor_at(ids[2], 25);
+        tracker.finish(ids[0], Counts::default());
+        tracker.finish(ids[1], Counts::default());
+        let step = tracker.step().expect("the first batch can go");
         assert_eq!((step.seq, step.sent_upto, step.items), (10, 20, 5));
-        assert_eq!(belt.step(), None, "nothing has moved since");
-        belt.finish(ids[2], Counts::default());
-        let step = belt.step().expect("the line that began in 13 is closed");
+        assert_eq!(tracker.step(), None, "nothing has moved since");
+        tracker.finish(ids[2], Counts::default());
+        let step = tracker.step().expect("the line that began in 13 is closed");
         assert_eq!((step.seq, step.sent_upto, step.items), (20, 30, 5));
-        let last = belt.place(40, 5);
-        belt.finish(last, Counts::default());
-        let step = belt.step().expect("nothing is open any more");
+        let last = tracker.add_batch(40, 5);
+        tracker.finish(last, Counts::default());
+        let step = tracker.step().expect("nothing is open any more");
         assert_eq!((step.seq, step.sent_upto, step.items), (40, 40, 10));
     }
 
     #[test]
     fn many_batches_behind_an_open_line_take_little_room_and_lose_no_count() {
-        let (mut belt, mut counts) = (Belt::default(), Counts::default());
+        let (mut tracker, mut counts) = (CursorTracker::default(), Counts::default());
         for i in 1..=2_000 {
-            let id = belt.place(i * 10, 3);
-            belt.needs(id, 5);
-            belt.finish(id, Counts::quarantined("refused", 1, 1));
-            let step = belt.step().expect("more is sent");
+            let id = tracker.add_batch(i * 10, 3);
+            tracker.hold_cursor_at(id, 5);
+            tracker.finish(id, Counts::quarantined("refused", 1, 1));
+            let step = tracker.step().expect("more is sent");
             assert_eq!((step.seq, step.sent_upto, step.ahead), (0, i * 10, i * 3));
             counts += step.counts;
-            assert!(belt.len() <= SQUEEZE_FROM);
+            assert!(tracker.len() <= SQUEEZE_FROM);
         }
-        let last = belt.place(20_010, 3);
-        belt.finish(last, Counts::default());
-        let step = belt.step().expect("the line is closed");
+        let last = tracker.add_batch(20_010, 3);
+        tracker.finish(last, Counts::default());
+        let step = tracker.step().expect("the line is closed");
         assert_eq!((step.seq, step.items, step.ahead), (20_010, 6_003, 0));
         counts += step.counts;
         assert_eq!((counts.sent, counts.quarantined["refused"].records), (4_003, 2_000));
@@ -283,12 +282,12 @@ mod tests {
 
     #[test]
     fn what_is_passed_always_adds_up_to_the_records_of_the_batch() {
-        let mut belt = Belt::default();
-        let a = belt.place(5, 3);
-        belt.count(a, Counts::damaged(1));
-        belt.count(a, Counts::dropped("intake_off", 1));
-        belt.finish(a, Counts::quarantined("refused", 9, 0));
-        let step = belt.step().expect("finished");
+        let mut tracker = CursorTracker::default();
+        let a = tracker.add_batch(5, 3);
+        tracker.count(a, Counts::damaged(1));
+        tracker.count(a, Counts::dropped("intake_off", 1));
+        tracker.finish(a, Counts::quarantined("refused", 9, 0));
+        let step = tracker.step().expect("finished");
         let quarantined: u64 = step.counts.quarantined.values().map(|l| l.records).sum();
         assert_eq!(
             (step.counts.sent, quarantined, step.counts.dropped["intake_off"], step.counts.damaged, step.items),

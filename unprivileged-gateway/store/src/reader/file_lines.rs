@@ -1,17 +1,16 @@
 //! A frame as lines of files: what [`model::chunk::join`] needs to be told of it.
 //!
-//! The ear trumpet of a destination: every frame of the logs' log is held to it, since every frame says what time it is, and a line
-//! that has been open for too long is closed by the next frame, whatever that is. Nothing in here knows a clock, but [`Closing`] does:
-//! when the log falls silent with a line open, somebody has to say that time has passed, and says so in the log.
+//! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`] appends an empty
+//! one, so the result depends on the WAL alone.
 
 use crate::destinations_of;
-use crate::frame_codec::{self, Letter};
+use crate::frame_codec::{self, DecodedFrame};
 use bytes::Bytes;
 use config::Config;
 use model::Malformed;
 use model::chunk::FileLabels;
-use model::chunk::join::{self, Joiner, Line, OPEN_NS, Piece};
-use model::envelope::{self, Kind, Sidecar};
+use model::chunk::join::{self, FileChunk, Line, LineAssembler, OPEN_NS};
+use model::envelope::{self, IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,10 +26,10 @@ const OPEN_SHARE: u64 = 8;
 const OPEN_ROOM_MIN: u64 = 256 << 10;
 
 /// A tray for a destination whose lines end at `line_bytes`.
-pub fn joiner(config: &Config, line_bytes: usize) -> Joiner {
+pub fn joiner(config: &Config, line_bytes: usize) -> LineAssembler {
     let readers = destinations_of(config, Signal::Logs).len();
     let room = (config.memory.budget / OPEN_SHARE / readers.max(1) as u64).max(OPEN_ROOM_MIN);
-    Joiner::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(room).unwrap_or(usize::MAX))
+    LineAssembler::new(line_bytes.saturating_add(BEYOND_LIMIT_BYTES), usize::try_from(room).unwrap_or(usize::MAX))
 }
 
 /// Labels of files as configured.
@@ -46,14 +45,14 @@ pub fn labels(config: &Config) -> Arc<FileLabels> {
 pub struct Chunk<'a> {
     frame: &'a Frame,
     kind: Kind,
-    pub sidecar: Sidecar,
+    pub intake_meta: IntakeMetadata,
     raw: Bytes,
 }
 
 impl<'a> Chunk<'a> {
     pub fn read(frame: &'a Frame) -> Result<Chunk<'a>, Malformed> {
-        let Letter { kind, sidecar, raw } = frame_codec::open(frame)?;
-        Ok(Chunk { frame, kind, sidecar, raw })
+        let DecodedFrame { kind, intake_meta, raw } = frame_codec::open(frame)?;
+        Ok(Chunk { frame, kind, intake_meta, raw })
     }
 
     /// None: it cannot be read.
@@ -69,17 +68,17 @@ impl<'a> Chunk<'a> {
     /// Gives lines to `take` until it has enough (false). True: there is more; call again with the same `place`.
     pub fn walk(
         &self,
-        joiner: &mut Joiner,
+        joiner: &mut LineAssembler,
         place: &mut Option<join::Walk>,
         take: &mut dyn FnMut(Line<'_>) -> bool,
     ) -> bool {
-        let file = self.sidecar.file.as_ref().filter(|_| self.kind == Kind::LogChunk);
-        let (seq, received_at) = (self.frame.seq, self.sidecar.received_at);
-        let whose = whose(self.frame);
+        let file = self.intake_meta.file.as_ref().filter(|_| self.kind == Kind::LogChunk);
+        let (seq, received_at) = (self.frame.seq, self.intake_meta.received_at);
+        let whose = clock_id(self.frame);
         let Some(file) = file else {
             // What we say when the log falls silent is meant for all lines.
             let is_closing = self.kind == Kind::LogChunk && whose == 0;
-            joiner.pass(seq, received_at, (!is_closing).then_some(whose));
+            joiner.advance_time(seq, received_at, (!is_closing).then_some(whose));
             while let Some(line) = joiner.closed() {
                 if !take(line) {
                     return true;
@@ -87,7 +86,14 @@ impl<'a> Chunk<'a> {
             }
             return false;
         };
-        let piece = Piece { seq, received_at, whose, file, enrichment: &self.sidecar.enrichment, raw: &self.raw };
+        let piece = FileChunk {
+            seq,
+            received_at,
+            clock_id: whose,
+            file,
+            enrichment: &self.intake_meta.enrichment,
+            raw: &self.raw,
+        };
         let walk = place.get_or_insert_with(|| joiner.begin(&piece));
         while let Some(line) = joiner.next(&piece, walk) {
             if !take(line) {
@@ -98,29 +104,29 @@ impl<'a> Chunk<'a> {
     }
 
     /// Reads it for what stays open behind it.
-    pub fn skim(&self, joiner: &mut Joiner) {
+    pub fn read_open_lines(&self, joiner: &mut LineAssembler) {
         self.walk(joiner, &mut None, &mut |_| true);
     }
 }
 
 /// By whose clock a frame was received: 0 for this gateway, else a number of the one that sent it on.
-fn whose(frame: &Frame) -> u64 {
+fn clock_id(frame: &Frame) -> u64 {
     match &frame.origin {
-        Some(Origin::Hop { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
+        Some(Origin::Gateway { node, .. }) => xxhash_rust::xxh3::xxh3_64(&node.0).max(1),
         _ => 0,
     }
 }
 
 /// Watches for a line that stays open while the log is silent.
 #[derive(Default)]
-pub struct Closing {
+pub struct IdleLineTimer {
     /// When the oldest open line came in (unix ns), and when we first saw it open.
     since: Option<(u64, Instant)>,
 }
 
-impl Closing {
+impl IdleLineTimer {
     /// When a closing is due, if one is.
-    pub fn due(&mut self, joiner: &Joiner) -> Option<Instant> {
+    pub fn due(&mut self, joiner: &LineAssembler) -> Option<Instant> {
         let oldest = joiner.oldest();
         if self.since.map(|(at, _)| at) != oldest {
             self.since = oldest.map(|at| (at, Instant::now()));
@@ -132,7 +138,8 @@ impl Closing {
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
         let received_at = now.max(oldest.saturating_add(OPEN_NS));
-        let payload = Bytes::from(envelope::header(Kind::LogChunk, &Sidecar { received_at, ..Sidecar::default() }));
+        let payload =
+            Bytes::from(envelope::header(Kind::LogChunk, &IntakeMetadata { received_at, ..IntakeMetadata::default() }));
         let frame = NewFrame {
             parts: &[&payload],
             codec: Codec::Raw,

@@ -5,7 +5,7 @@ pub mod file_lines;
 pub mod retry;
 
 use crate::reader::retry::Backoff;
-use crate::{Ledger, QuarantineItem, Quarantined};
+use crate::{Ledger, QuarantineItem, QuarantineLog};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -28,8 +28,8 @@ pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<O
 }
 
 /// True once the item is synced in the quarantine log. It is tried until then: the cursor must not pass it before.
-pub async fn keep(
-    quarantine: &Quarantined,
+pub async fn quarantine_until_synced(
+    quarantine: &QuarantineLog,
     ledger: &Ledger,
     stop: &watch::Receiver<bool>,
     item: &QuarantineItem,
@@ -39,7 +39,7 @@ pub async fn keep(
 
 /// The same for many: they wait for one sync together.
 pub async fn keep_all(
-    quarantine: &Quarantined,
+    quarantine: &QuarantineLog,
     ledger: &Ledger,
     stop: &watch::Receiver<bool>,
     items: &[QuarantineItem],

@@ -1,4 +1,4 @@
-//! Destinations that answer as real servers do: each scene sends what a real one refused, limited or dropped.
+//! Destinations that answer as real servers do: each scenario sends what a real one refused, limited or dropped.
 //!
 //! The rule in all of them: good records arrive once, a bad one is kept alone with the server's own words, and nothing else waits for it. Records
 //! carry a sender and a number that the recording servers count; senders stand for programs.
@@ -12,7 +12,7 @@ use e2e::gateway::{Gateway, Setup};
 use e2e::http::{self, Answer};
 use e2e::wait_for;
 use loadgen::sink::Sink;
-use loadgen::sink::record::Lane;
+use loadgen::sink::record::RecordKind;
 use loadgen::wire::{put_bytes, put_fixed, put_int};
 use serde_json::Value;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -79,7 +79,7 @@ fn accepted(setup: &Setup, signal: &str, request: &[u8]) {
 }
 
 /// Records of a program at the sink: distinct ones, and repeats.
-fn arrived(sink: &Sink, lane: Lane, sender: u32) -> (u64, u64) {
+fn arrived(sink: &Sink, lane: RecordKind, sender: u32) -> (u64, u64) {
     let senders = sink.report(false).senders;
     let found = senders.iter().find(|row| row.lane == lane && row.sender == sender);
     found.map_or((0, 0), |row| (row.unique, row.duplicates))
@@ -105,7 +105,7 @@ fn assert_alone(pieces: &[Value], texts: &[&str]) -> u64 {
 /// Waits for something while [`STEADY`] goes on: its records must keep arriving, each once.
 fn meanwhile<T>(
     what: &str,
-    (setup, sink, signal, lane): (&Setup, &Sink, &str, Lane),
+    (setup, sink, signal, lane): (&Setup, &Sink, &str, RecordKind),
     record: impl Fn(u64) -> Vec<u8>,
     mut found: impl FnMut() -> Option<T>,
 ) -> T {
@@ -123,7 +123,7 @@ fn meanwhile<T>(
 
 /// The same for lines to a Loki.
 fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut() -> Option<T>) -> T {
-    meanwhile(what, (setup, sink, "logs", Lane::Loki), |seq| line(STEADY, seq, 0, &[]), found)
+    meanwhile(what, (setup, sink, "logs", RecordKind::Loki), |seq| line(STEADY, seq, 0, &[]), found)
 }
 
 /// Waits until nothing waits for a destination any more, and checks that its counters and its state say so.

@@ -29,7 +29,7 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
     assert_eq!(assert_alone(&quarantine(&setup), &["set aside"]), 1);
     sink.fault(Fault::default());
     verb(&setup, &["wal", "quarantine", "replay", "loki/logs"]).expect("it is sent again");
-    assert_eq!(arrived(&sink, Lane::Loki, 1).0, 1);
+    assert_eq!(arrived(&sink, RecordKind::Loki, 1).0, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,5 +53,5 @@ async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_health
     idle(&gateway, "loki", "main");
     let dropped = setup.metric("bulkhead_destination_dropped_records_total", "at_most").expect("they are counted");
     assert_eq!((main.report(false).unique, archive.report(false).unique + dropped as u64), (all, all));
-    assert_eq!([1, REQUESTS].map(|sender| arrived(&archive, Lane::Loki, sender)), [(0, 0), (LINES, 0)]);
+    assert_eq!([1, REQUESTS].map(|sender| arrived(&archive, RecordKind::Loki, sender)), [(0, 0), (LINES, 0)]);
 }

@@ -1,7 +1,7 @@
 //! Pyroscope: it stores the good part of a push that it refuses, and has one status for everything that SDKs send wrongly.
 
 use super::*;
-use crate::profiles::{Probe, setup};
+use crate::profiles::{FakeProbe, setup};
 use crate::shared;
 use e2e::load::sink;
 use loadgen::sink::fault::Fault;
@@ -75,7 +75,7 @@ async fn good_profiles_of_a_refused_push_count_once() {
     let _stage = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("an open port"));
-    let probe = Probe::listen(&setup);
+    let probe = FakeProbe::listen(&setup);
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let gateway = setup.start();
     // One program's clock is two hours late.

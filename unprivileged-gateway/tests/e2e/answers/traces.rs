@@ -29,10 +29,10 @@ async fn spans_arrive_once_at_a_server_that_packs_its_answers() {
         for n in 0..50 {
             accepted(&setup, "traces", &request("shop", &[good(GOOD, 2 * n), good(GOOD, 2 * n + 1)]));
         }
-        wait_for("every span", PROMPT, || (arrived(&sink, Lane::OtlpTraces, GOOD).0 == 100).then_some(()));
+        wait_for("every span", PROMPT, || (arrived(&sink, RecordKind::OtlpTraces, GOOD).0 == 100).then_some(()));
         idle(&gateway, "otlp", "tempo");
         assert_eq!(
-            (arrived(&sink, Lane::OtlpTraces, GOOD), gateway.destination("otlp", "tempo").sent),
+            (arrived(&sink, RecordKind::OtlpTraces, GOOD), gateway.destination("otlp", "tempo").sent),
             ((100, 0), 100)
         );
     }
@@ -45,11 +45,11 @@ fn rejected(answer: &Answer) -> u64 {
     partial.find_map(|field| if let (1, Value::Int(count)) = field { Some(count) } else { None }).unwrap_or(0)
 }
 
-/// One bad record among three good ones, then more. The bad one may be refused at the door, alone or with its request, where its sender hears
-/// of it; or be mended; or be kept with the server's words.
+/// One bad record among three good ones, then more. The bad one may be refused at the listener, alone or with its request, where its sender hears
+/// of it; or be repaired; or be kept with the server's words.
 fn one_among_good_ones(
     (setup, gateway, sink): (&Setup, &Gateway, &Sink),
-    (signal, lane): (&str, Lane),
+    (signal, lane): (&str, RecordKind),
     good: impl Fn(u32, u64) -> Vec<u8>,
     bad: &[Vec<u8>],
     texts: &[&str],
@@ -95,7 +95,7 @@ async fn spans_with_wrong_ids_take_no_others_with_them() {
         let more = format!("protocol: {protocol}, signals: [ traces ], compression: none");
         let setup = Setup::default().otlp("backend", at, &more);
         let gateway = setup.start();
-        one_among_good_ones((&setup, &gateway, &sink), ("traces", Lane::OtlpTraces), good, &bad, &TEXTS);
+        one_among_good_ones((&setup, &gateway, &sink), ("traces", RecordKind::OtlpTraces), good, &bad, &TEXTS);
     }
 }
 
@@ -115,5 +115,5 @@ async fn log_records_that_lokis_otlp_endpoint_refuses_take_no_others_with_them()
     ];
     let good = |sender, seq| line(sender, seq, 0, &[]);
     let texts = [&TEXTS[..], &["normalization for label name"]].concat();
-    one_among_good_ones((&setup, &gateway, &sink), ("logs", Lane::OtlpLogs), good, &bad, &texts);
+    one_among_good_ones((&setup, &gateway, &sink), ("logs", RecordKind::OtlpLogs), good, &bad, &texts);
 }

@@ -22,7 +22,7 @@ type Samples = BTreeMap<When, Sample>;
 
 /// What one scraper made of one job, in a form that can be compared.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Picture(pub(super) BTreeMap<Labels, Samples>);
+pub(super) struct JobSeries(pub(super) BTreeMap<Labels, Samples>);
 
 fn name(labels: &Labels) -> &str {
     labels.get("__name__").map_or("", String::as_str)
@@ -36,16 +36,16 @@ fn watchless(labels: &Labels, sample: Sample) -> Sample {
     }
 }
 
-impl Picture {
+impl JobSeries {
     /// The first `scrapes` scrapes of one target. `None`: there have not been as many yet.
-    pub(super) fn new(stored: Stored, scrapes: usize) -> Option<Picture> {
+    pub(super) fn new(stored: Stored, scrapes: usize) -> Option<JobSeries> {
         // Written once a scrape, whatever became of it, and no script claims the name.
         let clock = stored.iter().find(|(labels, _)| name(labels) == "scrape_samples_scraped")?;
         let times: Vec<i64> = clock.1.keys().copied().collect();
         if times.len() < scrapes {
             return None;
         }
-        let mut picture = Picture::default();
+        let mut picture = JobSeries::default();
         for (labels, samples) in stored {
             let translated = samples.into_iter().filter_map(|(at_ms, sample)| match times.binary_search(&at_ms) {
                 Ok(scrape) => (scrape < scrapes).then_some((When::Scrape(scrape), watchless(&labels, sample))),
@@ -60,8 +60,8 @@ impl Picture {
     }
 
     /// How the series of a target that has left ended: what each said in the end, without repetitions. `None`: they have not.
-    pub(super) fn ended(stored: Stored) -> Option<Picture> {
-        let mut picture = Picture::default();
+    pub(super) fn ended(stored: Stored) -> Option<JobSeries> {
+        let mut picture = JobSeries::default();
         for (labels, samples) in stored {
             let mut said: Vec<Sample> = samples.into_values().map(|sample| watchless(&labels, sample)).collect();
             if said.last() != Some(&Sample::Plain(STALE)) {
@@ -76,7 +76,7 @@ impl Picture {
     }
 
     /// Only which series there were.
-    pub(super) fn names_and_labels(mut self) -> Picture {
+    pub(super) fn names_and_labels(mut self) -> JobSeries {
         self.0.values_mut().for_each(BTreeMap::clear);
         self
     }
@@ -84,12 +84,12 @@ impl Picture {
 
 /// What two pictures are compared with.
 struct Views<'a> {
-    theirs: &'a Picture,
-    ours: &'a Picture,
+    theirs: &'a JobSeries,
+    ours: &'a JobSeries,
 }
 
 /// A difference that is meant.
-pub(super) struct Intended {
+pub(super) struct KnownDifference {
     pub(super) name: &'static str,
     /// Prometheus from this version on does as we do.
     below: (u32, u32),
@@ -98,8 +98,8 @@ pub(super) struct Intended {
 }
 
 /// The committed list. Outside of it there are none.
-pub(super) const INTENDED: [Intended; 6] = [
-    Intended {
+pub(super) const INTENDED: [KnownDifference; 6] = [
+    KnownDifference {
         name: "bounds as floats",
         below: (3, 0),
         why: "`le` and `quantile` of typed families are written as floats (`1` becomes `1.0`) in every format, as Prometheus 3 and Alloy \
@@ -112,13 +112,13 @@ pub(super) const INTENDED: [Intended; 6] = [
             _ => false,
         },
     },
-    Intended {
+    KnownDifference {
         name: "classic beside native",
         below: (3, 0),
         why: "a histogram with native and classic buckets keeps both, because dashboards ask for `_bucket`; 2.42 cannot",
         explains: |views, labels, theirs, _| theirs.is_none() && native(views, labels).is_some(),
     },
-    Intended {
+    KnownDifference {
         name: "classic beside native, counted",
         below: (3, 0),
         why: "what is kept in addition is in the numbers that a scrape reports about itself",
@@ -137,7 +137,7 @@ pub(super) const INTENDED: [Intended; 6] = [
                 && both.into_iter().all(|((when, theirs), (_, ours))| number(theirs) + more(when) == number(ours))
         },
     },
-    Intended {
+    KnownDifference {
         name: "half-read bodies",
         below: ALWAYS,
         why: "of a body that breaks off or turns out to be none, nothing is stored and every series that was there ends; Prometheus \
@@ -156,7 +156,7 @@ pub(super) const INTENDED: [Intended; 6] = [
             })
         },
     },
-    Intended {
+    KnownDifference {
         name: "series added, exactly",
         below: ALWAYS,
         why: "`scrape_series_added` is the number of series that the last good scrape did not have; Prometheus counts spellings of \
@@ -170,7 +170,7 @@ pub(super) const INTENDED: [Intended; 6] = [
                 })
         },
     },
-    Intended {
+    KnownDifference {
         name: "the scraper's own words",
         below: ALWAYS,
         why: "a target that exposes `up` with its own labels cannot hide whether it answered; Prometheus stores the target's value",
@@ -300,7 +300,7 @@ impl Verdict {
 }
 
 /// Every series of either picture. `version`: of the Prometheus that made `theirs`.
-pub(super) fn compare(job: &str, version: (u32, u32), theirs: &Picture, ours: &Picture) -> Verdict {
+pub(super) fn compare(job: &str, version: (u32, u32), theirs: &JobSeries, ours: &JobSeries) -> Verdict {
     let views = Views { theirs, ours };
     let mut verdict = Verdict::default();
     let all: BTreeSet<&Labels> = theirs.0.keys().chain(ours.0.keys()).collect();

@@ -73,7 +73,7 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
             let (good, bad) = (format!("otelcol_{good}_{items}_total"), format!("otelcol_{bad}_{items}_total"));
             let rate = |metric: &str| format!("sum by (job) (rate({metric}[1m]))");
             let share = format!("{0} / ({0} + {1}) < 0.95", rate(&good), rate(&bad));
-            // The one exporter of this scene takes traces; without an exporter for a signal there is nothing to fail.
+            // The one exporter of this scenario takes traces; without an exporter for a signal there is nothing to fail.
             let there = side == "ReceiverRefused" || items == "spans";
             alerts.push((format!("Otelcol{side}{name}"), share, if there { vec![good, bad] } else { Vec::new() }));
         }

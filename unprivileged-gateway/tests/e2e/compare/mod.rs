@@ -8,7 +8,7 @@ mod differences;
 mod mixin;
 
 use crate::shared;
-use differences::{INTENDED, Picture, Verdict, compare};
+use differences::{INTENDED, JobSeries, Verdict, compare};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Prometheus, Stored, binary, version};
 use e2e::tool::{go_target, node_exporter, python_target};
@@ -67,7 +67,7 @@ async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
         Script::read(name, &text, start_ms).unwrap_or_else(|e| panic!("{e}"))
     };
     let scripts: Vec<Script> = names.iter().map(read).collect();
-    // The last scene once more: it must change nothing.
+    // The last scenario once more: it must change nothing.
     let lengths: Vec<usize> = scripts.iter().map(|script| script.count() + 1).collect();
     let options = targets::Options { scripts, ..targets::Options::default() };
     let targets = Targets::start(options).await.expect("a free port");
@@ -83,7 +83,7 @@ async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
 }
 
 /// A reference, a receiver, and the gateway between the targets and the receiver.
-struct Stage {
+struct ComparisonSetup {
     reference: Prometheus,
     receiver: Prometheus,
     version: (u32, u32),
@@ -92,10 +92,10 @@ struct Stage {
     setup: Setup,
 }
 
-impl Stage {
+impl ComparisonSetup {
     /// `None`: there is no Prometheus here, and that was said. `list`: a `file_sd` list that both read as job `leaving`.
-    fn start(scene: &str, jobs: &[Job], list: Option<&Path>) -> Option<Stage> {
-        let binary = binary().map_err(|why| skip(scene, &why)).ok()?;
+    fn start(scenario: &str, jobs: &[Job], list: Option<&Path>) -> Option<ComparisonSetup> {
+        let binary = binary().map_err(|why| skip(scenario, &why)).ok()?;
         let version = version(&binary).unwrap_or_else(|e| panic!("{e}"));
         // Later versions have to be told what 2.42 does by itself, and may keep classic buckets as we do.
         let more = match version {
@@ -127,11 +127,11 @@ impl Stage {
         let receiver = Prometheus::start(&binary, &folder("receiver"), "{}", receiver);
         let reference = Prometheus::start(&binary, &folder("reference"), &theirs, at);
         let gateway = setup.start();
-        Some(Stage { reference, receiver, version, begun, _gateway: gateway, setup })
+        Some(ComparisonSetup { reference, receiver, version, begun, _gateway: gateway, setup })
     }
 
     /// A job as both databases have it, once `form` finds enough there.
-    fn compare(&self, job: &str, form: impl Fn(Stored) -> Option<Picture>) -> Verdict {
+    fn compare(&self, job: &str, form: impl Fn(Stored) -> Option<JobSeries>) -> Verdict {
         let look = |prometheus: &Prometheus, who: &str| {
             wait_for(&format!("what {who} has of {job}"), PATIENCE, || form(prometheus.stored("script", job)))
         };
@@ -143,7 +143,7 @@ impl Stage {
         let mut verdict = Verdict::default();
         for job in jobs {
             let form = |stored| {
-                let picture = Picture::new(stored, job.scrapes)?;
+                let picture = JobSeries::new(stored, job.scrapes)?;
                 Some(if job.moving { picture.names_and_labels() } else { picture })
             };
             verdict.add(self.compare(&job.name, form));
@@ -179,9 +179,9 @@ impl Stage {
     }
 
     /// Prints the figures, and fails if a difference is not on the list.
-    fn judge(&self, scene: &str, verdict: &Verdict) {
+    fn judge(&self, scenario: &str, verdict: &Verdict) {
         let (major, minor) = self.version;
-        say(&format!("{scene}: {verdict}; Prometheus {major}.{minor}, {:.0} s", self.begun.elapsed().as_secs_f64()));
+        say(&format!("{scenario}: {verdict}; Prometheus {major}.{minor}, {:.0} s", self.begun.elapsed().as_secs_f64()));
         let known = INTENDED.iter().filter(|known| verdict.intended.contains_key(known.name));
         let known: Vec<String> = known.map(|known| format!("{}: {}", known.name, known.why)).collect();
         let found = verdict.unexplained.join("\n");
@@ -192,7 +192,7 @@ impl Stage {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nasty_targets_end_up_as_prometheus_stores_them() {
     let _stage = shared().await;
-    let scene = "nasty_targets_end_up_as_prometheus_stores_them";
+    let scenario = "nasty_targets_end_up_as_prometheus_stores_them";
     let scripts = [
         "vanishing",
         "clash",
@@ -217,17 +217,17 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     };
     write(leaving.file_sd().to_string());
     let all: Vec<Job> = jobs.iter().chain(&quoted).cloned().collect();
-    let Some(stage) = Stage::start(scene, &all, Some(&list)) else { return };
+    let Some(stage) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
     wait_for("both have seen who will leave", PATIENCE, || {
         let came = leaving.report(Duration::ZERO);
         (came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)).then_some(())
     });
     write("[]".into());
     let mut verdict = stage.compare_all(&jobs);
-    verdict.add(stage.compare(&left[0].name, Picture::ended));
-    stage.judge(scene, &verdict);
+    verdict.add(stage.compare(&left[0].name, JobSeries::ended));
+    stage.judge(scenario, &verdict);
     assert!(verdict.series > 150, "only {verdict}");
-    // 2.42 reads no quoted names, and stores what we make of them: letters that it knows, as Alloy does.
+    // 2.42 reads no quoted names, and stores what we make of them: frames that it knows, as Alloy does.
     let names = ["plain", "http_requests", "plain_quoted"];
     wait_for("quoted names", PATIENCE, || {
         let stored = stage.receiver.stored("script", "utf8");
@@ -240,9 +240,9 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_exporters_end_up_as_prometheus_stores_them() {
     let _stage = shared().await;
-    let scene = "live_exporters_end_up_as_prometheus_stores_them";
+    let scenario = "live_exporters_end_up_as_prometheus_stores_them";
     if let Err(why) = binary() {
-        return skip(scene, &why);
+        return skip(scenario, &why);
     }
     let started = [("go", go_target(), false), ("python", python_target(), false), ("node", node_exporter(), true)];
     let (mut jobs, mut running) = (Vec::new(), Vec::new());
@@ -252,12 +252,12 @@ async fn live_exporters_end_up_as_prometheus_stores_them() {
                 jobs.push(Job { name: name.into(), at: served.at, scrapes: LIVE, moving, scripted: false });
                 running.push(served);
             }
-            Err(why) => skip(&format!("{scene}, {name}"), &why),
+            Err(why) => skip(&format!("{scenario}, {name}"), &why),
         }
     }
-    let Some(stage) = Stage::start(scene, &jobs, None) else { return };
+    let Some(stage) = ComparisonSetup::start(scenario, &jobs, None) else { return };
     let mut verdict = stage.compare_all(&jobs);
     let described = stage.compare_descriptions(&mut verdict);
-    stage.judge(scene, &verdict);
+    stage.judge(scenario, &verdict);
     assert!(described > 20, "only {described} families have a description");
 }

@@ -5,7 +5,7 @@
 // Limitation: changing the question of the tail opens a new stream; lines between the two are found by the page's own reload.
 import { ApiError, address, ask, type Query } from './client';
 import type { LogsEvent, Status } from './types';
-import { Topic } from '../topic';
+import { Topic } from '../event_emitter';
 
 export const RETRY_MS = 2_000;
 const SILENCE_MS = 5_000;

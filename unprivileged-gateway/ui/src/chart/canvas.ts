@@ -1,5 +1,5 @@
 // A canvas that knows its size in device pixels and redraws when size or theme change.
-import type { Scope } from '../scope';
+import type { Scope } from '../page_lifecycle';
 import { themeChanged, token } from '../theme';
 
 export interface Canvas {

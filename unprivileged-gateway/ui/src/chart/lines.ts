@@ -8,7 +8,7 @@ import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import type { Scope } from '../scope';
+import type { Scope } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
 import { drawTimeAxis, roundUp } from './axis';

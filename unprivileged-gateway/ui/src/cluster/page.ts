@@ -1,12 +1,12 @@
 // Cluster: who is there, how far away, with how many targets, and does everybody see the same?
 import type { Page, PageContext } from '../app';
 import { ask } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { ClusterAnswer, ClusterEvent, Opinion, Peer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head, paste, stateMark, type State } from '../dom/parts';
-import { dimmed, skeleton, trouble } from '../waiting';
+import { dimmed, skeleton, trouble } from '../placeholders';
 
 const ASK_MS = 2_000;
 const ASK_ALONE_EACH = 5;

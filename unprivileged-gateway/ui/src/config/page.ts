@@ -4,7 +4,7 @@ import { ask } from '../api/client';
 import type { ConfigAnswer, Explained } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import { button, copy, field, segments } from '../dom/parts';
-import { skeleton, trouble } from '../waiting';
+import { skeleton, trouble } from '../placeholders';
 import { pathsOf } from './paths';
 
 type Layer = 'all' | Explained['layer'];

@@ -3,7 +3,7 @@ import type { LogLine } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, keyValues } from '../dom/parts';
-import type { Scope } from '../scope';
+import type { Scope } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
 

@@ -10,7 +10,7 @@ import * as format from '../dom/format';
 import { icon } from '../dom/icon';
 import { debounce, field, say, setMark, stateMark } from '../dom/parts';
 import { narrow } from '../theme';
-import { dimmed, skeleton, trouble, viewOff } from '../waiting';
+import { dimmed, skeleton, trouble, viewOff } from '../placeholders';
 import { Facets, emptyChoice, type Choice } from './facets';
 import { histogram, type Histogram } from './histogram';
 import { LogList } from './list';

@@ -5,8 +5,8 @@ import { Lines, last, type Line } from '../chart/lines';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import type { PageContext } from '../app';
-import type { Plan } from './curated';
-import { growing, nameOf, quantile, selector, splitting, summed, unitOf, type Labels } from './meaning';
+import type { Plan } from './host_dashboard';
+import { growing, nameOf, quantile, selector, splitting, summed, unitOf, type Labels } from './series_semantics';
 
 export const LINES_MAX = 8;
 const COLORS = ['--c1', '--c2', '--c3', '--c4', '--c5', '--c6', '--c7', '--c8'];

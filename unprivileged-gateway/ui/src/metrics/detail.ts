@@ -6,8 +6,8 @@ import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy } from '../dom/parts';
 import { MetricChart, type View } from './chart';
-import { planOf } from './curated';
-import { growing, selector, splitting } from './meaning';
+import { planOf } from './host_dashboard';
+import { growing, selector, splitting } from './series_semantics';
 
 const ROWS_MAX = 60;
 const FILTERS_MAX = 6;

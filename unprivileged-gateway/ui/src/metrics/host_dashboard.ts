@@ -1,6 +1,6 @@
 // What somebody wants to see of a host first: five questions, each answered by names that node-exporter made common.
 import type { SeriesName } from '../api/types';
-import type { Labels } from './meaning';
+import type { Labels } from './series_semantics';
 
 /** A chart of one or several names. */
 export interface Plan {

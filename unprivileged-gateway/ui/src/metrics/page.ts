@@ -1,19 +1,19 @@
 // Metrics: what did this number do, and what did its neighbours do at the same moment?
 import type { Page, PageContext } from '../app';
 import { ask } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { SeriesAnswer, SeriesName } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, head, link } from '../dom/parts';
-import { Scope } from '../scope';
+import { Scope } from '../page_lifecycle';
 import { narrow } from '../theme';
-import { withView } from '../view';
-import { dimmed, trouble } from '../waiting';
+import { withView } from '../local_view_guard';
+import { dimmed, trouble } from '../placeholders';
 import { MetricChart } from './chart';
-import { curated, planOf, type Plan } from './curated';
+import { curated, planOf, type Plan } from './host_dashboard';
 import { detail } from './detail';
-import { growing } from './meaning';
+import { growing } from './series_semantics';
 
 const NAMES_MAX = 500;
 const CHARTS_STEP = 24;

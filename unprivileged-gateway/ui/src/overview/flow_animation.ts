@@ -3,7 +3,7 @@
 // Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once and stands still. With nothing
 // flowing, or reduced motion, nothing is drawn between the seconds. Where everything stands is measured once a second, not per frame.
 import type { SignalName, Status } from '../api/types';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { PageContext } from '../app';
 import { canvas } from '../chart/canvas';
 import { h } from '../dom/element';

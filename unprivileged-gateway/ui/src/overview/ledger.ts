@@ -11,12 +11,26 @@ import { SIGNALS } from './pipeline';
 /** What the five outcomes leave unexplained; 0 when the row adds up. */
 export const unexplained = (d: DestinationStatus) => d.accepted - (d.sent + d.waiting.records + d.quarantined + d.dropped + d.damaged);
 
-const COLUMNS = ['Accepted', 'Sent', 'Waiting', 'Quarantined', 'Dropped', 'Damaged', 'Adds up', 'Refused (sender keeps it)'];
+type Cell = { text: string; style: string };
+const count = (n: number | null, style = ''): Cell => ({ text: n === null ? '' : format.int(n), style: n ? style : 'z' });
+const isHeld = (d: DestinationStatus) => d.state === 'retrying' || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
+const balance = (off: number): Cell => (off ? { text: `off by ${format.int(off)}`, style: 'bad' } : { text: 'yes', style: 'z' });
+
+const COLUMNS: { title: string; cell: (d: DestinationStatus, refused: number | null) => Cell }[] = [
+  { title: 'Accepted', cell: (d) => count(d.accepted) },
+  { title: 'Sent', cell: (d) => count(d.sent) },
+  { title: 'Waiting', cell: (d) => count(d.waiting.records, isHeld(d) ? 'hold' : '') },
+  { title: 'Quarantined', cell: (d) => count(d.quarantined) },
+  { title: 'Dropped', cell: (d) => count(d.dropped, 'bad') },
+  { title: 'Damaged', cell: (d) => count(d.damaged, 'bad') },
+  { title: 'Adds up', cell: (d) => balance(unexplained(d)) },
+  { title: 'Refused (sender keeps it)', cell: (_, refused) => count(refused, 'bad') },
+];
 
 export function ledger(): Part {
   const body = h('tbody');
   const rows = new Map<string, { el: HTMLElement; cells: HTMLElement[] }>();
-  const table = h('table.ledger', null, h('thead', null, h('tr', null, h('th', null, 'Signal'), h('th', null, 'Destination'), COLUMNS.map((name) => h('th.r', null, name)))), body);
+  const table = h('table.ledger', null, h('thead', null, h('tr', null, h('th', null, 'Signal'), h('th', null, 'Destination'), COLUMNS.map(({ title }) => h('th.r', null, title)))), body);
   return {
     el: h(
       'section.sec',
@@ -34,7 +48,7 @@ export function ledger(): Part {
           rows.set(key, row);
           body.append(row.el);
         }
-        write(row.cells, d, refusedAtTheDoor(status, d, seen));
+        write(row.cells, d, refusedAtIntake(status, d, seen));
       }
     },
   };
@@ -48,7 +62,7 @@ function newRow(d: DestinationStatus): { el: HTMLElement; cells: HTMLElement[] }
 }
 
 /** Refusals happen before any destination is known, so each signal's are written once, in its first row. */
-function refusedAtTheDoor(status: Status, d: DestinationStatus, seen: Set<SignalName>): number | null {
+function refusedAtIntake(status: Status, d: DestinationStatus, seen: Set<SignalName>): number | null {
   const fresh = d.signals.filter((signal) => !seen.has(signal));
   for (const signal of fresh) seen.add(signal);
   if (!fresh.length) return null;
@@ -56,23 +70,10 @@ function refusedAtTheDoor(status: Status, d: DestinationStatus, seen: Set<Signal
 }
 
 function write(cells: HTMLElement[], d: DestinationStatus, refused: number | null): void {
-  const off = unexplained(d);
-  const held = d.state === 'retrying' || d.state === 'removed' || (d.waiting.oldest_age_s ?? 0) > 10;
-  const values: [number | null, string][] = [
-    [d.accepted, ''],
-    [d.sent, ''],
-    [d.waiting.records, held ? 'hold' : ''],
-    [d.quarantined, ''],
-    [d.dropped, 'bad'],
-    [d.damaged, 'bad'],
-    [off, 'bad'],
-    [refused, 'bad'],
-  ];
-  values.forEach(([n, cls], i) => {
-    const cell = cells[i];
-    if (!cell) return;
-    const sum = i === 6;
-    text(cell, n === null ? '' : sum ? (n === 0 ? 'yes' : `off by ${format.int(n)}`) : format.int(n));
-    dress(cell, `r ${sum && n === 0 ? 'z' : n ? cls : 'z'}`.trim());
+  COLUMNS.forEach((column, i) => {
+    const [el, cell] = [cells[i], column.cell(d, refused)];
+    if (!el) return;
+    text(el, cell.text);
+    dress(el, `r ${cell.style}`.trim());
   });
 }

@@ -5,15 +5,15 @@ import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { acceptedOf, judge, keepsLocal } from '../health';
-import { paceOf } from '../pace';
-import { Scope } from '../scope';
-import { skeleton } from '../waiting';
+import { paceOf } from '../fill_rate';
+import { Scope } from '../page_lifecycle';
+import { skeleton } from '../placeholders';
 import { facts } from './facts';
 import { firstRun, sendSomething } from './firstrun';
 import { ledger } from './ledger';
 import { pipeline } from './pipeline';
 import { quarantine } from './quarantine';
-import { strips } from './strips';
+import { strips } from './throughput';
 
 /** A part of the page that is brought up to date once a second. */
 export interface Part {

@@ -5,11 +5,11 @@ import { dress, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { setMark, stateMark, type State } from '../dom/parts';
 import { catchingUp, destinationState, isView, nameOf, pressed, titleOf } from '../health';
-import { paceOf } from '../pace';
+import { paceOf } from '../fill_rate';
 import type { Part } from './page';
-import { pipes, type Pipe } from './pipes';
+import { pipes, type Pipe } from './flow_animation';
 import { setAside } from './setaside';
-import { tank } from './tank';
+import { tank } from './wal_gauge';
 
 export const SIGNALS: readonly { name: SignalName; title: string; unit: string }[] = [
   { name: 'logs', title: 'Logs', unit: 'records/s' },

@@ -7,7 +7,7 @@ import type { PageContext } from '../app';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head } from '../dom/parts';
-import { trouble } from '../waiting';
+import { trouble } from '../placeholders';
 import type { Part } from './page';
 
 const ROWS = 20;

@@ -7,7 +7,7 @@ import type { PageContext } from '../app';
 import { fill, h } from '../dom/element';
 import { button } from '../dom/parts';
 import { failsOnSome, nameOf } from '../health';
-import { trouble } from '../waiting';
+import { trouble } from '../placeholders';
 
 export function setAside({ scope }: PageContext, first: DestinationStatus): { el: HTMLElement; update(d: DestinationStatus): void } {
   const el = h('div.aside', { 'data-testid': 'set-aside' });

@@ -11,7 +11,7 @@ import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
 import { isView, judge, keepsLocal, secondsToFull } from '../health';
-import { paceOf } from '../pace';
+import { paceOf } from '../fill_rate';
 import { alpha, token } from '../theme';
 import type { Part } from './page';
 import { SIGNALS } from './pipeline';

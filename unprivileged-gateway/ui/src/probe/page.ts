@@ -1,13 +1,13 @@
 // Probe: is a sample or a byte lost, what does it cost, which privilege is really held?
 import type { Page, PageContext } from '../app';
 import { ask } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { ProbeAnswer, ProbeHello, ProbeStatus } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
-import { Scope } from '../scope';
-import { dimmed, skeleton, trouble } from '../waiting';
+import { Scope } from '../page_lifecycle';
+import { dimmed, skeleton, trouble } from '../placeholders';
 import { capabilities, endTitle, mask, seccompMode, whole } from './caps';
 import { cpuStrips, remember } from './cpus';
 import { disconnected } from './state';

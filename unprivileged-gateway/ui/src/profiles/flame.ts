@@ -8,7 +8,7 @@ import { h } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues, say } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import type { Scope } from '../scope';
+import type { Scope } from '../page_lifecycle';
 import { alpha, themeChanged, token } from '../theme';
 import { KERNEL, KINDS, PYTHON, TRUNCATED, matching, nameAt, pathTo, type Tree } from './tree';
 

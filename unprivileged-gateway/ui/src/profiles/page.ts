@@ -1,7 +1,7 @@
 // Profiles: which process and function use the CPU, when did it change, how much of it is not known?
 import type { Page, PageContext } from '../app';
 import { ask, type Query } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { ProbeAnswer, ProcessesAnswer, ProfileAnswer } from '../api/types';
 import { Strip } from '../chart/strip';
 import { fill, h, text, type Child } from '../dom/element';
@@ -10,8 +10,8 @@ import { button, debounce, field, link, segments } from '../dom/parts';
 import { endTitle, whole } from '../probe/caps';
 import { absence, disconnected } from '../probe/state';
 import { narrow } from '../theme';
-import { withView } from '../view';
-import { dimmed, trouble } from '../waiting';
+import { withView } from '../local_view_guard';
+import { dimmed, trouble } from '../placeholders';
 import { Flame } from './flame';
 import { ProcessList, type Picked } from './processes';
 import { legend, ranked, sandwich, topTable } from './tables';

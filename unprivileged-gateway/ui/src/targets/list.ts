@@ -5,7 +5,7 @@ import type { Target } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
-import type { Scope } from '../scope';
+import type { Scope } from '../page_lifecycle';
 
 const ROW_PX = 27;
 /** Rows asked for at once; more than any screen shows. */

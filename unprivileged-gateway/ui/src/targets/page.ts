@@ -1,12 +1,12 @@
 // Targets: who is asked for metrics, who does not answer and why, and who is not asked at all?
 import type { Page, PageContext } from '../app';
 import { ask, type Query } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { Health, ScrapeJob, Target, TargetsAnswer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { debounce, field, head, keyValues, paste, segments, stateMark } from '../dom/parts';
-import { dimmed, skeleton, trouble } from '../waiting';
+import { dimmed, skeleton, trouble } from '../placeholders';
 import { keyOf, TargetList, WINDOW } from './list';
 
 const TYPING_MS = 150;

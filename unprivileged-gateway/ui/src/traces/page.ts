@@ -1,12 +1,12 @@
 // Traces: what is slow or failed, and in which span does the time go?
 import type { Page, PageContext } from '../app';
 import { ApiError, ask, type Query } from '../api/client';
-import { attended } from '../attention';
+import { attended } from '../user_activity';
 import type { ConfigAnswer, TraceAnswer, TraceRow, TracesAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { debounce, field, segments } from '../dom/parts';
-import { dimmed, skeleton, trouble, viewOff } from '../waiting';
+import { dimmed, skeleton, trouble, viewOff } from '../placeholders';
 import { scatter } from './scatter';
 import { TraceList } from './list';
 import { waterfall } from './waterfall';

@@ -1,18 +1,18 @@
 use super::*;
 use crate::View;
-use model::envelope::Sidecar;
-use model::series::Writer;
+use model::envelope::IntakeMetadata;
+use model::series::SeriesWriter;
 use std::time::Duration;
 
 const T0_MS: i64 = 1_700_000_000_000;
 
-fn sidecar(at_ms: i64) -> Sidecar {
-    Sidecar { received_at: at_ms as u64 * 1_000_000, ..Sidecar::default() }
+fn intake_meta(at_ms: i64) -> IntakeMetadata {
+    IntakeMetadata { received_at: at_ms as u64 * 1_000_000, ..IntakeMetadata::default() }
 }
 
 /// Rows of name, mode and value, at one time.
 fn scrape(at_ms: i64, rows: &[(&str, &str, f64)]) -> Vec<u8> {
-    let mut writer = Writer::new(&[("job", "host"), ("instance", "n1")]);
+    let mut writer = SeriesWriter::new(&[("job", "host"), ("instance", "n1")]);
     writer.family("node_cpu_seconds_total", Type::Counter, "Seconds the CPUs spent.");
     writer.family("node_load1", Type::Gauge, "1m load average.");
     writer.family("lag", Type::Histogram, "How late.");
@@ -32,7 +32,7 @@ fn minute(view: &View) {
         let at_ms = T0_MS + second * 1000;
         let counter = if second < 30 { 100.0 + second as f64 * 2.0 } else { (second - 30) as f64 * 4.0 };
         let rows = [("node_load1", "", second as f64), ("node_cpu_seconds_total", "idle", counter)];
-        view.series(second as u64 + 1, &sidecar(at_ms), &scrape(at_ms, &rows)).unwrap();
+        view.series(second as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &rows)).unwrap();
     }
 }
 
@@ -50,7 +50,7 @@ fn names_are_found_with_type_help_and_label_values() {
     let view = view();
     let rows =
         [("node_cpu_seconds_total", "idle", 1.0), ("node_cpu_seconds_total", "user", 2.0), ("lag_bucket", "x", 0.0)];
-    view.series(1, &sidecar(T0_MS), &scrape(T0_MS, &rows)).unwrap();
+    view.series(1, &intake_meta(T0_MS), &scrape(T0_MS, &rows)).unwrap();
     let all = view.series_names("", 500);
     assert_eq!((all.total, all.names.len()), (2, 2));
     assert_eq!((all.covers.from_ms, all.covers.to_ms), (T0_MS as u64, T0_MS as u64));
@@ -118,7 +118,7 @@ fn thinning_loses_no_spike() {
             611 => -1000.0,
             _ => (second % 7) as f64,
         };
-        view.series(second as u64 + 1, &sidecar(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
+        view.series(second as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
     }
     let answer = ask(&view, "node_load1", 50, false);
     let points = &answer.series[0].points;
@@ -133,7 +133,7 @@ fn a_value_that_is_no_number_is_null() {
     let view = view();
     for (seq, value) in [f64::NAN, f64::INFINITY, 3.0].into_iter().enumerate() {
         let at_ms = T0_MS + seq as i64 * 1000;
-        view.series(seq as u64 + 1, &sidecar(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
+        view.series(seq as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
     }
     assert_eq!(values(&ask(&view, "node_load1", 300, false)), [None, None, Some(3.0)]);
     let json = serde_json::to_value(ask(&view, "node_load1", 300, false)).unwrap();
@@ -145,9 +145,9 @@ fn a_value_that_is_no_number_is_null() {
 fn a_frame_is_shown_once_and_a_damaged_one_not_at_all() {
     let view = view();
     let raw = scrape(T0_MS, &[("node_load1", "", 1.0)]);
-    assert_eq!(view.series(5, &sidecar(T0_MS), &raw).unwrap(), 1);
-    assert_eq!(view.series(5, &sidecar(T0_MS), &raw).unwrap(), 0);
-    assert!(view.series(6, &sidecar(T0_MS), &raw[..raw.len() - 3]).unwrap_err().to_string().contains("frame 6"));
+    assert_eq!(view.series(5, &intake_meta(T0_MS), &raw).unwrap(), 1);
+    assert_eq!(view.series(5, &intake_meta(T0_MS), &raw).unwrap(), 0);
+    assert!(view.series(6, &intake_meta(T0_MS), &raw[..raw.len() - 3]).unwrap_err().to_string().contains("frame 6"));
     assert_eq!(values(&ask(&view, "node_load1", 300, false)), [Some(1.0)]);
 }
 
@@ -174,7 +174,7 @@ fn the_view_keeps_to_its_bytes_and_says_what_it_let_go() {
     for second in 0..600_i64 {
         let rows: Vec<String> = (0..200).map(|i| format!("mode{i}")).collect();
         let rows: Vec<(&str, &str, f64)> = rows.iter().map(|mode| ("node_load1", mode.as_str(), 1.0)).collect();
-        view.series(second as u64 + 1, &sidecar(T0_MS + second), &scrape(T0_MS + second, &rows)).unwrap();
+        view.series(second as u64 + 1, &intake_meta(T0_MS + second), &scrape(T0_MS + second, &rows)).unwrap();
         assert!(view.stats().bytes <= 1 << 20);
     }
     let answer = ask(&view, "node_load1{mode=\"mode7\"}", 2000, false);
@@ -187,7 +187,7 @@ fn the_view_keeps_to_its_bytes_and_says_what_it_let_go() {
 #[test]
 fn a_request_of_a_million_times_does_not_make_a_million_pages() {
     let mut metrics = Metrics::default();
-    let mut writer = Writer::new(&[]);
+    let mut writer = SeriesWriter::new(&[]);
     (0..5000).for_each(|i| writer.sample("m", &[], 0.0, i));
     assert_eq!(metrics.push(&writer.finish(), 1).unwrap(), MOMENTS_MAX as u64);
     assert_eq!((metrics.moments.len(), metrics.evicted), (MOMENTS_MAX, 4000));
@@ -216,11 +216,11 @@ fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
             resource_metrics: vec![m::ResourceMetrics { scope_metrics, ..Default::default() }],
         };
         let raw = request.encode_to_vec();
-        assert_eq!(view.otlp_metrics(second, &sidecar(T0_MS + 1000 * second as i64), &raw).unwrap(), 4);
-        assert_eq!(view.otlp_metrics(second, &sidecar(T0_MS), &raw).unwrap(), 0, "shown already");
+        assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS + 1000 * second as i64), &raw).unwrap(), 4);
+        assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS), &raw).unwrap(), 0, "shown already");
     }
     assert_eq!(values(&ask(&view, "hits_total", 100, false)), [1.0, 3.0, 6.0].map(Some), "deltas add up");
     assert_eq!(values(&ask(&view, "wait_count", 100, false)), [2.0, 3.0, 4.0].map(Some));
     assert_eq!(values(&ask(&view, "wait_sum", 100, false)), [0.5; 3].map(Some));
-    assert!(view.otlp_metrics(9, &sidecar(T0_MS), b"\xff\xff").is_err());
+    assert!(view.otlp_metrics(9, &intake_meta(T0_MS), b"\xff\xff").is_err());
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::View;
-use model::pprof::{Limits, Location, Shape, Stack, Tables, build, period_ns};
+use model::pprof::{Limits, Location, ProfileHeader, Stack, Tables, build, period_ns};
 use std::io::Write;
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ fn locations() -> Vec<Location> {
 }
 
 /// Stacks by pid, count, end and locations from the leaf on, as a record of 15 s.
-fn record(at_s: u64, stacks: &[(u32, u64, End, &[u32])]) -> Vec<u8> {
-    let shape = Shape {
+fn record(at_s: u64, stacks: &[(u32, u64, UnwindEnd, &[u32])]) -> Vec<u8> {
+    let shape = ProfileHeader {
         time_ns: at_s * SECOND_NS,
         duration_ns: 15 * SECOND_NS,
         period_ns: period_ns(97).unwrap(),
@@ -41,11 +41,11 @@ fn record(at_s: u64, stacks: &[(u32, u64, End, &[u32])]) -> Vec<u8> {
     out.finish().unwrap()
 }
 
-fn sidecar(at_s: u64, service: &str) -> Sidecar {
-    Sidecar {
+fn intake_meta(at_s: u64, service: &str) -> IntakeMetadata {
+    IntakeMetadata {
         received_at: (at_s + 15) * SECOND_NS,
         enrichment: vec![("service_name".into(), service.into()), ("container_id".into(), "abc".into())],
-        ..Sidecar::default()
+        ..IntakeMetadata::default()
     }
 }
 
@@ -54,11 +54,14 @@ fn minute() -> View {
     let view = View::new(64 << 20, Duration::from_secs(900));
     for n in 0..4u64 {
         let at = T0_S + n * 15;
-        let app: [(u32, u64, End, &[u32]); 3] =
-            [(7, 97, End::Complete, &[1, 0]), (8, 10, End::Gap, &[3, 1, 2]), (7, 3, End::Complete, &[4, 0])];
-        view.profiles(2 * n + 1, &sidecar(at, "ebpf/app"), &record(at, &app)).unwrap();
-        let other: [(u32, u64, End, &[u32]); 1] = [(9, 1, End::KernelOnly, &[3])];
-        view.profiles(2 * n + 2, &sidecar(at, "ebpf/kworker"), &record(at, &other)).unwrap();
+        let app: [(u32, u64, UnwindEnd, &[u32]); 3] = [
+            (7, 97, UnwindEnd::Complete, &[1, 0]),
+            (8, 10, UnwindEnd::Gap, &[3, 1, 2]),
+            (7, 3, UnwindEnd::Complete, &[4, 0]),
+        ];
+        view.profiles(2 * n + 1, &intake_meta(at, "ebpf/app"), &record(at, &app)).unwrap();
+        let other: [(u32, u64, UnwindEnd, &[u32]); 1] = [(9, 1, UnwindEnd::KernelOnly, &[3])];
+        view.profiles(2 * n + 2, &intake_meta(at, "ebpf/kworker"), &record(at, &other)).unwrap();
     }
     view
 }
@@ -118,15 +121,21 @@ fn stacks_with_the_same_beginning_become_one_branch() {
 
 #[test]
 fn a_tree_that_is_too_large_loses_its_thinnest_twigs_and_no_branch() {
-    let raw =
-        record(T0_S, &[(7, 50, End::Complete, &[1, 0]), (7, 9, End::Complete, &[4, 1, 0]), (7, 2, End::Gap, &[3, 2])]);
+    let raw = record(
+        T0_S,
+        &[
+            (7, 50, UnwindEnd::Complete, &[1, 0]),
+            (7, 9, UnwindEnd::Complete, &[4, 1, 0]),
+            (7, 2, UnwindEnd::Gap, &[3, 2]),
+        ],
+    );
     let inflated = inflate(&raw).unwrap();
     let profile = pprof::read(&inflated).unwrap();
     for most in 1..8 {
         let mut tree = Tree::default();
         let steps = tree.steps(&profile);
         profile.samples.iter().for_each(|s| tree.add(&steps, s));
-        let drawn = tree.draw(most);
+        let drawn = tree.prune(most);
         assert_eq!((drawn.samples, drawn.nodes.len(), drawn.cut), (61, most.min(6), 6usize.saturating_sub(most)));
         for (i, node) in drawn.nodes.iter().enumerate().skip(1) {
             assert!((node[0] as usize) < i, "its parent is there, and earlier");
@@ -147,22 +156,22 @@ fn old_windows_leave_and_room_is_kept() {
     );
     let small = View::new(8 << 10, Duration::from_secs(900));
     for n in 0..100u64 {
-        let stacks: [(u32, u64, End, &[u32]); 1] = [(7, 5, End::Complete, &[1, 0])];
-        small.profiles(n + 1, &sidecar(T0_S + n, "s"), &record(T0_S + n, &stacks)).unwrap();
+        let stacks: [(u32, u64, UnwindEnd, &[u32]); 1] = [(7, 5, UnwindEnd::Complete, &[1, 0])];
+        small.profiles(n + 1, &intake_meta(T0_S + n, "s"), &record(T0_S + n, &stacks)).unwrap();
     }
     let (stats, answer) = (small.stats(), small.processes(&ProfileQuery::default()));
     assert!(stats.bytes <= 8 << 10 && answer.covers.evicted > 0);
     assert_eq!(answer.total_samples + answer.covers.evicted, 500);
-    assert_eq!(small.profiles(100, &sidecar(T0_S, "s"), b"again").unwrap(), 0, "shown already");
+    assert_eq!(small.profiles(100, &intake_meta(T0_S, "s"), b"again").unwrap(), 0, "shown already");
 }
 
 #[test]
 fn what_is_no_profile_is_left_out_and_said() {
     let view = View::new(1 << 20, Duration::from_secs(900));
-    assert!(view.profiles(1, &Sidecar::default(), b"no gzip").is_err());
+    assert!(view.profiles(1, &IntakeMetadata::default(), b"no gzip").is_err());
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     bomb.write_all(&vec![0; PROFILE_BYTES_MAX + 1]).unwrap();
-    let error = view.profiles(2, &Sidecar::default(), &bomb.finish().unwrap()).unwrap_err();
+    let error = view.profiles(2, &IntakeMetadata::default(), &bomb.finish().unwrap()).unwrap_err();
     assert!(error.to_string().contains("16 MiB"), "{error}");
     assert_eq!(view.stats().bytes, 0);
 }

@@ -63,7 +63,7 @@ pub(super) struct Tree {
 }
 
 /// The tree as it is shown.
-pub(super) struct Drawn {
+pub(super) struct FlameGraph {
     pub(super) samples: u64,
     pub(super) names: Vec<String>,
     pub(super) files: Vec<String>,
@@ -89,7 +89,7 @@ impl Tree {
 
     pub(super) fn add(&mut self, steps: &[Step], sample: &Sample) {
         let mut at = 0;
-        self.thicken(at, sample.count);
+        self.add_samples(at, sample.count);
         for &Step(name, file, kind) in sample.frames.iter().rev().filter_map(|f| steps.get(*f as usize)) {
             let key = Key { parent: at, name, file, kind };
             let next = match self.places.get(&key) {
@@ -106,21 +106,21 @@ impl Tree {
                 }
             };
             at = next;
-            self.thicken(at, sample.count);
+            self.add_samples(at, sample.count);
         }
         if let Some(node) = self.nodes.get_mut(at as usize) {
             node.own = node.own.saturating_add(sample.count);
         }
     }
 
-    fn thicken(&mut self, at: u32, count: u64) {
+    fn add_samples(&mut self, at: u32, count: u64) {
         if let Some(node) = self.nodes.get_mut(at as usize) {
             node.total = node.total.saturating_add(count);
         }
     }
 
     /// The thickest `most` nodes, in the order in which they grew.
-    pub(super) fn draw(self, most: usize) -> Drawn {
+    pub(super) fn prune(self, most: usize) -> FlameGraph {
         let mut thickest: Vec<u32> = (0..self.nodes.len() as u32).collect();
         // Equal ones by age: a parent is older than its child.
         thickest.sort_by_key(|i| (std::cmp::Reverse(self.nodes[*i as usize].total), *i));
@@ -137,7 +137,7 @@ impl Tree {
             nodes.push([parent, names.number(key.name), files.number(key.file), key.kind.into(), own, total]);
         }
         let samples = self.nodes.first().map_or(0, |root| root.total);
-        Drawn { samples, names: names.list, files: files.list, nodes, cut: cut + self.refused }
+        FlameGraph { samples, names: names.list, files: files.list, nodes, cut: cut + self.refused }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Every frame carries how many records were appended before it, so that a hole is counted in records even when nothing of
 //! it can be read. Limitation: what was lost behind the last readable record leaves no trace but unreadable bytes.
 
-use super::{CoverPage, Entry, Found, LogView, Placed, SegmentInfo, Unreadable};
+use super::{Entry, Found, HeaderCondition, LocatedRecord, LogView, SegmentInfo, Unreadable};
 
 /// Unreadable stretches listed in a [`Verified`]; more are counted.
 pub const STRETCHES_MAX: usize = 1_000;
@@ -19,7 +19,7 @@ impl LogView {
                 .collect(),
             ..Verified::default()
         };
-        let first = self.spans.first().map(|s| &s.info).filter(|s| s.cover == CoverPage::Whole);
+        let first = self.spans.first().map(|s| &s.info).filter(|s| s.cover == HeaderCondition::Whole);
         let mut expected = first.map(|s| s.items_before);
         let mut walk = self.walk(0);
         for found in &mut walk {
@@ -100,7 +100,7 @@ impl Verified {
         }
     }
 
-    fn record(&mut self, r: &Placed, expected: &mut Option<u64>) {
+    fn record(&mut self, r: &LocatedRecord, expected: &mut Option<u64>) {
         let segment = &mut self.segments[r.segment];
         segment.records += 1;
         match &r.entry {

@@ -4,11 +4,11 @@
 //! hold the same frames; then both are read side by side, lowest seq first. A segment is opened only when it may hold a
 //! lower seq than all that are open, so that few windows are in memory at a time.
 
-use super::{CoverPage, LogView, Span};
+use super::{HeaderCondition, LogView, SegmentRange};
 use crate::reader::Frame;
 use crate::record::{self, Epoch, Header, kind};
-use crate::scan::{self, Scanner, Whole};
-use crate::state::{Cursor, DestinationId, Registered, State};
+use crate::scan::{self, ScannedRecord, Scanner};
+use crate::state::{Cursor, DestinationId, RegisteredDestination, State};
 use crate::wire::Take;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -77,7 +77,7 @@ pub enum Entry {
 
 /// A whole record and where it stands.
 #[derive(Clone, Debug)]
-pub struct Placed {
+pub struct LocatedRecord {
     /// Which of [`LogView::segments`].
     pub segment: usize,
     /// Name of the file.
@@ -96,7 +96,7 @@ pub struct Placed {
 #[derive(Clone, Debug)]
 pub enum Found {
     /// A whole record. Frames come in seq order, each once.
-    Record(Placed),
+    Record(LocatedRecord),
     /// What could not be read.
     Unreadable(Unreadable),
 }
@@ -117,7 +117,7 @@ pub struct Walk<'a> {
 struct Source {
     segment: usize,
     scanner: Scanner,
-    head: Option<Box<Whole>>,
+    head: Option<Box<ScannedRecord>>,
 }
 
 impl<'a> Walk<'a> {
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
         };
         let Some(nonce) = span.nonce else {
             return all(match span.info.cover {
-                CoverPage::Later => "written by a later version, which forbids reading it".into(),
+                HeaderCondition::Later => "written by a later version, which forbids reading it".into(),
                 _ => "neither its cover page nor a sync marker can be read".into(),
             });
         };
@@ -169,12 +169,12 @@ impl<'a> Walk<'a> {
     }
 
     /// To the last known place before the first frame that is wanted, if that frame still stands there.
-    fn skip_ahead(&self, span: &Span, nonce: u64, scanner: &mut Scanner) {
+    fn skip_ahead(&self, span: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
         let known = span.points.iter().rev().find(|p| p.seq <= self.from).copied();
         let listed = || self.view.index.as_ref()?.place(&self.view.name, span.n, nonce, self.from);
         if let Some(p) = known.or_else(listed)
             && p.offset < scanner.end
-            && scanner.stands(p.offset, p.seq)
+            && scanner.is_frame_at(p.offset, p.seq)
         {
             scanner.at = scanner.at.max(p.offset);
         }
@@ -185,17 +185,17 @@ impl<'a> Walk<'a> {
         let source = &mut self.open[i];
         let (segment, span) = (source.segment, &self.view.spans[source.segment]);
         let found = source.scanner.next();
-        if let scan::Found::Record(r) = &found {
+        if let scan::ScanStep::Record(r) = &found {
             self.view.read.fetch_add(r.header.record_bytes() as u64, Relaxed);
         }
         match found {
-            scan::Found::End => {
+            scan::ScanStep::End => {
                 self.open.remove(i);
                 None
             }
-            scan::Found::Marker(_) => None,
-            scan::Found::Bad { from, to } => Some(bad(segment, span, from, to, "checksum or length is wrong")),
-            scan::Found::Record(r) if r.header.kind == kind::FRAME => {
+            scan::ScanStep::Marker(_) => None,
+            scan::ScanStep::Bad { from, to } => Some(bad(segment, span, from, to, "checksum or length is wrong")),
+            scan::ScanStep::Record(r) if r.header.kind == kind::FRAME => {
                 if r.header.seq >= self.next.max(1) {
                     source.head = Some(r);
                 } else if r.header.seq >= self.from {
@@ -203,7 +203,7 @@ impl<'a> Walk<'a> {
                 }
                 None
             }
-            scan::Found::Record(r) => Some(placed(segment, span, &r)),
+            scan::ScanStep::Record(r) => Some(placed(segment, span, &r)),
         }
     }
 }
@@ -241,15 +241,15 @@ impl Iterator for Walk<'_> {
     }
 }
 
-fn bad(segment: usize, span: &Span, from: u64, to: u64, why: &str) -> Found {
+fn bad(segment: usize, span: &SegmentRange, from: u64, to: u64, why: &str) -> Found {
     let was_synced = from < span.info.synced;
     Found::Unreadable(Unreadable { segment, file: span.info.file.clone(), from, to, was_synced, why: why.into() })
 }
 
-fn placed(segment: usize, span: &Span, r: &Whole) -> Found {
+fn placed(segment: usize, span: &SegmentRange, r: &ScannedRecord) -> Found {
     let bytes = r.header.record_bytes() as u64;
     match decode(r) {
-        Ok(entry) => Found::Record(Placed {
+        Ok(entry) => Found::Record(LocatedRecord {
             segment,
             file: span.info.file.clone(),
             at: r.at,
@@ -262,7 +262,7 @@ fn placed(segment: usize, span: &Span, r: &Whole) -> Found {
 }
 
 /// The checksums were right; so whatever is wrong here was written that way.
-fn decode(r: &Whole) -> Result<Entry, &'static str> {
+fn decode(r: &ScannedRecord) -> Result<Entry, &'static str> {
     let h = &r.header;
     let entry = match h.kind {
         kind::FRAME => return frame(h, r).map(|f| Entry::Frame(Box::new(f))),
@@ -282,7 +282,7 @@ fn decode(r: &Whole) -> Result<Entry, &'static str> {
     entry.ok_or("its checksum is right, but it is not what such a record holds")
 }
 
-fn frame(h: &Header, r: &Whole) -> Result<Frame, &'static str> {
+fn frame(h: &Header, r: &ScannedRecord) -> Result<Frame, &'static str> {
     let ext = record::read_ext(&r.ext).ok_or("its origin or done set cannot be read")?;
     if xxhash_rust::xxh3::xxh3_128(&r.payload) != h.hash {
         return Err("its checksum is right, but not the hash of its content");
@@ -298,7 +298,7 @@ fn destination(payload: &[u8]) -> Option<Entry> {
         3 => "delete",
         _ => return None,
     };
-    let d = Registered::read(&mut t)?;
+    let d = RegisteredDestination::read(&mut t)?;
     Some(Entry::Destination { what, id: d.id(), cursor: d.cursor })
 }
 

@@ -15,14 +15,14 @@ pub use scenario::*;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use wal::simulated_disk::{Fault, ForgetfulDisk};
+use wal::simulated_disk::{Fault, SimulatedDisk};
 use wal::*;
 
 /// splitmix64: one number in, the whole run out.
 #[derive(Clone)]
-pub struct Dice(pub u64);
+pub struct Prng(pub u64);
 
-impl Dice {
+impl Prng {
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -37,7 +37,7 @@ impl Dice {
 
 /// What a destination has been given.
 #[derive(Clone, Default)]
-pub struct Taker {
+pub struct SimDestination {
     pub id: Option<DestinationId>,
     /// Frames from here on are owed to it.
     pub from: u64,
@@ -55,7 +55,7 @@ pub struct Written {
 }
 
 #[derive(Default, Clone, Debug)]
-pub struct Tally {
+pub struct SimCounters {
     pub cuts: u64,
     pub kills: u64,
     pub faults: u64,
@@ -73,7 +73,7 @@ pub struct Tally {
 pub type OnStart = Box<dyn FnMut(&Log, u64)>;
 
 pub struct Sim {
-    pub disk: ForgetfulDisk,
+    pub disk: SimulatedDisk,
     pub log: Option<Log>,
     pub now: u64,
     pub starts: u64,
@@ -86,7 +86,7 @@ pub struct Sim {
     pub acked: BTreeSet<u64>,
     waiting_for_sync: Vec<u64>,
     pub visible: BTreeMap<u64, u64>,
-    pub takers: Vec<Taker>,
+    pub takers: Vec<SimDestination>,
     hop_next: u64,
     file_next: u64,
     /// Up to here the senders have let go.
@@ -94,7 +94,7 @@ pub struct Sim {
     file_released: u64,
     file_fids: BTreeMap<u64, u64>,
     hop_fids: BTreeMap<u64, u64>,
-    pub tally: Tally,
+    pub tally: SimCounters,
     /// Called at every start with the fresh log (the index is attached here).
     pub on_start: Option<OnStart>,
     pub rot: bool,
@@ -107,7 +107,7 @@ pub const FILE: FileKey = FileKey { id: [3; 16], generation: 1 };
 const FILE_STEP: u64 = 10;
 
 pub fn payload(fid: u64, bytes: u64) -> Vec<u8> {
-    let mut dice = Dice(fid);
+    let mut dice = Prng(fid);
     let mut p = fid.to_le_bytes().to_vec();
     p.extend(bytes.to_le_bytes());
     while (p.len() as u64) < 16 + bytes {
@@ -144,7 +144,7 @@ pub type Check = Result<(), String>;
 impl Sim {
     pub fn new(seed: u64, segment_bytes: u64, space_bytes: u64) -> Sim {
         Sim {
-            disk: ForgetfulDisk::new(seed),
+            disk: SimulatedDisk::new(seed),
             log: None,
             now: 1_000_000_000,
             starts: 0,
@@ -157,14 +157,14 @@ impl Sim {
             acked: BTreeSet::new(),
             waiting_for_sync: Vec::new(),
             visible: BTreeMap::new(),
-            takers: vec![Taker::default(); 3],
+            takers: vec![SimDestination::default(); 3],
             hop_next: 0,
             file_next: 0,
             hop_released: 0,
             file_released: 0,
             file_fids: BTreeMap::new(),
             hop_fids: BTreeMap::new(),
-            tally: Tally::default(),
+            tally: SimCounters::default(),
             on_start: None,
             rot: false,
         }
@@ -182,7 +182,7 @@ impl Sim {
     }
 
     /// Tells a story aloud, with the segment table behind every step: for the one who has to understand a failure.
-    pub fn tell(&mut self, ops: &[Op]) -> Check {
+    pub fn run_verbose(&mut self, ops: &[Op]) -> Check {
         self.start()?;
         for op in ops {
             let done = self.step(op);
@@ -257,7 +257,7 @@ impl Sim {
             self.power();
         } else {
             self.drop_log();
-            self.disk.revive();
+            self.disk.restart_process();
             self.tally.kills += 1;
         }
         self.start()
@@ -269,7 +269,7 @@ impl Sim {
                 return Err("I5 the log does not start".into());
             }
             self.starts += 1;
-            let mut dice = Dice(self.seed ^ (self.starts << 32));
+            let mut dice = Prng(self.seed ^ (self.starts << 32));
             let epoch = Epoch { counter: self.starts, random: dice.next() };
             let space = Space::new(self.space_bytes, &["logs"]);
             let options = LogOptions {
@@ -308,10 +308,10 @@ impl Sim {
             }
         }
         // Senders connect again: what the log holds synced, they let go of; the rest they send again.
-        let hop = Stream::Hop(HOP_NODE, HOP_EPOCH);
-        log.begin_stream(&hop, 0);
-        self.hop_next = log.mark_synced(&hop).and_then(|m| m.contiguous_end()).unwrap_or(0);
-        let file = log.mark_synced(&Stream::File(FILE));
+        let hop = Stream::Gateway(HOP_NODE, HOP_EPOCH);
+        log.set_stream_start(&hop, 0);
+        self.hop_next = log.synced_watermark(&hop).and_then(|m| m.contiguous_end()).unwrap_or(0);
+        let file = log.synced_watermark(&Stream::File(FILE));
         self.file_next = file.filter(|m| m.ranges[0].0 == 0).and_then(|m| m.contiguous_end()).unwrap_or(0);
         self.hop_released = self.hop_released.max(self.hop_next);
         self.file_released = self.file_released.max(self.file_next);
@@ -325,7 +325,7 @@ impl Sim {
     fn register(&mut self) -> Check {
         let (log, wanted) = (self.log(), configuration(self.config));
         if self.config >= 3 {
-            self.takers[2] = Taker::default();
+            self.takers[2] = SimDestination::default();
         }
         let done = log.register(&wanted, self.now);
         self.settle();
@@ -353,9 +353,11 @@ impl Sim {
             for t in &mut self.takers {
                 (t.last, t.read_to) = (0, 0);
             }
-            self.hop_next =
-                log.mark_synced(&Stream::Hop(HOP_NODE, HOP_EPOCH)).and_then(|m| m.contiguous_end()).unwrap_or(0);
-            let file = log.mark_synced(&Stream::File(FILE));
+            self.hop_next = log
+                .synced_watermark(&Stream::Gateway(HOP_NODE, HOP_EPOCH))
+                .and_then(|m| m.contiguous_end())
+                .unwrap_or(0);
+            let file = log.synced_watermark(&Stream::File(FILE));
             self.file_next = file.filter(|m| m.ranges[0].0 == 0).and_then(|m| m.contiguous_end()).unwrap_or(0);
             self.register()?;
         }
@@ -370,7 +372,7 @@ impl Sim {
             Source::Plain => (None, None),
             Source::Hop => {
                 let n = self.hop_next;
-                let origin = Origin::Hop { node: HOP_NODE, epoch: HOP_EPOCH, seq: n };
+                let origin = Origin::Gateway { node: HOP_NODE, epoch: HOP_EPOCH, seq: n };
                 (Some(origin), Some((source, n, n + 1)))
             }
             Source::File => {
@@ -401,7 +403,7 @@ impl Sim {
                 self.waiting_for_sync.push(fid);
                 self.advance_source(source, range);
             }
-            Ok(Appended::Held { .. }) => self.advance_source(source, range),
+            Ok(Appended::Duplicate { .. }) => self.advance_source(source, range),
             Ok(Appended::Rewind { to }) => self.hop_next = to,
             Ok(Appended::Trim { from, .. }) => return Err(format!("pieces are whole, yet a trim to {from}")),
             Err(Refused::Full { .. } | Refused::Closed { .. }) => self.tally.refused += 1,

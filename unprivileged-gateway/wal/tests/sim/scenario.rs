@@ -1,6 +1,6 @@
 //! Stories: what may happen, and how often.
 
-use super::Dice;
+use super::Prng;
 use wal::simulated_disk::Fault;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -68,7 +68,7 @@ pub struct Weights {
 }
 
 /// A story of `n` steps.
-pub fn story(dice: &mut Dice, n: usize, w: &Weights) -> Vec<Op> {
+pub fn story(dice: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
     let kinds = [w.append, w.commit, w.deliver, w.configure, w.time, w.crash, w.fail, w.kill, w.power, w.full];
     let total: u64 = kinds.iter().sum();
     let mut ops = Vec::new();

@@ -1,15 +1,15 @@
-//! One member with what it holds: a real log on a disk that forgets, two places to send to, and a shelf for small papers.
+//! One member with what it holds: a real log on a disk that forgets, two places to send to, and a disk for its state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Note, Orphans};
-use wal::simulated_disk::ForgetfulDisk;
+use cluster::{HandOverRecord, OrphanedLogs};
+use wal::simulated_disk::SimulatedDisk;
 use wal::{Appended, Destination, DestinationId, Disk, Epoch, Log, LogOptions, NewFrame, NodeId, Outcome, Space};
 
-use super::delivery_log::Book;
-use crate::network::Dice;
+use super::delivery_log::DeliveryLog;
+use crate::network::Prng;
 
 /// Everybody sends to the same places.
 pub(super) const SINKS: [&str; 2] = ["a", "b"];
@@ -36,52 +36,52 @@ pub(super) enum Phase {
     Leaving,
 }
 
-pub(super) struct House {
+pub(super) struct SimMember {
     pub(super) at: usize,
     pub(super) phase: Phase,
     pub(super) starts: u64,
     /// Of this start, as the others know it.
     pub(super) life: u64,
     pub(super) node: NodeId,
-    pub(super) disk: ForgetfulDisk,
-    pub(super) shelf: ForgetfulDisk,
-    pub(super) orphans: Orphans,
+    pub(super) disk: SimulatedDisk,
+    pub(super) state_disk: SimulatedDisk,
+    pub(super) orphans: OrphanedLogs,
     log: Option<Log>,
-    /// Laid, and their senders wait: number and letter.
+    /// Laid, and their senders wait: number and record.
     unsure: Vec<(u64, u64)>,
-    /// Letters by their number in this log.
-    pub(super) letters: BTreeMap<u64, u64>,
+    /// Records by their number in this log.
+    pub(super) records: BTreeMap<u64, u64>,
     /// Sent, while the cursor that says so is not on the disk: sink, number.
     unkept: Vec<(usize, u64)>,
     committed: Duration,
     seed: u64,
 }
 
-/// What a letter looks like in the log.
-fn payload(letter: u64) -> Vec<u8> {
-    let mut bytes = letter.to_le_bytes().to_vec();
-    bytes.resize(16 + (letter % 13) as usize * 12, 7);
+/// What a record looks like in the log.
+fn payload(record: u64) -> Vec<u8> {
+    let mut bytes = record.to_le_bytes().to_vec();
+    bytes.resize(16 + (record % 13) as usize * 12, 7);
     bytes
 }
 
-pub(super) fn letter(payload: &[u8]) -> u64 {
+pub(super) fn record(payload: &[u8]) -> u64 {
     payload.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-impl House {
-    pub(super) fn new(at: usize, seed: u64) -> House {
-        House {
+impl SimMember {
+    pub(super) fn new(at: usize, seed: u64) -> SimMember {
+        SimMember {
             at,
             phase: Phase::Away,
             starts: 0,
             life: 0,
             node: NodeId([at as u8 + 1; 16]),
-            disk: ForgetfulDisk::new(seed),
-            shelf: ForgetfulDisk::new(seed ^ 5),
-            orphans: Orphans::default(),
+            disk: SimulatedDisk::new(seed),
+            state_disk: SimulatedDisk::new(seed ^ 5),
+            orphans: OrphanedLogs::default(),
             log: None,
             unsure: Vec::new(),
-            letters: BTreeMap::new(),
+            records: BTreeMap::new(),
             unkept: Vec::new(),
             committed: Duration::ZERO,
             seed,
@@ -96,7 +96,7 @@ impl House {
     pub(super) fn open(&mut self, now: Duration) -> Result<(), String> {
         if self.start(now).is_err() {
             self.log = None;
-            self.disk.revive();
+            self.disk.restart_process();
             self.start(now)?;
         }
         self.phase = Phase::Returning;
@@ -105,7 +105,7 @@ impl House {
 
     fn start(&mut self, now: Duration) -> Result<(), String> {
         self.starts += 1;
-        let mut dice = Dice(self.seed ^ (self.starts << 32));
+        let mut dice = Prng(self.seed ^ (self.starts << 32));
         let epoch = Epoch { counter: self.starts, random: dice.roll() };
         let space = Space::new(SPACE_BYTES, &["logs"]);
         let options = LogOptions {
@@ -121,35 +121,35 @@ impl House {
     }
 
     /// The process is gone, however it ended. `power`: and what the disk had not synced.
-    pub(super) fn end(&mut self, power: bool, book: &mut Book) {
+    pub(super) fn end(&mut self, power: bool, book: &mut DeliveryLog) {
         self.log = None;
         self.phase = Phase::Away;
         self.unsure.clear();
         // What was sent beyond the cursor on the disk may be sent again: every log does that after a crash.
         for (sink, number) in self.unkept.drain(..) {
-            book.excuse(sink, self.letters.get(&number).copied());
+            book.allow_duplicate(sink, self.records.get(&number).copied());
         }
-        for disk in [&self.disk, &self.shelf] {
+        for disk in [&self.disk, &self.state_disk] {
             if power {
                 disk.power_cut();
             } else {
-                disk.revive();
+                disk.restart_process();
             }
         }
     }
 
-    /// A sender offers a letter.
-    pub(super) fn take(&mut self, letter: u64, now: Duration) {
-        let bytes = payload(letter);
+    /// A sender offers a record.
+    pub(super) fn take(&mut self, record: u64, now: Duration) {
+        let bytes = payload(record);
         let frame = NewFrame { parts: &[&bytes], items: 1, appended_at: stamp(now), ..NewFrame::default() };
         if let Ok(Appended::New { seq }) = self.log().append(frame) {
-            self.letters.insert(seq, letter);
-            self.unsure.push((seq, letter));
+            self.records.insert(seq, record);
+            self.unsure.push((seq, record));
         }
     }
 
     /// What the log's own thread does.
-    pub(super) fn commit(&mut self, now: Duration, book: &mut Book) {
+    pub(super) fn commit(&mut self, now: Duration, book: &mut DeliveryLog) {
         let Some(log) = self.log.clone() else { return };
         if log.pending().frames > 0 || now >= self.committed + IDLE_COMMIT {
             self.committed = now;
@@ -158,10 +158,10 @@ impl House {
             }
             let _ = log.commit(stamp(now));
         }
-        self.unsure.retain(|(seq, letter)| match log.outcome(*seq) {
+        self.unsure.retain(|(seq, record)| match log.outcome(*seq) {
             Outcome::Pending => true,
             Outcome::Synced => {
-                book.acknowledged(*letter);
+                book.acknowledged(*record);
                 false
             }
             Outcome::Refused => false,
@@ -172,7 +172,7 @@ impl House {
     }
 
     /// Sends what waits for a sink that is up.
-    pub(super) fn send(&mut self, at: usize, book: &mut Book) -> Result<(), String> {
+    pub(super) fn send(&mut self, at: usize, book: &mut DeliveryLog) -> Result<(), String> {
         let (log, id) = (self.log().clone(), sink(at));
         let Some(cursor) = log.cursor(&id).filter(|cursor| cursor.seq < log.stats().synced_seq) else { return Ok(()) };
         let batch = log.reader(cursor.seq).read(TAKES).map_err(|e| e.to_string())?;
@@ -181,32 +181,32 @@ impl House {
         };
         for frame in batch.frames.iter().filter(|frame| !frame.is_done(&id)) {
             self.unkept.push((at, frame.seq));
-            book.delivered(at, letter(&frame.payload), self.at)?;
+            book.delivered(at, record(&frame.payload), self.at)?;
         }
         log.advance(&id, last + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last + 1);
         Ok(())
     }
 
-    /// Letters that wait for the sink that has got least.
+    /// Records that wait for the sink that has got least.
     pub(super) fn waits(&self) -> u64 {
         self.log().stats().destinations.iter().map(|d| d.waiting.items).max().unwrap_or_default()
     }
 
-    pub(super) fn note(&self) -> Note {
-        Note::read(&String::from_utf8_lossy(&self.shelf.content(NOTE).unwrap_or_default()))
+    pub(super) fn note(&self) -> HandOverRecord {
+        HandOverRecord::read(&String::from_utf8_lossy(&self.state_disk.content(NOTE).unwrap_or_default()))
     }
 
     /// As the daemon does it: a new file, synced, in the place of the old one.
-    pub(super) fn write_note(&self, note: &Note) -> std::io::Result<()> {
-        let file = self.shelf.create("new")?;
+    pub(super) fn write_note(&self, note: &HandOverRecord) -> std::io::Result<()> {
+        let file = self.state_disk.create("new")?;
         file.write_all_at(note.text().as_bytes(), 0)?;
         file.sync_data()?;
-        self.shelf.rename("new", NOTE)?;
-        self.shelf.sync_dir()
+        self.state_disk.rename("new", NOTE)?;
+        self.state_disk.sync_dir()
     }
 
     pub(super) fn forget_note(&self) {
-        let _ = self.shelf.remove(NOTE);
+        let _ = self.state_disk.remove(NOTE);
     }
 }
 

@@ -1,7 +1,7 @@
 //! What members hold, and what becomes of it when they leave: real logs over forgetful disks, in a cluster that suffers.
 //!
-//! The decisions are the daemon's own: whom to ask ([`Leaving`]), what to ask after a start ([`Returning`]), what is crossed off ([`wal::Desk`]),
-//! who is listed as gone ([`cluster::Orphans`]). Here are senders, two places to send to, a network and a clock. The promises:
+//! The decisions are the daemon's own: whom to ask ([`LeavePlan`]), what to ask after a start ([`ReturnPlan`]), what is crossed off ([`wal::HandOverReader`]),
+//! who is listed as gone ([`cluster::OrphanedLogs`]). Here are senders, two places to send to, a network and a clock. The promises:
 //!
 //! - what a sender was promised reaches both places;
 //! - nothing arrives twice, but for the two excuses in [`delivery_log`];
@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::{Back, Gave, Heir, Leaving, Orphan, Returning, State, Step};
+use cluster::{HandOverOutcome, LeavePlan, LeaveStep, MemberState, OrphanedLog, ReturnPlan, ReturnStep, Successor};
 
-use crate::network::{MS, SECOND, World};
-use connection::{Road, WELCOME};
-use delivery_log::Book;
-use member::{House, Phase};
+use crate::network::{MS, SECOND, SimNetwork};
+use connection::{HandOverConnection, WELCOME};
+use delivery_log::DeliveryLog;
+use member::{Phase, SimMember};
 
 /// As in the daemon.
 const GRACE: Duration = Duration::from_secs(25);
@@ -35,15 +35,15 @@ const QUIET: Duration = Duration::from_millis(200);
 
 /// A rule that is broken on purpose, to see that somebody notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum InjectedBug {
     None,
     /// Nobody is asked after a start.
     Question,
-    /// Nothing is written before the first letter changes hands.
+    /// Nothing is written before the first record changes hands.
     Note,
     /// The note is taken down before the cursors are on the disk.
     Kept,
-    /// Letters are crossed off when they are given, not when they are signed for.
+    /// Records are crossed off when they are given, not when they are signed for.
     Unsigned,
     /// Whoever cannot be reached is not tried again.
     Patience,
@@ -51,30 +51,36 @@ pub(crate) enum Rule {
     Word,
 }
 
-impl Rule {
+impl InjectedBug {
     #[cfg_attr(not(test), allow(dead_code, reason = "the example breaks no rules"))]
-    pub(crate) const ALL: [Rule; 6] =
-        [Rule::Question, Rule::Note, Rule::Kept, Rule::Unsigned, Rule::Patience, Rule::Word];
+    pub(crate) const ALL: [InjectedBug; 6] = [
+        InjectedBug::Question,
+        InjectedBug::Note,
+        InjectedBug::Kept,
+        InjectedBug::Unsigned,
+        InjectedBug::Patience,
+        InjectedBug::Word,
+    ];
 }
 
 /// Something that takes longer than a moment.
-enum Errand {
-    Back(Coming),
-    Leave(Going),
+enum Operation {
+    Back(ReturnRun),
+    Leave(LeaveRun),
 }
 
-struct Coming {
-    plan: Returning,
+struct ReturnRun {
+    plan: ReturnPlan,
     begun: Duration,
     /// Whoever is asked now, and since when.
-    asks: Option<(Option<Road>, usize, Duration)>,
+    asks: Option<(Option<HandOverConnection>, usize, Duration)>,
     keeps: bool,
 }
 
-struct Going {
-    plan: Leaving,
+struct LeaveRun {
+    plan: LeavePlan,
     begun: Duration,
-    road: Option<Road>,
+    link: Option<HandOverConnection>,
     doing: Doing,
     /// Members that could take everything, and since when.
     well: BTreeMap<usize, Duration>,
@@ -89,38 +95,38 @@ struct Going {
 #[derive(Clone, Copy)]
 enum Doing {
     Decide,
-    Meet { heir: usize, since: Duration },
+    Meet { successor: usize, since: Duration },
     Give,
     Pause { until: Duration },
 }
 
-pub(super) struct Town {
-    pub(super) world: World,
-    houses: Vec<House>,
-    errands: Vec<Option<Errand>>,
-    book: Book,
+pub(super) struct SimCluster {
+    pub(super) world: SimNetwork,
+    members: Vec<SimMember>,
+    tasks: Vec<Option<Operation>>,
+    book: DeliveryLog,
     /// Whether each sink takes anything.
     open: [bool; 2],
-    letters: u64,
+    records: u64,
     /// Senders have nothing to say.
     quiet: bool,
-    rule: Rule,
+    rule: InjectedBug,
     /// Members that ended with nothing left, and with something.
     left: (u64, u64),
 }
 
-impl Town {
-    fn new(seed: u64, size: usize, rule: Rule) -> Town {
-        let world = World::new(seed, size);
-        let houses = (0..size).map(|at| House::new(at, seed ^ ((at as u64 + 1) << 48))).collect();
-        let errands = (0..size).map(|_| None).collect();
-        Town {
+impl SimCluster {
+    fn new(seed: u64, size: usize, rule: InjectedBug) -> SimCluster {
+        let world = SimNetwork::new(seed, size);
+        let members = (0..size).map(|at| SimMember::new(at, seed ^ ((at as u64 + 1) << 48))).collect();
+        let tasks = (0..size).map(|_| None).collect();
+        SimCluster {
             world,
-            houses,
-            errands,
-            book: Book::default(),
+            members,
+            tasks,
+            book: DeliveryLog::default(),
             open: [true; 2],
-            letters: 0,
+            records: 0,
             quiet: false,
             rule,
             left: (0, 0),
@@ -136,21 +142,25 @@ impl Town {
     /// A process begins on the disk that is there.
     fn begin(&mut self, at: usize) -> Result<(), String> {
         let now = self.world.now;
-        self.houses[at].open(now)?;
-        let plan = Returning::new(self.houses[at].note());
+        self.members[at].open(now)?;
+        let plan = ReturnPlan::new(self.members[at].note());
         self.say(
             at,
-            &format!("is back with {} letters, and a note {:?}", self.houses[at].waits(), plan_text(&self.houses[at])),
+            &format!(
+                "is back with {} letters, and a note {:?}",
+                self.members[at].waits(),
+                plan_text(&self.members[at])
+            ),
         );
-        self.errands[at] = Some(Errand::Back(Coming { plan, begun: now, asks: None, keeps: false }));
+        self.tasks[at] = Some(Operation::Back(ReturnRun { plan, begun: now, asks: None, keeps: false }));
         Ok(())
     }
 
     /// A process ends without a word.
     fn kill(&mut self, at: usize, power: bool) {
         self.say(at, if power { "loses power" } else { "is killed" });
-        self.errands[at] = None;
-        self.houses[at].end(power, &mut self.book);
+        self.tasks[at] = None;
+        self.members[at].end(power, &mut self.book);
         if self.world.hosts[at].node.is_some() {
             self.world.crash(at);
         }
@@ -160,20 +170,20 @@ impl Town {
     fn leave(&mut self, at: usize, too: &[usize]) {
         let now = self.world.now;
         let members = self.world.with(at, |node, _| node.members());
-        let mut heirs = Vec::new();
-        for member in members.iter().filter(|member| !member.is_self && member.card.state != State::Terminating) {
+        let mut successors = Vec::new();
+        for member in members.iter().filter(|member| !member.is_self && member.card.state != MemberState::Terminating) {
             let goes_too = too.iter().any(|other| self.world.hosts[*other].addr == member.card.addr);
-            heirs.push(Heir { name: member.card.name.clone(), at: member.card.addr, goes_too });
+            successors.push(Successor { name: member.card.name.clone(), at: member.card.addr, is_leaving: goes_too });
         }
-        let house = &mut self.houses[at];
-        house.phase = Phase::Leaving;
-        let plan = Leaving::new(heirs.clone(), house.note(), false, GRACE);
-        self.say(at, &format!("leaves for good with {} letters", self.houses[at].waits()));
+        let host = &mut self.members[at];
+        host.phase = Phase::Leaving;
+        let plan = LeavePlan::new(successors.clone(), host.note(), false, GRACE);
+        self.say(at, &format!("leaves for good with {} letters", self.members[at].waits()));
         let (well, unsure) = Default::default();
-        let last = heirs.iter().all(|heir| heir.goes_too);
-        let going = Going { plan, begun: now, road: None, doing: Doing::Decide, well, hurt: false, unsure, last };
-        self.errands[at] = Some(Errand::Leave(going));
-        self.world.with(at, |node, now| node.set_state(now, State::Terminating));
+        let last = successors.iter().all(|successor| successor.is_leaving);
+        let going = LeaveRun { plan, begun: now, link: None, doing: Doing::Decide, well, hurt: false, unsure, last };
+        self.tasks[at] = Some(Operation::Leave(going));
+        self.world.with(at, |node, now| node.set_state(now, MemberState::Terminating));
         self.world.leave(at);
     }
 
@@ -182,26 +192,26 @@ impl Town {
     }
 
     fn busy(&self) -> bool {
-        self.errands.iter().any(Option::is_some)
+        self.tasks.iter().any(Option::is_some)
     }
 
     fn tick(&mut self) -> Result<(), String> {
         self.world.run_for(if self.busy() { BUSY } else { QUIET });
-        for at in 0..self.houses.len() {
-            if self.houses[at].phase == Phase::Away {
+        for at in 0..self.members.len() {
+            if self.members[at].phase == Phase::Away {
                 continue;
             }
-            if self.houses[at].disk.is_dead() {
+            if self.members[at].disk.is_dead() {
                 let power = self.world.dice.chance(500);
                 self.kill(at, power);
                 continue;
             }
-            match self.errands[at].take() {
-                Some(Errand::Back(coming)) => self.errands[at] = self.come(at, coming)?.map(Errand::Back),
-                Some(Errand::Leave(going)) => self.errands[at] = self.go(at, going)?.map(Errand::Leave),
+            match self.tasks[at].take() {
+                Some(Operation::Back(coming)) => self.tasks[at] = self.come(at, coming)?.map(Operation::Back),
+                Some(Operation::Leave(going)) => self.tasks[at] = self.go(at, going)?.map(Operation::Leave),
                 None => self.serve(at)?,
             }
-            self.houses[at].commit(self.world.now, &mut self.book);
+            self.members[at].commit(self.world.now, &mut self.book);
         }
         Ok(())
     }
@@ -211,151 +221,156 @@ impl Town {
         // As many in a short look as in ten, or a tenth.
         if !self.quiet && (!self.busy() || self.world.dice.chance(100)) {
             for _ in 0..self.world.dice.below(8) {
-                self.letters += 1;
-                self.houses[at].take(self.letters, now);
+                self.records += 1;
+                self.members[at].take(self.records, now);
             }
         }
         for sink in 0..2 {
             if self.open[sink] {
-                self.houses[at].send(sink, &mut self.book)?;
+                self.members[at].send(sink, &mut self.book)?;
             }
         }
         if let Some(node) = &self.world.hosts[at].node {
             for member in node.members() {
-                self.houses[at].orphans.is_back(&member.card.name, member.card.incarnation);
+                self.members[at].orphans.owner_returned(&member.card.name, member.card.incarnation);
             }
         }
         Ok(())
     }
 
     /// To the member at an address, if a process there lets anybody in.
-    fn knock(&mut self, at: usize, addr: SocketAddr) -> Option<Road> {
+    fn knock(&mut self, at: usize, addr: SocketAddr) -> Option<HandOverConnection> {
         let other = self.world.hosts.iter().position(|host| host.addr == addr)?;
-        let (leaver, heir) = (&self.houses[at], &self.houses[other]);
-        (heir.phase == Phase::Serving).then(|| Road::new(leaver, heir, self.world.now, &mut self.world.dice))
+        let (leaving_node, successor) = (&self.members[at], &self.members[other]);
+        (successor.phase == Phase::Serving)
+            .then(|| HandOverConnection::new(leaving_node, successor, self.world.now, &mut self.world.dice))
     }
 
-    /// Both ends of a road do what is due. `false`: it is gone.
-    fn walk(&mut self, road: &mut Road) -> bool {
+    /// Both ends of a link do what is due. `false`: it is gone.
+    fn walk(&mut self, link: &mut HandOverConnection) -> bool {
         let now = self.world.now;
-        let cut = self.cut(road.leaver, road.heir);
-        let lives = road.lives(now, &self.houses[road.heir], cut);
-        if lives && !road.rests() {
-            road.hear(&mut self.houses[road.heir], now, &mut self.world.dice, &mut self.book);
+        let cut = self.cut(link.leaving_node, link.successor);
+        let lives = link.lives(now, &self.members[link.successor], cut);
+        if lives && !link.rests() {
+            link.hear(&mut self.members[link.successor], now, &mut self.world.dice, &mut self.book);
         }
         lives
     }
 
     /// `at` goes on without a word from somebody who may have a part.
-    fn unanswered(&mut self, at: usize, heir: usize) {
-        let house = &self.houses[at];
-        let from = [0, 1].map(|sink| house.log().cursor(&member::sink(sink)).map_or(0, |cursor| cursor.seq));
-        let numbers: BTreeMap<u64, u64> = house.letters.iter().map(|(number, letter)| (*letter, *number)).collect();
-        self.book.unanswered(at, heir, |sink, letter| numbers.get(&letter).is_some_and(|n| *n >= from[sink]));
+    fn unanswered(&mut self, at: usize, successor: usize) {
+        let member = &self.members[at];
+        let from = [0, 1].map(|sink| member.log().cursor(&member::sink(sink)).map_or(0, |cursor| cursor.seq));
+        let numbers: BTreeMap<u64, u64> = member.records.iter().map(|(number, record)| (*record, *number)).collect();
+        self.book.unanswered(at, successor, |sink, record| numbers.get(&record).is_some_and(|n| *n >= from[sink]));
     }
 
-    fn come(&mut self, at: usize, mut coming: Coming) -> Result<Option<Coming>, String> {
+    fn come(&mut self, at: usize, mut coming: ReturnRun) -> Result<Option<ReturnRun>, String> {
         let now = self.world.now;
         loop {
-            if let Some((road, heir, since)) = &mut coming.asks {
-                let (heir, since) = (*heir, *since);
-                let lives = road.as_mut().is_none_or(|road| self.walk(road));
+            if let Some((link, successor, since)) = &mut coming.asks {
+                let (successor, since) = (*successor, *since);
+                let lives = link.as_mut().is_none_or(|link| self.walk(link));
                 let late = now - since >= WELCOME || now - coming.begun >= COME_BACK;
-                let welcomed = lives && road.as_mut().is_some_and(|road| road.welcomed(now));
-                match road.as_ref().filter(|_| welcomed) {
-                    Some(road) => {
-                        road.settle(&self.houses[at])?;
-                        self.say(at, &format!("has asked house {heir}, and keeps {} letters", self.houses[at].waits()));
+                let welcomed = lives && link.as_mut().is_some_and(|link| link.welcomed(now));
+                match link.as_ref().filter(|_| welcomed) {
+                    Some(link) => {
+                        link.settle(&self.members[at])?;
+                        self.say(
+                            at,
+                            &format!("has asked house {successor}, and keeps {} letters", self.members[at].waits()),
+                        );
                     }
                     None if lives && !late => return Ok(Some(coming)),
                     None => {
-                        self.say(at, &format!("cannot ask house {heir}"));
-                        self.unanswered(at, heir);
+                        self.say(at, &format!("cannot ask house {successor}"));
+                        self.unanswered(at, successor);
                     }
                 }
                 coming.asks = None;
             }
             if coming.keeps {
-                let kept = !self.houses[at].log().pending().cursors;
+                let kept = !self.members[at].log().pending().cursors;
                 if !kept && now - coming.begun < COME_BACK {
                     return Ok(Some(coming));
                 }
                 coming.keeps = false;
-                coming.plan.kept(kept);
+                coming.plan.cursors_saved(kept);
             }
             match coming.plan.step() {
-                Back::Ask { .. } if self.rule == Rule::Question => {}
-                Back::Ask { name, at: addr } => {
-                    let heir = (0..self.houses.len()).find(|other| self::name(*other) == name).ok_or("a stranger")?;
-                    coming.asks = Some((self.knock(at, addr), heir, now));
+                ReturnStep::Ask { .. } if self.rule == InjectedBug::Question => {}
+                ReturnStep::Ask { name, at: addr } => {
+                    let successor =
+                        (0..self.members.len()).find(|other| self::name(*other) == name).ok_or("a stranger")?;
+                    coming.asks = Some((self.knock(at, addr), successor, now));
                 }
-                Back::Keep if self.rule == Rule::Kept => coming.plan.kept(true),
-                Back::Keep => coming.keeps = true,
-                Back::Forget => self.houses[at].forget_note(),
-                Back::Begin => {
-                    self.houses[at].phase = Phase::Serving;
+                ReturnStep::Keep if self.rule == InjectedBug::Kept => coming.plan.cursors_saved(true),
+                ReturnStep::Keep => coming.keeps = true,
+                ReturnStep::Forget => self.members[at].forget_note(),
+                ReturnStep::Begin => {
+                    self.members[at].phase = Phase::Serving;
                     self.world.start(at);
                     let node = self.world.hosts[at].node.as_ref().ok_or("it has just started")?;
                     let me = node.members().into_iter().find(|member| member.is_self).ok_or("a node sees itself")?;
-                    self.houses[at].life = me.card.incarnation;
+                    self.members[at].life = me.card.incarnation;
                     return Ok(None);
                 }
             }
         }
     }
 
-    fn go(&mut self, at: usize, mut going: Going) -> Result<Option<Going>, String> {
+    fn go(&mut self, at: usize, mut going: LeaveRun) -> Result<Option<LeaveRun>, String> {
         let now = self.world.now;
         let since = |now: Duration| now - going.begun;
-        going.hurt |= self.houses[at].log().is_closed();
-        for heir in 0..self.houses.len() {
-            let well = heir != at
-                && self.houses[heir].phase == Phase::Serving
-                && !self.houses[heir].log().is_closed()
-                && !self.cut(at, heir);
+        going.hurt |= self.members[at].log().is_closed();
+        for successor in 0..self.members.len() {
+            let well = successor != at
+                && self.members[successor].phase == Phase::Serving
+                && !self.members[successor].log().is_closed()
+                && !self.cut(at, successor);
             match well {
-                true => drop(going.well.entry(heir).or_insert(now)),
-                false => drop(going.well.remove(&heir)),
+                true => drop(going.well.entry(successor).or_insert(now)),
+                false => drop(going.well.remove(&successor)),
             }
         }
-        let mut lives = going.road.as_mut().is_some_and(|road| self.walk(road));
+        let mut lives = going.link.as_mut().is_some_and(|link| self.walk(link));
         loop {
             match going.doing {
                 Doing::Pause { until } if now < until => return Ok(Some(going)),
                 Doing::Pause { .. } => going.doing = Doing::Decide,
-                Doing::Meet { heir, since: begun } => {
-                    let welcomed = going.road.as_mut().is_some_and(|road| lives && road.welcomed(now));
-                    let hopeless = going.road.is_some() && !lives;
+                Doing::Meet { successor, since: begun } => {
+                    let welcomed = going.link.as_mut().is_some_and(|link| lives && link.welcomed(now));
+                    let hopeless = going.link.is_some() && !lives;
                     if !welcomed && !hopeless && now - begun < WELCOME {
                         return Ok(Some(going));
                     }
-                    self.say(at, &format!("{} house {heir}", if welcomed { "meets" } else { "cannot meet" }));
+                    self.say(at, &format!("{} house {successor}", if welcomed { "meets" } else { "cannot meet" }));
                     if !welcomed {
-                        going.road = None;
+                        going.link = None;
                     }
-                    going.plan.met(since(now), welcomed);
+                    going.plan.connected(since(now), welcomed);
                     going.doing = Doing::Decide;
                 }
                 Doing::Give => {
-                    let Some(road) = &mut going.road else { return Err("nobody is there".to_owned()) };
-                    if road.unsigned() > wal::UNSIGNED_MAX {
-                        return Err(format!("{} frames wait for a signature", road.unsigned()));
+                    let Some(link) = &mut going.link else { return Err("nobody is there".to_owned()) };
+                    if link.unsigned() > wal::UNACKED_MAX {
+                        return Err(format!("{} frames wait for a signature", link.unsigned()));
                     }
                     let gave = match lives {
-                        false => Some(Gave::Broken),
-                        true if road.rests() => None,
-                        true => road.give(&self.houses[at], now, &mut self.world.dice, self.rule)?,
+                        false => Some(HandOverOutcome::Broken),
+                        true if link.rests() => None,
+                        true => link.give(&self.members[at], now, &mut self.world.dice, self.rule)?,
                     };
                     match gave {
                         Some(gave) => {
-                            let why = going.road.as_ref().map_or("", |road| &road.why);
-                            self.say(at, &format!("{gave:?}, and keeps {} letters {why}", self.houses[at].waits()));
-                            going.plan.gave(since(now), gave);
-                            if gave == Gave::Broken {
-                                going.unsure.extend(going.road.as_ref().map(|road| road.heir));
+                            let why = going.link.as_ref().map_or("", |link| &link.why);
+                            self.say(at, &format!("{gave:?}, and keeps {} letters {why}", self.members[at].waits()));
+                            going.plan.finished_attempt(since(now), gave);
+                            if gave == HandOverOutcome::Broken {
+                                going.unsure.extend(going.link.as_ref().map(|link| link.successor));
                             }
-                            if gave != Gave::All {
-                                going.road = None;
+                            if gave != HandOverOutcome::All {
+                                going.link = None;
                             }
                             going.doing = Doing::Decide;
                         }
@@ -363,58 +378,65 @@ impl Town {
                         None => going.doing = Doing::Decide,
                     }
                 }
-                Doing::Decide => match going.plan.step(since(now), self.houses[at].waits() > 0) {
-                    Step::Meet(heir) => {
-                        let other =
-                            (0..self.houses.len()).find(|other| *name(*other) == *heir.name).ok_or("a stranger")?;
-                        let road = self.knock(at, heir.at);
-                        (going.road, lives) = (road, true);
-                        going.doing = Doing::Meet { heir: other, since: now };
+                Doing::Decide => match going.plan.step(since(now), self.members[at].waits() > 0) {
+                    LeaveStep::Meet(successor) => {
+                        let other = (0..self.members.len())
+                            .find(|other| *name(*other) == *successor.name)
+                            .ok_or("a stranger")?;
+                        let link = self.knock(at, successor.at);
+                        (going.link, lives) = (link, true);
+                        going.doing = Doing::Meet { successor: other, since: now };
                     }
-                    Step::Note(_) if self.rule == Rule::Note => going.plan.noted(since(now), true),
-                    Step::Note(note) => {
-                        let written = self.houses[at].write_note(&note).is_ok();
+                    LeaveStep::Note(_) if self.rule == InjectedBug::Note => going.plan.record_saved(since(now), true),
+                    LeaveStep::Note(note) => {
+                        let written = self.members[at].write_note(&note).is_ok();
                         going.hurt |= !written;
-                        going.plan.noted(since(now), written);
+                        going.plan.record_saved(since(now), written);
                     }
-                    Step::Give => {
-                        if let Some(road) = &going.road {
-                            road.settle(&self.houses[at])?;
-                            going.unsure.remove(&road.heir);
+                    LeaveStep::Give => {
+                        if let Some(link) = &going.link {
+                            link.settle(&self.members[at])?;
+                            going.unsure.remove(&link.successor);
                         }
-                        going.unsure.iter().for_each(|heir| self.unanswered(at, *heir));
+                        going.unsure.iter().for_each(|successor| self.unanswered(at, *successor));
                         going.doing = Doing::Give;
                     }
-                    Step::Wait(_) if self.rule == Rule::Patience => return self.gone(at, going, true).map(|()| None),
-                    Step::Wait(pause) => going.doing = Doing::Pause { until: now + pause },
-                    Step::End { rest } => return self.gone(at, going, rest).map(|()| None),
+                    LeaveStep::Wait(_) if self.rule == InjectedBug::Patience => {
+                        return self.gone(at, going, true).map(|()| None);
+                    }
+                    LeaveStep::Wait(pause) => going.doing = Doing::Pause { until: now + pause },
+                    LeaveStep::End { rest } => return self.gone(at, going, rest).map(|()| None),
                 },
             }
         }
     }
 
     /// The last words of somebody who leaves.
-    fn gone(&mut self, at: usize, going: Going, rest: bool) -> Result<(), String> {
-        let (now, waits) = (self.world.now, self.houses[at].waits());
+    fn gone(&mut self, at: usize, going: LeaveRun, rest: bool) -> Result<(), String> {
+        let (now, waits) = (self.world.now, self.members[at].waits());
         self.say(at, &format!("is gone, and leaves {waits} letters"));
-        let told = going.road.as_ref().filter(|road| rest && !road.rests()).map(|road| road.heir);
-        if let Some(heir) = told.filter(|_| self.rule != Rule::Word) {
-            let orphan =
-                Orphan { records: waits, bytes: 0, since_ms: now.as_millis() as u64, life: self.houses[at].life };
-            self.houses[heir].orphans.note(&name(at), orphan);
+        let told = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
+        if let Some(successor) = told.filter(|_| self.rule != InjectedBug::Word) {
+            let orphan = OrphanedLog {
+                records: waits,
+                bytes: 0,
+                since_ms: now.as_millis() as u64,
+                incarnation: self.members[at].life,
+            };
+            self.members[successor].orphans.note(&name(at), orphan);
         }
         if rest && !going.hurt && !going.last && now < going.begun + GRACE {
             return Err(format!("house {at} left {waits} letters behind before its time was over"));
         }
         if rest && !going.hurt {
             let could = going.well.iter().find(|(_, since)| **since <= going.begun + MS);
-            if let Some((heir, _)) = could {
+            if let Some((successor, _)) = could {
                 return Err(format!(
-                    "house {at} left {waits} letters behind, and house {heir} could have taken them all the time"
+                    "house {at} left {waits} letters behind, and house {successor} could have taken them all the time"
                 ));
             }
         }
-        let known = self.houses.iter().any(|house| house.orphans.all().any(|(member, _)| member == name(at)));
+        let known = self.members.iter().any(|host| host.orphans.all().any(|(member, _)| member == name(at)));
         let reachable = going.well.values().any(|since| now - *since >= GRACE / 2);
         if rest && reachable && !known {
             return Err(format!("house {at} left {waits} letters behind, and nobody knows"));
@@ -424,11 +446,11 @@ impl Town {
             false => self.left.0 += 1,
         }
         // The log is closed: its last commit takes the cursors along.
-        self.houses[at].commit(now + 2 * SECOND, &mut self.book);
-        if !going.plan.is_unsure() && !self.houses[at].log().pending().cursors {
-            self.houses[at].forget_note();
+        self.members[at].commit(now + 2 * SECOND, &mut self.book);
+        if !going.plan.has_unconfirmed() && !self.members[at].log().pending().cursors {
+            self.members[at].forget_note();
         }
-        self.houses[at].end(false, &mut self.book);
+        self.members[at].end(false, &mut self.book);
         if self.world.hosts[at].node.is_some() {
             self.world.crash(at);
         }
@@ -440,6 +462,6 @@ fn name(at: usize) -> String {
     format!("node-{at}")
 }
 
-fn plan_text(house: &House) -> String {
-    house.note().text().replace('\n', "; ")
+fn plan_text(member: &SimMember) -> String {
+    member.note().text().replace('\n', "; ")
 }

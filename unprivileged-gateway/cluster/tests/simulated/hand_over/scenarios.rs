@@ -6,7 +6,7 @@ use std::time::Duration;
 use wal::simulated_disk::Fault;
 
 use super::member::Phase;
-use super::{GRACE, Rule, Town};
+use super::{GRACE, InjectedBug, SimCluster};
 use crate::network::{MS, SECOND};
 
 /// What one seed has shown.
@@ -14,7 +14,7 @@ use crate::network::{MS, SECOND};
 pub(crate) struct Report {
     /// Virtual time.
     pub(crate) time: Duration,
-    pub(crate) letters: u64,
+    pub(crate) records: u64,
     pub(crate) handed_over: u64,
     /// Arrived twice, each with an excuse.
     pub(crate) twice: u64,
@@ -25,7 +25,7 @@ pub(crate) struct Report {
 impl std::ops::AddAssign for Report {
     fn add_assign(&mut self, other: Report) {
         self.time += other.time;
-        self.letters += other.letters;
+        self.records += other.records;
         self.handed_over += other.handed_over;
         self.twice += other.twice;
         self.left = (self.left.0 + other.left.0, self.left.1 + other.left.1);
@@ -54,7 +54,7 @@ enum Event {
         fault: Fault,
     },
     /// No note can be written.
-    Shelf {
+    Stored {
         at: usize,
     },
     /// Nothing passes between them.
@@ -66,9 +66,9 @@ enum Event {
 }
 
 /// One story. Errors: the broken promise, with the command that tells it again.
-pub(crate) fn run(seed: u64, rule: Rule, trace: bool) -> Result<Report, String> {
+pub(crate) fn run(seed: u64, rule: InjectedBug, trace: bool) -> Result<Report, String> {
     let size = 2 + (seed % 5) as usize;
-    let mut town = Town::new(seed, size, rule);
+    let mut town = SimCluster::new(seed, size, rule);
     town.world.trace = trace;
     town.tell().map_err(|what| {
         let now = town.world.now;
@@ -78,14 +78,14 @@ pub(crate) fn run(seed: u64, rule: Rule, trace: bool) -> Result<Report, String> 
     })?;
     Ok(Report {
         time: town.world.now,
-        letters: town.book.letters(),
+        records: town.book.records(),
         handed_over: town.book.handed_over(),
         twice: town.book.twice,
         left: town.left,
     })
 }
 
-impl Town {
+impl SimCluster {
     fn pass(&mut self, length: Duration) -> Result<(), String> {
         let end = self.world.now + length;
         while self.world.now < end {
@@ -99,11 +99,11 @@ impl Town {
     }
 
     fn serving(&self) -> Vec<usize> {
-        (0..self.houses.len()).filter(|at| self.houses[*at].phase == Phase::Serving).collect()
+        (0..self.members.len()).filter(|at| self.members[*at].phase == Phase::Serving).collect()
     }
 
     fn tell(&mut self) -> Result<(), String> {
-        for at in 0..self.houses.len() {
+        for at in 0..self.members.len() {
             self.begin(at)?;
         }
         self.pass(3 * SECOND)?;
@@ -115,9 +115,9 @@ impl Town {
             self.open = [[true; 2], [false; 2]][self.roll(2)];
             let rest = self.world.dice.between(Duration::ZERO, 5 * SECOND);
             self.pass(rest)?;
-            for at in 0..self.houses.len() {
-                if self.houses[at].phase == Phase::Away && self.world.dice.chance(800) {
-                    self.houses[at].shelf.set_read_only(false);
+            for at in 0..self.members.len() {
+                if self.members[at].phase == Phase::Away && self.world.dice.chance(800) {
+                    self.members[at].state_disk.set_read_only(false);
                     if self.world.dice.chance(100) {
                         // A pod that comes back is the same member at another address.
                         let addr = &mut self.world.hosts[at].addr;
@@ -139,10 +139,10 @@ impl Town {
         }
         let several = if self.world.dice.chance(250) { 1 + self.roll(there.len() - 1) } else { 1 };
         let first = self.roll(there.len());
-        let leavers: Vec<usize> = (0..several).map(|n| there[(first + n) % there.len()]).collect();
-        let mut events = self.trouble(leavers[0]);
-        for at in &leavers {
-            self.leave(*at, &leavers);
+        let leaving_nodes: Vec<usize> = (0..several).map(|n| there[(first + n) % there.len()]).collect();
+        let mut events = self.trouble(leaving_nodes[0]);
+        for at in &leaving_nodes {
+            self.leave(*at, &leaving_nodes);
         }
         let begun = self.world.now;
         while self.busy() || !events.is_empty() {
@@ -160,8 +160,8 @@ impl Town {
         Ok(())
     }
 
-    fn trouble(&mut self, leaver: usize) -> Vec<(Duration, Event)> {
-        let others: Vec<usize> = self.serving().into_iter().filter(|at| *at != leaver).collect();
+    fn trouble(&mut self, leaving_node: usize) -> Vec<(Duration, Event)> {
+        let others: Vec<usize> = self.serving().into_iter().filter(|at| *at != leaving_node).collect();
         let other = others[self.roll(others.len())];
         // Most of it is over within a second.
         let most = [100 * MS, SECOND, 10 * SECOND][self.roll(3)];
@@ -171,31 +171,31 @@ impl Town {
         let after = self.world.dice.below(60);
         let mut events = match self.world.dice.below(10) {
             0 => Vec::new(),
-            1 => vec![(soon, Event::Kill { at: leaver, power }), (later, Event::Return { at: leaver })],
+            1 => vec![(soon, Event::Kill { at: leaving_node, power }), (later, Event::Return { at: leaving_node })],
             2 => {
                 // Twice: once more while it begins again.
                 let again = later + self.world.dice.between(60 * MS, 300 * MS);
-                let (kill, back) = (Event::Kill { at: leaver, power }, Event::Return { at: leaver });
+                let (kill, back) = (Event::Kill { at: leaving_node, power }, Event::Return { at: leaving_node });
                 vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
             }
             3 => vec![(soon, Event::Kill { at: other, power }), (later, Event::Return { at: other })],
-            4 => vec![(soon, Event::Cut { a: leaver, b: other }), (later, Event::Heal)],
+            4 => vec![(soon, Event::Cut { a: leaving_node, b: other }), (later, Event::Heal)],
             5 => {
                 let later = if power { later } else { 2 * GRACE };
-                let cut = others.iter().map(|other| (soon, Event::Cut { a: leaver, b: *other }));
+                let cut = others.iter().map(|other| (soon, Event::Cut { a: leaving_node, b: *other }));
                 cut.chain([(later, Event::Heal)]).collect()
             }
             6 => vec![(soon, Event::Hurt { at: other, after, fault: Fault::Fail })],
-            9 => vec![(Duration::ZERO, Event::Shelf { at: leaver })],
-            7 => vec![(soon, Event::Hurt { at: leaver, after, fault: Fault::Fail })],
+            9 => vec![(Duration::ZERO, Event::Stored { at: leaving_node })],
+            7 => vec![(soon, Event::Hurt { at: leaving_node, after, fault: Fault::Fail })],
             _ => {
-                let at = if power { leaver } else { other };
+                let at = if power { leaving_node } else { other };
                 vec![(soon, Event::Hurt { at, after, fault: Fault::Crash }), (later, Event::Return { at })]
             }
         };
         if self.world.dice.chance(200) {
             // And when it comes back, somebody cannot be asked.
-            events.extend([(soon, Event::Cut { a: leaver, b: other }), (later + 8 * SECOND, Event::Heal)]);
+            events.extend([(soon, Event::Cut { a: leaving_node, b: other }), (later + 8 * SECOND, Event::Heal)]);
         }
         events
     }
@@ -205,10 +205,10 @@ impl Town {
             println!("{:>10.3?} {event:?}", self.world.now);
         }
         match event {
-            Event::Kill { at, power } if self.houses[at].phase != Phase::Away => self.kill(at, power),
-            Event::Return { at } if self.houses[at].phase == Phase::Away => self.begin(at)?,
-            Event::Hurt { at, after, fault } => self.houses[at].disk.arm(after, fault),
-            Event::Shelf { at } => self.houses[at].shelf.set_read_only(true),
+            Event::Kill { at, power } if self.members[at].phase != Phase::Away => self.kill(at, power),
+            Event::Return { at } if self.members[at].phase == Phase::Away => self.begin(at)?,
+            Event::Hurt { at, after, fault } => self.members[at].disk.arm(after, fault),
+            Event::Stored { at } => self.members[at].state_disk.set_read_only(true),
             Event::Cut { a, b } => self.world.net.cut.extend([(a, b), (b, a)]),
             Event::Heal => self.world.net.cut.clear(),
             Event::Kill { .. } | Event::Return { .. } => {}
@@ -220,29 +220,30 @@ impl Town {
     fn settle(&mut self) -> Result<(), String> {
         self.world.net.cut.clear();
         self.open = [true; 2];
-        for at in 0..self.houses.len() {
-            self.houses[at].disk.disarm();
-            self.houses[at].shelf.set_read_only(false);
+        for at in 0..self.members.len() {
+            self.members[at].disk.disarm();
+            self.members[at].state_disk.set_read_only(false);
         }
         self.quiet = true;
         let (begun, mut known) = (self.world.now, None);
         loop {
-            for at in 0..self.houses.len() {
+            for at in 0..self.members.len() {
                 // A fault from before may end one more.
-                if self.houses[at].phase == Phase::Away {
+                if self.members[at].phase == Phase::Away {
                     self.begin(at)?;
                 }
             }
             self.tick()?;
             let past = self.world.now - begun;
-            let sent = self.serving().len() == self.houses.len() && self.houses.iter().all(|house| house.waits() == 0);
+            let sent =
+                self.serving().len() == self.members.len() && self.members.iter().all(|member| member.waits() == 0);
             if !sent && past > SENT {
-                let there = self.houses.iter().filter(|house| house.phase != Phase::Away);
-                let waits: Vec<u64> = there.map(|house| house.waits()).collect();
+                let there = self.members.iter().filter(|member| member.phase != Phase::Away);
+                let waits: Vec<u64> = there.map(|member| member.waits()).collect();
                 return Err(format!("{SENT:?} after all is well, letters still wait: {waits:?}"));
             }
             let listed: Vec<&str> =
-                self.houses.iter().flat_map(|house| house.orphans.all().map(|(name, _)| name)).collect();
+                self.members.iter().flat_map(|member| member.orphans.all().map(|(name, _)| name)).collect();
             if sent && listed.is_empty() {
                 return self.book.complete();
             }

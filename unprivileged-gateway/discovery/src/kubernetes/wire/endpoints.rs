@@ -1,6 +1,6 @@
 //! The sieves for what stands behind services: slices, and the older Endpoints.
 
-use super::{Head, Kind, absent, protocol};
+use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Endpoint, EndpointPort, Endpoints, Key};
 use serde::Deserialize;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct SliceWire {
-    metadata: Head,
+    metadata: ObjectMetadata,
     #[serde(default, deserialize_with = "absent")]
     ports: Vec<PortWire>,
     #[serde(default, deserialize_with = "absent")]
@@ -80,7 +80,7 @@ impl Kind for EndpointSlices {
     type Wire = SliceWire;
     type Object = Vec<Arc<Endpoints>>;
 
-    fn cut(wire: SliceWire) -> (Head, Vec<Arc<Endpoints>>) {
+    fn convert(wire: SliceWire) -> (ObjectMetadata, Vec<Arc<Endpoints>>) {
         let mut head = wire.metadata;
         let meta = head.meta();
         let endpoint = |wire: EndpointWire| Endpoint {
@@ -102,7 +102,7 @@ impl Kind for EndpointSlices {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct EndpointsWire {
-    metadata: Head,
+    metadata: ObjectMetadata,
     #[serde(default, deserialize_with = "absent")]
     subsets: Vec<SubsetWire>,
 }
@@ -139,7 +139,7 @@ impl Kind for OldEndpoints {
     type Wire = EndpointsWire;
     type Object = Vec<Arc<Endpoints>>;
 
-    fn cut(wire: EndpointsWire) -> (Head, Vec<Arc<Endpoints>>) {
+    fn convert(wire: EndpointsWire) -> (ObjectMetadata, Vec<Arc<Endpoints>>) {
         let mut head = wire.metadata;
         let meta = head.meta();
         let endpoint = |ready: bool| {

@@ -1,6 +1,6 @@
 //! Kubernetes' JSON, read straight into the cut-down objects.
 //!
-//! Unneeded fields are skipped while parsing and never held. [`Kind`] gives a kind's API path and form; [`Arrived`] carries it to
+//! Unneeded fields are skipped while parsing and never held. [`Kind`] gives a kind's API path and form; [`WatchedObject`] carries it to
 //! [`super::watch`]. Limitation: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types;
 //! for custom resources it may not, so their `spec` is judged later and one by one.
 
@@ -13,7 +13,7 @@ pub(crate) use monitor::{PodMonitors, ServiceMonitors};
 pub(crate) use pod::Pods;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use pods::object::{Key, Map, Meta, Place, Service};
+use pods::object::{Key, LabelledObject, Map, Meta, Service};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer};
 use std::borrow::Cow;
@@ -35,13 +35,13 @@ pub(crate) trait Kind: Send + Sync + 'static {
     /// As it is kept.
     type Object: Clone + Debug + PartialEq + Send + Sync + 'static;
 
-    fn cut(wire: Self::Wire) -> (Head, Self::Object);
+    fn convert(wire: Self::Wire) -> (ObjectMetadata, Self::Object);
 }
 
 /// What every kind has under `metadata`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Head {
+pub(crate) struct ObjectMetadata {
     name: Arc<str>,
     #[serde(deserialize_with = "absent")]
     namespace: Arc<str>,
@@ -55,7 +55,7 @@ pub(crate) struct Head {
     owner_references: Vec<OwnerWire>,
 }
 
-impl Head {
+impl ObjectMetadata {
     /// Takes what is kept; name and version stay readable.
     pub(crate) fn meta(&mut self) -> Meta {
         self.annotations.remove(LAST_APPLIED);
@@ -74,33 +74,33 @@ fn absent<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> 
 }
 
 /// One object on its way from the API. Its name and version are what `kube`'s watcher steers by.
-pub(crate) struct Arrived<K: Kind> {
+pub(crate) struct WatchedObject<K: Kind> {
     meta: ObjectMeta,
     pub(crate) object: K::Object,
 }
 
-impl<K: Kind> Arrived<K> {
+impl<K: Kind> WatchedObject<K> {
     pub(crate) fn key(&self) -> Key {
         let text = |part: &Option<String>| part.as_deref().unwrap_or_default().into();
         Key { namespace: text(&self.meta.namespace), name: text(&self.meta.name) }
     }
 }
 
-impl<K: Kind> Clone for Arrived<K> {
+impl<K: Kind> Clone for WatchedObject<K> {
     fn clone(&self) -> Self {
-        Arrived { meta: self.meta.clone(), object: self.object.clone() }
+        WatchedObject { meta: self.meta.clone(), object: self.object.clone() }
     }
 }
 
-impl<K: Kind> Debug for Arrived<K> {
+impl<K: Kind> Debug for WatchedObject<K> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {:?}", K::KIND, self.key())
     }
 }
 
-impl<'de, K: Kind> Deserialize<'de> for Arrived<K> {
+impl<'de, K: Kind> Deserialize<'de> for WatchedObject<K> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (head, object) = K::cut(K::Wire::deserialize(from)?);
+        let (head, object) = K::convert(K::Wire::deserialize(from)?);
         let text = |part: &str| Some(part.to_owned()).filter(|part| !part.is_empty());
         let meta = ObjectMeta {
             name: text(&head.name),
@@ -108,11 +108,11 @@ impl<'de, K: Kind> Deserialize<'de> for Arrived<K> {
             resource_version: text(&head.resource_version),
             ..ObjectMeta::default()
         };
-        Ok(Arrived { meta, object })
+        Ok(WatchedObject { meta, object })
     }
 }
 
-impl<K: Kind> kube::Resource for Arrived<K> {
+impl<K: Kind> kube::Resource for WatchedObject<K> {
     type DynamicType = ();
     type Scope = kube::core::DynamicResourceScope;
 
@@ -152,8 +152,8 @@ fn protocol(given: String) -> String {
 
 /// Of a kind whose metadata is all that counts.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Bare {
-    metadata: Head,
+pub(crate) struct MetadataOnly {
+    metadata: ObjectMetadata,
 }
 
 /// Marker of the kind `Service`.
@@ -163,10 +163,10 @@ impl Kind for Services {
     const GROUP: &'static str = "";
     const KIND: &'static str = "Service";
     const PLURAL: &'static str = "services";
-    type Wire = Bare;
+    type Wire = MetadataOnly;
     type Object = Service;
 
-    fn cut(wire: Bare) -> (Head, Service) {
+    fn convert(wire: MetadataOnly) -> (ObjectMetadata, Service) {
         let mut head = wire.metadata;
         let meta = head.meta();
         (head, Service { meta })
@@ -180,12 +180,12 @@ impl Kind for Nodes {
     const GROUP: &'static str = "";
     const KIND: &'static str = "Node";
     const PLURAL: &'static str = "nodes";
-    type Wire = Bare;
-    type Object = Place;
+    type Wire = MetadataOnly;
+    type Object = LabelledObject;
 
-    fn cut(wire: Bare) -> (Head, Place) {
+    fn convert(wire: MetadataOnly) -> (ObjectMetadata, LabelledObject) {
         let mut head = wire.metadata;
         let meta = head.meta();
-        (head, Place { meta })
+        (head, LabelledObject { meta })
     }
 }

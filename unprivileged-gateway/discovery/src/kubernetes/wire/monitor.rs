@@ -3,7 +3,7 @@
 //! Nobody vouches for the shape of a `spec`: definitions differ by version and may let anything through. So it is read as plain JSON with
 //! the page, and understood one by one: what cannot be is rejected alone.
 
-use super::{Head, Kind};
+use super::{Kind, ObjectMetadata};
 use crate::monitor::spec::Monitor;
 use crate::monitor::{PodMonitor, ServiceMonitor};
 use serde::Deserialize;
@@ -13,7 +13,7 @@ const GROUP: &str = "monitoring.coreos.com";
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct MonitorWire {
-    metadata: Head,
+    metadata: ObjectMetadata,
     #[serde(default)]
     spec: Value,
 }
@@ -28,7 +28,7 @@ impl Kind for ServiceMonitors {
     type Wire = MonitorWire;
     type Object = ServiceMonitor;
 
-    fn cut(wire: MonitorWire) -> (Head, ServiceMonitor) {
+    fn convert(wire: MonitorWire) -> (ObjectMetadata, ServiceMonitor) {
         let mut head = wire.metadata;
         let meta = head.meta();
         (head, Monitor::new(meta, wire.spec))
@@ -45,7 +45,7 @@ impl Kind for PodMonitors {
     type Wire = MonitorWire;
     type Object = PodMonitor;
 
-    fn cut(wire: MonitorWire) -> (Head, PodMonitor) {
+    fn convert(wire: MonitorWire) -> (ObjectMetadata, PodMonitor) {
         let mut head = wire.metadata;
         let meta = head.meta();
         (head, Monitor::new(meta, wire.spec))

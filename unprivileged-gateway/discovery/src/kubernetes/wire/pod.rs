@@ -1,6 +1,6 @@
 //! The sieve for pods.
 
-use super::{Head, Kind, absent, protocol};
+use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Container, ContainerPort, Pod};
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ const MIRROR: &str = "kubernetes.io/config.mirror";
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct PodWire {
-    metadata: Head,
+    metadata: ObjectMetadata,
     #[serde(default)]
     spec: PodSpec,
     #[serde(default)]
@@ -115,7 +115,7 @@ impl Kind for Pods {
     type Wire = PodWire;
     type Object = Pod;
 
-    fn cut(wire: PodWire) -> (Head, Pod) {
+    fn convert(wire: PodWire) -> (ObjectMetadata, Pod) {
         let PodWire { metadata: mut head, spec, mut status } = wire;
         let meta = head.meta();
         let owner = head.owner_references.iter().find(|owner| owner.controller);

@@ -1,4 +1,4 @@
-//! What monitors give, scene by scene.
+//! What monitors give, scenario by scenario.
 
 use super::super::fixtures::*;
 use crate::monitor::{Monitors, Secrets};
@@ -170,17 +170,17 @@ fn fields_that_other_collectors_ignore_count_here() {
 fn a_changed_pod_changes_its_own_target_and_nothing_changed_is_the_same_job() {
     let mut cluster = with(json!({"selector": {}, "endpoints": [{"port": "metrics"}]}));
     let mut monitors = Monitors::new(Settings::default());
-    let before = monitors.jobs(&cluster, &Safe::default());
-    let again = monitors.jobs(&cluster, &Safe::default());
+    let before = monitors.jobs(&cluster, &FakeSecrets::default());
+    let again = monitors.jobs(&cluster, &FakeSecrets::default());
     assert!(Arc::ptr_eq(&before[ID], &again[ID]));
     cluster.pods.put(pod("shop", "web-2", "10.0.0.2", &[("app", "new")]).into());
-    let after = monitors.jobs(&cluster, &Safe::default());
+    let after = monitors.jobs(&cluster, &FakeSecrets::default());
     let same: Vec<bool> = before[ID].targets.iter().zip(&after[ID].targets).map(|(a, b)| Arc::ptr_eq(a, b)).collect();
     assert_eq!(same, [true, false]);
     // The change is in nothing that the target carries.
     assert_eq!(before[ID].targets, after[ID].targets);
     cluster.service_monitors.remove(&service_monitor(json!({})).meta.key);
-    assert!(monitors.jobs(&cluster, &Safe::default()).is_empty());
+    assert!(monitors.jobs(&cluster, &FakeSecrets::default()).is_empty());
 }
 
 #[test]
@@ -188,8 +188,8 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
     let key = json!({"name": "s", "key": "token"});
     let cluster = with(json!({"selector": {}, "endpoints": [{"port": "metrics", "bearerTokenSecret": key}]}));
     let mut monitors = Monitors::new(Settings::default());
-    assert!(monitors.jobs(&cluster, &Safe::default())[ID].problem.is_some());
-    let mut round = |token| monitors.jobs(&cluster, &Safe([("s/token", token)].into()))[ID].clone();
+    assert!(monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_some());
+    let mut round = |token| monitors.jobs(&cluster, &FakeSecrets([("s/token", token)].into()))[ID].clone();
     let (first, second, third) = (round("one\n"), round("two"), round("two"));
     let shown = |job: &crate::Job| match &job.settings.access.credential {
         Credential::Token { scheme, token: SecretSource::Inline(token) } => format!("{scheme} {}", token.expose()),
@@ -223,7 +223,10 @@ fn an_endpoint_that_names_a_closed_file_is_rejected_alone() {
     ] {
         let cluster = with(json!({"selector": {}, "endpoints": [asked, {"port": "metrics"}]}));
         let mut monitors = Monitors::new(Settings::default());
-        assert!(monitors.jobs(&cluster, &Safe::default())[ID].problem.is_none(), "open unless somebody closes it");
+        assert!(
+            monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_none(),
+            "open unless somebody closes it"
+        );
         let mut monitors = Monitors::new(Settings::default());
         let jobs = monitors.jobs(&cluster, &Closed);
         let first = &jobs[ID];

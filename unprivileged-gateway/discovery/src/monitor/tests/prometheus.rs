@@ -2,8 +2,8 @@
 
 use super::super::fixtures::*;
 use crate::monitor::spec::Monitor;
-use crate::monitor::{Cluster, Kind, Plan};
-use crate::{Discovered, Jobs, Settings};
+use crate::monitor::{Cluster, CompiledEndpoint, Kind};
+use crate::{DiscoveredTarget, Jobs, Settings};
 use model::relabel::Rule;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -30,9 +30,10 @@ fn job<E: Kind + Clone + DeserializeOwned>(
     open: &Arc<Monitor<E>>,
 ) -> Value {
     let endpoint = |monitor: &'_ Monitor<E>| monitor.spec.endpoints[0].clone().expect("the endpoint is sound");
-    let plan = Plan::new(id, open, &endpoint(open), &Settings::default()).expect("the open monitor is sound");
+    let plan =
+        CompiledEndpoint::new(id, open, &endpoint(open), &Settings::default()).expect("the open monitor is sound");
     let group = |source| {
-        let labels = Discovered { preset: plan.preset.clone(), source: Arc::new(source) }.labels();
+        let labels = DiscoveredTarget { preset: plan.preset.clone(), source: Arc::new(source) }.labels();
         let others: BTreeMap<_, _> = labels.iter().filter(|(name, _)| *name != "__address__").collect();
         json!({"targets": [labels.get("__address__")], "labels": others})
     };

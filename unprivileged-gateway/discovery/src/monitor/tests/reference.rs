@@ -2,9 +2,9 @@
 
 use super::super::fixtures::*;
 use crate::monitor::spec::{Monitor, ServiceEndpoint};
-use crate::monitor::{Cluster, Kind, Plan};
+use crate::monitor::{Cluster, CompiledEndpoint, Kind};
 use crate::relabel::{Outcome, target};
-use crate::{Discovered, Settings};
+use crate::{DiscoveredTarget, Settings};
 use model::relabel::{Rule, Rules};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -21,10 +21,10 @@ fn long_way<E: Kind + Clone + serde::de::DeserializeOwned>(
     let steps = wanted.steps(monitor).expect("the rules are sound");
     let rules: Vec<Rule> = steps.into_iter().map(|step| step.rule).collect();
     let rules = Rules::new(&rules).expect("the rules are sound");
-    let plan = Plan::new("x", open, &all, &Settings::default()).expect("the open monitor is sound");
+    let plan = CompiledEndpoint::new("x", open, &all, &Settings::default()).expect("the open monitor is sound");
     let mut found = Vec::new();
     for source in E::found(open, &plan, cluster) {
-        let discovered = Discovered { preset: plan.preset.clone(), source: Arc::new(source) };
+        let discovered = DiscoveredTarget { preset: plan.preset.clone(), source: Arc::new(source) };
         if let Outcome::Target(target) = target(discovered, &rules) {
             found.push(format!("{} {}", target.address, target.labels));
         }

@@ -2,11 +2,11 @@
 //!
 //! A target is known by its URL. Where one URL is asked by several jobs, the pairs whose labels are most alike are taken for the same.
 
-use super::target_lists::{Asked, Saved};
+use super::target_lists::{SavedTargets, ScrapedTarget};
 use config::{Scrape, secret_like};
 use discovery::{Target, dry_run};
 use model::labels::Labels;
-use model::relabel::BadRule;
+use model::relabel::RuleError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -65,15 +65,15 @@ impl Group {
 type Ours<'a> = (&'a Arc<str>, &'a Arc<Target>);
 
 /// Plays the new configuration over what the old side knew. Errors: a rule that `gateway check` refuses too.
-pub(super) fn compare(scrape: &Scrape, saved: &Saved) -> Result<Comparison, BadRule> {
-    let jobs = dry_run::jobs(scrape, &saved.world(), &saved.cluster)?;
+pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Comparison, RuleError> {
+    let jobs = dry_run::jobs(scrape, &saved.discovered_labels(), &saved.cluster)?;
     let mut ours: BTreeMap<String, Vec<Ours<'_>>> = BTreeMap::new();
     for (id, job) in &jobs {
         job.targets.iter().for_each(|target| ours.entry(target.url()).or_default().push((id, target)));
     }
     let mut out = Comparison::default();
     for asked in &saved.asked {
-        if let Some(job) = in_the_house(asked, scrape) {
+        if let Some(job) = is_builtin_exporter(asked, scrape) {
             out.differ(asked, &Labels::new(asked.labels.iter().chain([("job", job)])));
             continue;
         }
@@ -83,7 +83,7 @@ pub(super) fn compare(scrape: &Scrape, saved: &Saved) -> Result<Comparison, BadR
         }
         let candidates = ours.get_mut(&asked.url).filter(|candidates| !candidates.is_empty());
         let Some(candidates) = candidates else {
-            out.lost.entry((asked.pool.clone(), cure(asked))).or_default().add(&asked.url);
+            out.lost.entry((asked.pool.clone(), suggest_fix(asked))).or_default().add(&asked.url);
             continue;
         };
         let distance = |(_, (_, target)): &(usize, &Ours<'_>)| differences(&asked.labels, &target.labels).len();
@@ -98,7 +98,7 @@ pub(super) fn compare(scrape: &Scrape, saved: &Saved) -> Result<Comparison, BadR
 }
 
 /// The job under which a gateway shows what Alloy's built-in exporters do.
-fn in_the_house(asked: &Asked, scrape: &Scrape) -> Option<&'static str> {
+fn is_builtin_exporter(asked: &ScrapedTarget, scrape: &Scrape) -> Option<&'static str> {
     let exporter = |name: &str| asked.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
     match () {
         () if exporter("unix") && scrape.host.is_some() => Some("host"),
@@ -107,11 +107,11 @@ fn in_the_house(asked: &Asked, scrape: &Scrape) -> Option<&'static str> {
     }
 }
 
-fn is_monitored(asked: &Asked) -> bool {
+fn is_monitored(asked: &ScrapedTarget) -> bool {
     ["serviceMonitor/", "podMonitor/"].iter().any(|kind| asked.pool.starts_with(kind))
 }
 
-fn cure(asked: &Asked) -> &'static str {
+fn suggest_fix(asked: &ScrapedTarget) -> &'static str {
     let has = |name: &str| !asked.found.get(name).is_empty();
     match () {
         () if is_monitored(asked) => "see whether its monitor is still there, and `scrape.servicemonitors`",
@@ -132,7 +132,7 @@ fn differences<'a>(before: &'a Labels, after: &'a Labels) -> Vec<(&'a str, &'a s
 }
 
 impl Comparison {
-    fn differ(&mut self, asked: &Asked, after: &Labels) {
+    fn differ(&mut self, asked: &ScrapedTarget, after: &Labels) {
         let found = differences(&asked.labels, after);
         *if found.is_empty() { &mut self.same } else { &mut self.other } += 1;
         for (name, before, after) in found {
@@ -153,9 +153,9 @@ impl Comparison {
 
     /// One line for each job that loses targets, for a terminal.
     pub(super) fn losses(&self) -> Vec<String> {
-        let line = |((pool, cure), group): (&(String, &str), &Group)| {
+        let line = |((pool, fix), group): (&(String, &str), &Group)| {
             format!(
-                "targets of the job {pool} ({}), such as {}: nobody would ask them ({cure})",
+                "targets of the job {pool} ({}), such as {}: nobody would ask them ({fix})",
                 group.count,
                 group.example()
             )
@@ -188,8 +188,8 @@ impl Comparison {
                 let _ = write!(out, "\n### {title}\n\n{}", lines.concat());
             }
         };
-        let lost = |((pool, cure), group): (&(String, &str), &Group)| {
-            format!("- `{}` ({}): {}\n  *Do:* {cure}\n", clean(pool), group.count, group.named(NAMED_MAX))
+        let lost = |((pool, fix), group): (&(String, &str), &Group)| {
+            format!("- `{}` ({}): {}\n  *Do:* {fix}\n", clean(pool), group.count, group.named(NAMED_MAX))
         };
         part("Lost targets", self.lost.iter().map(lost).collect());
         let labels = |(what, group): (&String, &Group)| {
@@ -248,7 +248,7 @@ mod tests {
             active("serviceMonitor/shop/m/0", "http://10.0.0.1:9090/metrics", labels, json!({})),
             active("serviceMonitor/shop/m/0", "http://10.0.0.2:9090/metrics", json!({"job": "web"}), json!({})),
         ];
-        let mut all = Saved::default();
+        let mut all = SavedTargets::default();
         all.read(&format!("{picture}{}", json!({"activeTargets": asked}))).expect("both are known");
         let scrape = Scrape { servicemonitors: Some(Default::default()), ..Scrape::default() };
         let result = compare(&scrape, &all).expect("no rules");
@@ -283,7 +283,7 @@ mod tests {
         }});
         let text = "scrape: { host: {}, servicemonitors: {}, annotated_pods: {}, static: { node: { targets: [ 'n:9100' ] } } }\n";
         let scrape = read_section::<Scrape>("x", text, &["scrape"], &|_| None).unwrap_or_else(|e| panic!("{e}"));
-        let mut all = Saved::default();
+        let mut all = SavedTargets::default();
         all.read(&saved.to_string()).expect("Prometheus' form");
         let result = compare(&scrape, &all).expect("no rules");
         assert_eq!(result.sum(), "asked as before: 1, with other labels: 2, through monitors: 1, lost: 2, new: 1");

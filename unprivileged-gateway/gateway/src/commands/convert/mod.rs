@@ -1,7 +1,7 @@
 //! `gateway convert`: another collector's files into ours.
 //!
-//! The desk in front of the translator (`convert`): it fetches the files, hands them over, and files what comes back: `gateway.yaml` to standard output or a
-//! file, the report to another, losses to standard error. What could not be carried over is the exit code's business too.
+//! Reads the files, calls the crate `convert`, and writes `gateway.yaml` to standard output or a file, the report to another, losses to
+//! standard error. What could not be carried over is the exit code's business too.
 //!
 //! With a list of targets that the old side saved, the new file is played over it, and the report says who would be asked no more.
 
@@ -13,15 +13,15 @@ mod target_lists;
 use crate::cli::Exit;
 use compare::{Comparison, compare};
 use config::{Scrape, read_section, text_file};
-use convert::{INPUT_BYTES_MAX, Input, Whose};
+use convert::{INPUT_BYTES_MAX, Input, SourceFormat};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use target_lists::Saved;
+use target_lists::SavedTargets;
 
 /// What to convert, and where to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Errand {
-    pub from: Whose,
+pub struct ConvertRequest {
+    pub from: SourceFormat,
     /// Files, or folders whose files of that kind are read in name order.
     pub files: Vec<PathBuf>,
     /// None: standard output.
@@ -38,22 +38,22 @@ const TARGETS_BYTES_MAX: u64 = 256 << 20;
 const SCRAPE: [&str; 3] = ["scrape", "gateway.config.scrape", "collector.config.scrape"];
 
 /// Runs the verb; the configuration goes to `out` unless a file is named, everything else to `err`.
-pub fn run(errand: &Errand, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let inputs = match errand.files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>() {
+pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let inputs = match task.files.iter().map(|path| read(path)).collect::<Result<Vec<_>, _>>() {
         Ok(inputs) => inputs.into_iter().flatten().collect(),
         Err(why) => {
             writeln!(err, "error: {why}")?;
             return Ok(Exit::Config);
         }
     };
-    let mut converted = match convert::convert_in(&std::env::current_dir().unwrap_or_default(), errand.from, inputs) {
+    let mut converted = match convert::convert_in(&std::env::current_dir().unwrap_or_default(), task.from, inputs) {
         Ok(converted) => converted,
         Err(unreadable) => {
             write!(err, "{unreadable}")?;
             return Ok(Exit::Config);
         }
     };
-    let targets = match roll_call(&errand.targets, &converted.yaml) {
+    let targets = match compare_targets(&task.targets, &converted.yaml) {
         Ok(targets) => targets,
         Err(why) => {
             writeln!(err, "error: {}", why.trim_end())?;
@@ -64,7 +64,7 @@ pub fn run(errand: &Errand, out: &mut dyn Write, err: &mut dyn Write) -> io::Res
         converted.report += &targets.markdown(names);
         converted.losses.extend(targets.losses().into_iter().map(|loss| format!("{names}: {loss}")));
     }
-    for (path, text) in [(&errand.output, &converted.yaml), (&errand.report, &converted.report)] {
+    for (path, text) in [(&task.output, &converted.yaml), (&task.report, &converted.report)] {
         if let Some(path) = path
             && let Err(e) = std::fs::write(path, text)
         {
@@ -72,25 +72,25 @@ pub fn run(errand: &Errand, out: &mut dyn Write, err: &mut dyn Write) -> io::Res
             return Ok(Exit::Failed);
         }
     }
-    if errand.output.is_none() {
+    if task.output.is_none() {
         out.write_all(converted.yaml.as_bytes())?;
     }
     converted.losses.iter().try_for_each(|loss| writeln!(err, "lost: {loss}"))?;
     if let Some((_, targets)) = &targets {
         writeln!(err, "targets: {}", targets.sum())?;
     }
-    if errand.report.is_none() {
+    if task.report.is_none() {
         writeln!(err, "`--report FILE` says what became of each part, and which files to write")?;
     }
-    Ok(if converted.losses.is_empty() { Exit::Fine } else { Exit::Losses })
+    Ok(if converted.losses.is_empty() { Exit::Success } else { Exit::IncompleteConversion })
 }
 
 /// Plays the new configuration over the saved targets, if there are any. Gives the files' names with the result.
-fn roll_call(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison)>, String> {
+fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison)>, String> {
     if files.is_empty() {
         return Ok(None);
     }
-    let (mut saved, mut names) = (Saved::default(), Vec::new());
+    let (mut saved, mut names) = (SavedTargets::default(), Vec::new());
     for path in files {
         let name = path.display().to_string();
         let text = text_file::read(path, TARGETS_BYTES_MAX).map_err(|e| format!("cannot read {name}: {e}"))?;
@@ -145,8 +145,8 @@ mod tests {
             std::fs::write(folder.path().join(name), text).expect("the file is written");
         }
         let report = folder.path().join("report.md");
-        let errand = Errand {
-            from: Whose::Alloy,
+        let task = ConvertRequest {
+            from: SourceFormat::Alloy,
             files: vec![folder.path().join(named)],
             output: None,
             report: Some(report.clone()),
@@ -157,26 +157,26 @@ mod tests {
                 .collect(),
         };
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let exit = run(&errand, &mut out, &mut err).expect("memory takes every answer");
+        let exit = run(&task, &mut out, &mut err).expect("memory takes every answer");
         let text = |bytes| String::from_utf8(bytes).expect("answers are text");
         (exit, text(out), text(err), std::fs::read_to_string(report).unwrap_or_default())
     }
 
-    const DOOR: &str =
+    const LISTENER: &str =
         "otelcol.receiver.otlp \"in\" {\n  grpc { }\n  output { traces = [otelcol.exporter.otlp.out.input] }\n}\n";
     const OUT: &str = "otelcol.exporter.otlp \"out\" {\n  client { endpoint = \"http://127.0.0.1:9\" }\n}\n";
 
     #[test]
     fn a_folder_is_one_configuration_and_losses_have_a_code_of_their_own() {
-        let (exit, yaml, err, report) = converted(&[("a.alloy", DOOR), ("b.alloy", OUT), ("c.txt", "}")], "");
-        assert_eq!((exit, err.as_str()), (Exit::Fine, ""));
+        let (exit, yaml, err, report) = converted(&[("a.alloy", LISTENER), ("b.alloy", OUT), ("c.txt", "}")], "");
+        assert_eq!((exit, err.as_str()), (Exit::Success, ""));
         assert!(
             yaml.contains("grpc: \"0.0.0.0:4317\"") && report.contains("otelcol.exporter.otlp.out"),
             "{yaml}{report}"
         );
-        let lossy = format!("{DOOR}{OUT}faro.receiver \"web\" {{ }}\n");
+        let lossy = format!("{LISTENER}{OUT}faro.receiver \"web\" {{ }}\n");
         let (exit, _, err, _) = converted(&[("a.alloy", &lossy)], "a.alloy");
-        assert_eq!(exit, Exit::Losses);
+        assert_eq!(exit, Exit::IncompleteConversion);
         assert!(err.starts_with("lost: ") && err.contains("a.alloy:8: faro.receiver.web"), "{err}");
     }
 
@@ -193,11 +193,14 @@ mod tests {
         let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("a:1"))], "a.alloy");
         assert_eq!(
             (exit, err.as_str()),
-            (Exit::Fine, "targets: asked as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n")
+            (
+                Exit::Success,
+                "targets: asked as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n"
+            )
         );
         assert!(report.contains("## Targets"), "{report}");
         let (exit, _, err, report) = converted(&[("a.alloy", scrape), ("t.json", &saved("b:1"))], "a.alloy");
-        assert_eq!(exit, Exit::Losses);
+        assert_eq!(exit, Exit::IncompleteConversion);
         assert!(
             err.starts_with("lost: ") && err.contains("http://b:1/metrics") && report.contains("### New targets"),
             "{err}{report}"

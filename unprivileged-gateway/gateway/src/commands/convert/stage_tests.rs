@@ -1,10 +1,10 @@
 //! Converted stages at work: records go through them as they did through Alloy's, and what comes out is compared with what came out there.
 
-use config::{Imagined, Request, Stage, load, read_section};
-use convert::{Input, Whose};
-use model::attributes::Table;
-use model::process::lines::{Open, Piece};
-use model::process::{Chain, Hasher, Over};
+use config::{FakeEnvironment, Request, Stage, load, read_section};
+use convert::{Input, SourceFormat};
+use model::attributes::ResourceAttributes;
+use model::process::lines::{ContinuedLines, FileChunk};
+use model::process::{Hasher, StagePipeline, StageSignal};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -18,24 +18,25 @@ use std::sync::Arc;
 const MAX: usize = 1 << 20;
 
 /// The stages of the file that lies beside the other known conversions, but those that leave things to chance.
-fn stages(chance: bool) -> Chain {
+fn stages(chance: bool) -> StagePipeline {
     let text = include_str!("../../../../convert/tests/alloy/stages.alloy").to_owned();
-    let done = convert::convert(Whose::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
+    let done = convert::convert(SourceFormat::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
     let yaml = done.unwrap_or_else(|unreadable| panic!("{unreadable}")).yaml;
     let stages: Vec<Stage> =
         read_section("x", &yaml, &["process"], &|_| None).unwrap_or_else(|e| panic!("{}", e.render()));
     let hasher = Hasher(Arc::new(|secret| secret.len() as u64));
     let kept = stages.iter().filter(|stage| chance || stage.sample.is_none());
     let compiled: Vec<_> = kept.filter_map(|stage| stage.compiled(hasher.clone())).collect();
-    Chain::new(&compiled).expect("what is converted is sound")
+    StagePipeline::new(&compiled).expect("what is converted is sound")
 }
 
 /// What is left of a line of a pod; none: it fell.
-fn line(chain: &Chain, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
+fn line(chain: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
     let names = ["namespace", "app", "pod", "container"];
     let known: Vec<_> = names.iter().zip(pod).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
     let raw = format!("2026-01-01T00:00:00Z stdout F {text}\n");
-    let piece = Piece { raw: raw.as_bytes(), offset, is_pods: true, known: &known, open: Open::default() };
+    let piece =
+        FileChunk { raw: raw.as_bytes(), offset, is_pods: true, known: &known, open: ContinuedLines::default() };
     let left = chain.lines(&piece, MAX).expect("it does not grow").body.unwrap_or_else(|| raw.clone().into_bytes());
     let left = String::from_utf8(left).expect("text stays text");
     left.trim_end().split_once(" F ").map(|(_, text)| text.to_owned())
@@ -82,7 +83,12 @@ fn attributes(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
 }
 
 /// All that is known of a span, its own attributes over its resource's; none: it fell.
-fn span(chain: &Chain, name: &str, service: &[(&str, &str)], own: &[(&str, &str)]) -> Option<BTreeMap<String, String>> {
+fn span(
+    chain: &StagePipeline,
+    name: &str,
+    service: &[(&str, &str)],
+    own: &[(&str, &str)],
+) -> Option<BTreeMap<String, String>> {
     let span = Span { name: name.to_owned(), attributes: attributes(own), ..Span::default() };
     let resource = Some(Resource { attributes: attributes(service), ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }];
@@ -90,8 +96,11 @@ fn span(chain: &Chain, name: &str, service: &[(&str, &str)], own: &[(&str, &str)
         resource_spans: vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }],
     };
     let bytes = request.encode_to_vec();
-    let left =
-        chain.otlp(Over::Traces, &bytes, &Table::default(), MAX).expect("it does not grow").body.unwrap_or(bytes);
+    let left = chain
+        .otlp(StageSignal::Traces, &bytes, &ResourceAttributes::default(), MAX)
+        .expect("it does not grow")
+        .body
+        .unwrap_or(bytes);
     let left = ExportTraceServiceRequest::decode(&left[..]).expect("it stays a request");
     let folder = left.resource_spans.first()?;
     let span = folder.scope_spans.first()?.spans.first()?;
@@ -134,7 +143,8 @@ fn every_converted_file_is_accepted_without_a_warning() {
     let converted: Vec<&PathBuf> = files.iter().filter(converted).collect();
     assert!(converted.len() >= 6, "{converted:?}");
     let known = |name: &str| (name.to_owned(), "x".to_owned());
-    let around = Imagined { variables: ["LOKI_PASSWORD", "HOME"].map(known).into(), ..Imagined::default() };
+    let around =
+        FakeEnvironment { variables: ["LOKI_PASSWORD", "HOME"].map(known).into(), ..FakeEnvironment::default() };
     for path in converted {
         let request = Request { files: vec![path.clone()], ..Request::default() };
         let loaded = load(&request, &around).unwrap_or_else(|e| panic!("{e}"));

@@ -4,7 +4,7 @@
 
 use discovery::kubernetes::kubectl_output;
 use discovery::monitor::Cluster;
-use discovery::relabel::{self, Preset};
+use discovery::relabel::{self, TargetDefaults};
 use discovery::{Settings, Target};
 use model::labels::Labels;
 use model::relabel::Rules;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// A target that the old side asked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Asked {
+pub(super) struct ScrapedTarget {
     pub(super) url: String,
     /// What its series carry.
     pub(super) labels: Labels,
@@ -25,14 +25,14 @@ pub(super) struct Asked {
 
 /// Everything that the lists say.
 #[derive(Debug, Default)]
-pub(super) struct Saved {
-    pub(super) asked: BTreeSet<Asked>,
+pub(super) struct SavedTargets {
+    pub(super) asked: BTreeSet<ScrapedTarget>,
     /// What discovery knew, asked or not.
     pub(super) found: BTreeSet<Labels>,
     pub(super) cluster: Cluster,
 }
 
-impl Saved {
+impl SavedTargets {
     /// Takes every answer of a text; several may follow each other. Errors: for people.
     pub(super) fn read(&mut self, text: &str) -> Result<(), String> {
         let mut understood = false;
@@ -66,7 +66,7 @@ impl Saved {
     fn prometheus(&mut self, data: &Value) -> bool {
         for target in each(&data["activeTargets"]) {
             let (pool, found) = (text(&target["scrapePool"]), labels(&target["discoveredLabels"]));
-            self.asked.insert(Asked {
+            self.asked.insert(ScrapedTarget {
                 url: with_port(text(&target["scrapeUrl"])),
                 labels: labels(&target["labels"]),
                 pool: pool.to_owned(),
@@ -96,7 +96,7 @@ impl Saved {
             }
             "prometheus.operator.servicemonitors" | "prometheus.operator.podmonitors" => {
                 let Some(Value::Array(blocks)) = section("debugInfo").remove("targets") else { return false };
-                self.asked.extend(blocks.iter().map(|target| Asked {
+                self.asked.extend(blocks.iter().map(|target| ScrapedTarget {
                     url: with_port(text(&target["url"])),
                     labels: labels(&target["labels"]),
                     pool: text(&target["job"]).to_owned(),
@@ -122,7 +122,7 @@ impl Saved {
     }
 
     /// What discovery knew. Without a list of that, what was asked: rules have been at these labels, but those of Kubernetes are as they were.
-    pub(super) fn world(&self) -> Vec<Labels> {
+    pub(super) fn discovered_labels(&self) -> Vec<Labels> {
         match self.found.is_empty() {
             true => self.asked.iter().map(|asked| asked.found.clone()).collect(),
             false => self.found.iter().cloned().collect(),
@@ -130,9 +130,9 @@ impl Saved {
     }
 }
 
-fn preset(arguments: &Map<String, Value>, part: &Value) -> Preset {
+fn preset(arguments: &Map<String, Value>, part: &Value) -> TargetDefaults {
     let given = |name: &str| arguments.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let mut preset = Preset::new(given("job_name").unwrap_or(text(&part["localID"])), &Settings::default());
+    let mut preset = TargetDefaults::new(given("job_name").unwrap_or(text(&part["localID"])), &Settings::default());
     preset.https = given("scheme") == Some("https");
     preset.path = given("metrics_path").unwrap_or("/metrics").to_owned();
     for (name, values) in arguments.get("params").and_then(Value::as_object).into_iter().flatten() {
@@ -141,8 +141,13 @@ fn preset(arguments: &Map<String, Value>, part: &Value) -> Preset {
     preset
 }
 
-fn of(target: &Target, pool: &str) -> Asked {
-    Asked { url: target.url(), labels: target.labels.clone(), pool: pool.to_owned(), found: target.discovered.labels() }
+fn of(target: &Target, pool: &str) -> ScrapedTarget {
+    ScrapedTarget {
+        url: target.url(),
+        labels: target.labels.clone(),
+        pool: pool.to_owned(),
+        found: target.discovered.labels(),
+    }
 }
 
 /// Prometheus adds its own name of the job before the rules; ours is another.
@@ -235,7 +240,7 @@ mod tests {
             attribute("labels", target(&[("job", "web")]))
         ]);
         let monitors = json!({"name": "prometheus.operator.servicemonitors", "localID": "m", "debugInfo": [{"name": "targets", "type": "block", "body": one}]});
-        let mut saved = Saved::default();
+        let mut saved = SavedTargets::default();
         saved.read(&format!("{scrape}\n{kubernetes}{monitors}")).expect("all three are known");
         let shown: Vec<String> =
             saved.asked.iter().map(|asked| format!("{} {} {}", asked.url, asked.labels, asked.pool)).collect();
@@ -244,7 +249,7 @@ mod tests {
             r#"https://b:443/x {job="web"} serviceMonitor/shop/web/0"#,
         ];
         assert_eq!(shown, wanted);
-        assert_eq!(saved.world(), [Labels::new([("__address__", "a:1"), ("__meta_x", "y"), ("env", "e")])]);
+        assert_eq!(saved.discovered_labels(), [Labels::new([("__address__", "a:1"), ("__meta_x", "y"), ("env", "e")])]);
     }
 
     #[test]
@@ -258,9 +263,12 @@ mod tests {
             "[1]",
             r#"{"name":"prometheus.scrape"}"#,
         ] {
-            assert!(Saved::default().read(text).is_err_and(|why| why.contains("no targets are listed")), "{text}");
+            assert!(
+                SavedTargets::default().read(text).is_err_and(|why| why.contains("no targets are listed")),
+                "{text}"
+            );
         }
-        assert!(Saved::default().read("<html>").is_err_and(|why| why.contains("no JSON")));
+        assert!(SavedTargets::default().read("<html>").is_err_and(|why| why.contains("no JSON")));
     }
 
     #[test]

@@ -7,13 +7,13 @@ mod runner;
 mod test_file;
 
 use crate::cli::{self, Exit, Format};
-use config::{Config, Findings, Paper, Request, Surroundings};
-use runner::{Outcome, Stand, Stop, road};
+use config::{Config, Environment, Findings, Request, StrictYaml};
+use runner::{Outcome, RuleResult, TestRunner, trace_rules};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use test_file::{BY_ANY, Case, Sheet, Wanted, mistakes};
+use test_file::{BY_ANY, Case, TestFile, Wanted, mistakes};
 
 /// Largest file of tests, in bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -32,7 +32,7 @@ struct Played<'a> {
     case: &'a Case,
     differences: Vec<Difference>,
     /// Told of a failure only.
-    road: Vec<Stop>,
+    explanation: Vec<RuleResult>,
 }
 
 /// Runs the verb; the answer goes to `out`, mistakes to `err`.
@@ -40,7 +40,7 @@ pub fn run(
     request: &Request,
     files: &[PathBuf],
     format: Format,
-    surroundings: &dyn Surroundings,
+    surroundings: &dyn Environment,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
@@ -80,12 +80,12 @@ pub fn run(
         Format::Text => as_text(&played, out)?,
     }
     let holds = played.iter().all(|played| played.differences.is_empty());
-    Ok(if holds { Exit::Fine } else { Exit::Failed })
+    Ok(if holds { Exit::Success } else { Exit::Failed })
 }
 
-fn read(path: &Path, config: &Config) -> io::Result<Result<Paper<Sheet>, Findings>> {
+fn read(path: &Path, config: &Config) -> io::Result<Result<StrictYaml<TestFile>, Findings>> {
     let text = config::text_file::read(path, FILE_BYTES_MAX)?;
-    let paper = Paper::<Sheet>::read(&path.display().to_string(), &text, "tests");
+    let paper = StrictYaml::<TestFile>::read(&path.display().to_string(), &text, "tests");
     Ok(paper.and_then(|paper| match mistakes(&paper.value, config) {
         mistakes if mistakes.is_empty() => Ok(paper),
         mistakes => Err(paper.refuse(mistakes)),
@@ -106,17 +106,17 @@ fn refuse(refused: &[Findings], format: Format, out: &mut dyn Write, err: &mut d
 }
 
 /// Errors: a key of `process` that cannot be read, as a sentence.
-fn play<'a>(config: &Config, file: &'a str, paper: &'a Paper<Sheet>) -> Result<Vec<Played<'a>>, String> {
+fn play<'a>(config: &Config, file: &'a str, paper: &'a StrictYaml<TestFile>) -> Result<Vec<Played<'a>>, String> {
     let mut stands = BTreeMap::new();
     let mut all = Vec::new();
     for (at, case) in paper.value.tests.iter().enumerate() {
         let stand = match stands.entry(case.sample) {
             std::collections::btree_map::Entry::Occupied(held) => held.into_mut(),
-            std::collections::btree_map::Entry::Vacant(free) => free.insert(Stand::new(config, case.sample)?),
+            std::collections::btree_map::Entry::Vacant(free) => free.insert(TestRunner::new(config, case.sample)?),
         };
-        let differences = compare(case, &stand.play(case));
-        let road = if differences.is_empty() { Vec::new() } else { road(config, case)? };
-        all.push(Played { file, line: paper.line(&format!("tests.{at}")), case, differences, road });
+        let differences = compare(case, &stand.run(case));
+        let explanation = if differences.is_empty() { Vec::new() } else { trace_rules(config, case)? };
+        all.push(Played { file, line: paper.line(&format!("tests.{at}")), case, differences, explanation });
     }
     Ok(all)
 }
@@ -174,7 +174,7 @@ fn did(before: &Outcome, now: &Outcome) -> String {
 
 impl Played<'_> {
     fn steps(&self) -> impl Iterator<Item = (&str, String)> {
-        let stops = self.road.iter().zip(self.road.iter().skip(1));
+        let stops = self.explanation.iter().zip(self.explanation.iter().skip(1));
         stops.map(|(before, now)| (now.rule.as_str(), did(&before.outcome, &now.outcome)))
     }
 }

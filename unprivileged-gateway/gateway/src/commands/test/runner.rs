@@ -1,19 +1,19 @@
 //! Runs one case through the real stages, discovery, scrape parser and remote-write encoder.
 //!
-//! [`Stand::play`] gives the result; [`road`] repeats it with one more rule each time, to show which rule changed what. Limitation: a
+//! [`TestRunner::run`] gives the result; [`trace_rules`] repeats it with one more rule each time, to show which rule changed what. Limitation: a
 //! record is alone here, so nothing shows that depends on others: limits of a scrape, two series that become one.
 
 use super::test_file::{Case, Log, METRIC_RELABEL, Output, RELABEL, Sample, Span, WRITE_RELABEL, trace_id};
-use config::{Asked, Config, Stage};
+use config::{Config, ScrapeSettings, Stage};
 use deliver::remote_write;
 use discovery::{Job, dry_run};
 use model::chunk;
 use model::cri::{self, Stream};
-use model::envelope::{FileRef, Kind, Sidecar};
+use model::envelope::{FileRef, IntakeMetadata, Kind};
 use model::labels::Labels;
-use model::remote_write::{Cut, Encoder, Protocol, body};
-use model::scrape::{Format, Memory, Stamp};
-use model::series::{Part, Writer, parts};
+use model::remote_write::{Encoder, Protocol, SplitOptions, body};
+use model::scrape::{Format, ScrapeTime, TargetCache};
+use model::series::{Part, SeriesWriter, parts};
 use model::signal::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -22,12 +22,12 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{self as trace, ResourceSpans, ScopeSpans};
-use pods::Pods;
+use pods::PodIndex;
 use prost::Message;
 use scrape::how;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use store::intake::Offered;
+use store::intake::IncomingFrame;
 use store::process::Stages;
 use store::reader::file_lines;
 use telemetry::source::Source;
@@ -58,14 +58,14 @@ pub(super) struct Seen {
 }
 
 /// A configuration, ready to play one kind of case.
-pub(super) struct Stand<'a> {
+pub(super) struct TestRunner<'a> {
     config: &'a Config,
     stages: Option<Arc<Stages>>,
 }
 
-impl<'a> Stand<'a> {
+impl<'a> TestRunner<'a> {
     /// Errors: a key of `process` that cannot be read, as a sentence.
-    pub(super) fn new(config: &'a Config, sample: Sample) -> Result<Stand<'a>, String> {
+    pub(super) fn new(config: &'a Config, sample: Sample) -> Result<TestRunner<'a>, String> {
         let decided = |stage: &Stage| {
             let mut stage = stage.clone();
             if stage.share().is_some_and(|share| share > 0.0 && share < 1.0) {
@@ -78,11 +78,11 @@ impl<'a> Stand<'a> {
             stage
         };
         let process = config.process.iter().map(decided).collect();
-        let stages = Stages::new(&Config { process, ..config.clone() }, &Pods::default())?;
-        Ok(Stand { config, stages })
+        let stages = Stages::new(&Config { process, ..config.clone() }, &PodIndex::default())?;
+        Ok(TestRunner { config, stages })
     }
 
-    pub(super) fn play(&self, case: &Case) -> Outcome {
+    pub(super) fn run(&self, case: &Case) -> Outcome {
         let played = match case {
             Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.line(log),
             Case { log: Some(log), .. } => self.log(log),
@@ -101,9 +101,9 @@ impl<'a> Stand<'a> {
     }
 
     /// Through `process`, as `store::Store::lay` does it.
-    fn process(&self, offered: Offered) -> Result<Offered, Outcome> {
+    fn process(&self, offered: IncomingFrame) -> Result<IncomingFrame, Outcome> {
         let Some(stages) = &self.stages else { return Ok(offered) };
-        let worked = stages.work(&offered).map_err(|refusal| Outcome::Unusable(refusal.message))?;
+        let worked = stages.apply(&offered).map_err(|refusal| Outcome::Unusable(refusal.message))?;
         if worked.is_gone {
             let stage = stages.droppers(&worked).next().unwrap_or_default();
             return Err(Outcome::Dropped(stage.to_owned()));
@@ -169,14 +169,14 @@ impl<'a> Stand<'a> {
             _ => (log.file.as_deref().unwrap_or_default(), String::new(), format!("{}\n", log.line)),
         };
         let mut offered = offered(Signal::Logs, Kind::LogChunk, raw.into_bytes());
-        offered.sidecar.enrichment = log.attributes.clone().into_iter().collect();
-        offered.sidecar.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
+        offered.intake_meta.enrichment = log.attributes.clone().into_iter().collect();
+        offered.intake_meta.file = Some(FileRef { root: root.to_owned(), path, ..FileRef::default() });
         let now = self.process(offered)?;
         let bytes = now.body.concat();
         let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
         let content = if root == chunk::PODS { cri::parse(line).map_or(line, |record| record.content) } else { line };
-        let file = now.sidecar.file.unwrap_or_default();
-        let source = chunk::Source::new(&file, &now.sidecar.enrichment);
+        let file = now.intake_meta.file.unwrap_or_default();
+        let source = chunk::LogFileInfo::new(&file, &now.intake_meta.enrichment);
         let (labels, metadata) = file_lines::labels(self.config).of(&source, Some(stream));
         let text = String::from_utf8_lossy(content).into_owned();
         Ok(Seen { text, named: metadata.into_iter().chain(labels).collect() })
@@ -204,7 +204,7 @@ impl<'a> Stand<'a> {
         if case.scrape.is_some() {
             now = self.scraped(case, &now)?;
         }
-        let mut request = Writer::new(&[]);
+        let mut request = SeriesWriter::new(&[]);
         request.series(&now.iter().collect::<Vec<_>>(), 1.0, AT_MS);
         let offered = self.process(offered(Signal::Metrics, Kind::Series, request.finish()))?;
         let record = offered.body.concat();
@@ -216,7 +216,7 @@ impl<'a> Stand<'a> {
         // The same labels in a form that is read here.
         options.protocol = Protocol::One;
         let unreadable = |e: &dyn std::fmt::Display| Outcome::Unusable(e.to_string());
-        let cuts = Encoder::new(options).cut(&record, Cut::default()).map_err(|e| unreadable(&e))?;
+        let cuts = Encoder::new(options).split(&record, SplitOptions::default()).map_err(|e| unreadable(&e))?;
         if cuts.parts.is_empty() {
             return Err(Outcome::Dropped(WRITE_RELABEL.to_owned()));
         }
@@ -237,7 +237,7 @@ impl<'a> Stand<'a> {
             None => {
                 let mut config = self.config.clone();
                 asked(&mut config, case).into_iter().for_each(|asked| asked.relabel.clear());
-                let bare = Stand { config: &config, stages: None };
+                let bare = TestRunner { config: &config, stages: None };
                 (bare.target(case, &anybody)?, Labels::default())
             }
         };
@@ -247,8 +247,8 @@ impl<'a> Stand<'a> {
         let others = series.iter().filter(|(name, _)| *name != model::labels::NAME);
         parts.extend(others.map(|(name, value)| format!("{}={}", quoted(name), quoted(value))));
         let text = format!("{{{}}} 1\n", parts.join(","));
-        let (mut record, stamp) = (Vec::new(), Stamp { at_ms: AT_MS, ..Stamp::default() });
-        let read = Memory::default().scraped(
+        let (mut record, stamp) = (Vec::new(), ScrapeTime { at_ms: AT_MS, ..ScrapeTime::default() });
+        let read = TargetCache::default().scraped(
             &how(&job.settings, false),
             &target,
             text.as_bytes(),
@@ -265,12 +265,20 @@ impl<'a> Stand<'a> {
     }
 }
 
-fn offered(signal: Signal, kind: Kind, body: Vec<u8>) -> Offered {
-    let sidecar = Sidecar { received_at: AT_MS as u64 * 1_000_000, ..Sidecar::default() };
-    Offered { signal, kind, items: 1, sidecar, body: vec![body.into()], source: Source::OtlpHttp, origin: None }
+fn offered(signal: Signal, kind: Kind, body: Vec<u8>) -> IncomingFrame {
+    let intake_meta = IntakeMetadata { received_at: AT_MS as u64 * 1_000_000, ..IntakeMetadata::default() };
+    IncomingFrame {
+        signal,
+        kind,
+        items: 1,
+        intake_meta,
+        body: vec![body.into()],
+        source: Source::OtlpHttp,
+        origin: None,
+    }
 }
 
-fn decoded<M: Message + Default>(offered: &Offered) -> Result<M, Outcome> {
+fn decoded<M: Message + Default>(offered: &IncomingFrame) -> Result<M, Outcome> {
     M::decode(&*offered.body.concat()).map_err(|e| Outcome::Unusable(format!("what is left cannot be read: {e}")))
 }
 
@@ -325,7 +333,7 @@ fn first(request: &[u8]) -> Result<Labels, Outcome> {
     series.unwrap_or_else(|| Err(Outcome::Unusable("no series is left".to_owned())))
 }
 
-fn asked<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut Asked> {
+fn asked<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSettings> {
     let (kind, name) = case.scrape.as_ref()?.split_once('/')?;
     let scrape = config.scrape.as_mut()?;
     match kind {
@@ -335,14 +343,14 @@ fn asked<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut Asked> {
 }
 
 /// A rule or stage, and what was there behind it.
-pub(super) struct Stop {
+pub(super) struct RuleResult {
     pub(super) rule: String,
     pub(super) outcome: Outcome,
 }
 
 /// Plays a case with no rule at all, which is the first stop, then with one more each time, in the order in which it meets them. Behind the
 /// first only those are told that changed something.
-pub(super) fn road(config: &Config, case: &Case) -> Result<Vec<Stop>, String> {
+pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
     let mut now = config.clone();
     let (mut relabel, mut metric_relabel) = (Vec::new(), Vec::new());
     if let Some(asked) = asked(&mut now, case) {
@@ -354,11 +362,11 @@ pub(super) fn road(config: &Config, case: &Case) -> Result<Vec<Stop>, String> {
     let (external, write_relabel) = to
         .map(|to| (std::mem::take(&mut to.external_labels), std::mem::take(&mut to.write_relabel)))
         .unwrap_or_default();
-    let mut stops = vec![Stop { rule: String::new(), outcome: Stand::new(&now, case.sample)?.play(case) }];
+    let mut stops = vec![RuleResult { rule: String::new(), outcome: TestRunner::new(&now, case.sample)?.run(case) }];
     let mut stop = |rule: String, now: &Config| -> Result<(), String> {
-        let outcome = Stand::new(now, case.sample)?.play(case);
+        let outcome = TestRunner::new(now, case.sample)?.run(case);
         if stops.last().is_none_or(|before| before.outcome != outcome) {
-            stops.push(Stop { rule, outcome });
+            stops.push(RuleResult { rule, outcome });
         }
         Ok(())
     };

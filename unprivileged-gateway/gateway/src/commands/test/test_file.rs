@@ -4,8 +4,8 @@
 //! afterwards; [`mistakes`] says what can be no question, or no answer to it, before anything is played.
 
 use config::unit::FreeText;
-use config::{Config, Mistake, Stage, nearest};
-use model::chunk::Pod;
+use config::{Config, SemanticError, Stage, nearest};
+use model::chunk::PodLogPath;
 use model::relabel::{Budget, Pattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -25,7 +25,7 @@ type Texts = BTreeMap<String, String>;
 /// A file of tests.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Sheet {
+pub(super) struct TestFile {
     pub(super) tests: Vec<Case>,
 }
 
@@ -187,13 +187,13 @@ impl Log {
             [namespace, pod, container] => format!("{namespace}_{pod}_{UID}/{container}/0.log"),
             _ => return Some(Err(())),
         };
-        Some(if Pod::parse(&path).is_some() { Ok(path) } else { Err(()) })
+        Some(if PodLogPath::parse(&path).is_some() { Ok(path) } else { Err(()) })
     }
 }
 
 /// Everything that cannot be meant so.
-pub(super) fn mistakes(sheet: &Sheet, config: &Config) -> Vec<Mistake> {
-    let mut judge = Judge { config, at: "tests".to_owned(), found: Vec::new() };
+pub(super) fn mistakes(sheet: &TestFile, config: &Config) -> Vec<SemanticError> {
+    let mut judge = CaseValidator { config, at: "tests".to_owned(), found: Vec::new() };
     if sheet.tests.is_empty() {
         judge.say("", "there is no test in it", "write one: `- { name: ..., log: { line: ... }, expect: { ... } }`");
     }
@@ -205,16 +205,16 @@ pub(super) fn mistakes(sheet: &Sheet, config: &Config) -> Vec<Mistake> {
     judge.found
 }
 
-struct Judge<'a> {
+struct CaseValidator<'a> {
     config: &'a Config,
     at: String,
-    found: Vec<Mistake>,
+    found: Vec<SemanticError>,
 }
 
-impl Judge<'_> {
+impl CaseValidator<'_> {
     fn say(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         let path = if key.is_empty() { self.at.clone() } else { format!("{}.{key}", self.at) };
-        self.found.push(Mistake { path, message: message.into(), help: help.into() });
+        self.found.push(SemanticError { path, message: message.into(), help: help.into() });
     }
 
     fn question(&mut self, case: &Case) {

@@ -1,14 +1,14 @@
 //! Files of tests as people write them, played against the real rules.
 
 use super::*;
-use config::Imagined;
+use config::FakeEnvironment;
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples");
 
 fn ran(config: &Path, tests: &Path, format: Format) -> (Exit, String, String) {
     let request = Request { files: vec![config.to_owned()], ..Request::default() };
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let exit = run(&request, &[tests.to_owned()], format, &Imagined::default(), &mut out, &mut err);
+    let exit = run(&request, &[tests.to_owned()], format, &FakeEnvironment::default(), &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("answers are text");
     (exit.expect("memory takes every answer"), text(out), text(err))
 }
@@ -30,7 +30,7 @@ fn played(rules: &str, tests: &str, format: Format) -> (Exit, String, String) {
 fn the_example_holds() {
     let example = |name: &str| Path::new(EXAMPLES).join(name);
     let (exit, out, err) = ran(&example("rules.yaml"), &example("rules.test.yaml"), Format::Text);
-    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Fine, "11 tests passed\n", ""));
+    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, "11 tests passed\n", ""));
 }
 
 const RULES: &str = "process:
@@ -119,7 +119,7 @@ fn a_share_is_decided_by_the_test_and_a_key_is_read_as_at_run_time() {
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"0123456789abcdef");
     let hash: String = ring::hmac::sign(&key, b"ann").as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect();
     let (exit, out, err) = played(rules, &tests.replace("HASH", &format!("'{hash}'")), Format::Text);
-    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Fine, "40 tests passed\n", ""));
+    assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, "40 tests passed\n", ""));
     let real: String = (1..20).map(|id| span("real", id << 64 | id, "name: a")).collect();
     let (_, out, _) = played(rules, &format!("tests:\n{real}"), Format::Json);
     let json: Value = serde_json::from_str(&out).expect("it is JSON");

@@ -1,14 +1,14 @@
 //! `gateway top`: rates of the running gateway.
 //!
-//! They come from two samples ([`Look`]) and the gateway's own clock, so a late response does not distort them.
+//! They come from two samples ([`StatusDelta`]) and the gateway's own clock, so a late response does not distort them.
 
 mod screen;
 
 use crate::cli::Exit;
-use crate::commands::client::{Client, Trouble};
-use crate::commands::text::{Side, age, each, number, size, table, words};
+use crate::commands::client::{Client, ClientError};
+use crate::commands::text::{Alignment, age, each, number, size, table, words};
 use config::Config;
-use screen::{Screen, Woken};
+use screen::{Screen, WaitResult};
 use serde_json::Value;
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc;
@@ -24,16 +24,16 @@ const SUMMARY_CHARS: usize = 240;
 
 /// How often, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct RefreshOptions {
     pub interval: Duration,
     /// None: until somebody ends it.
     pub count: Option<u64>,
 }
 
-type Answer = Result<Value, Trouble>;
+type Answer = Result<Value, ClientError>;
 
 /// Shows tables until there were enough, or somebody ends it. Ends with 69 if no gateway answers.
-pub fn verb(config: &Config, pace: Pace, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = match Client::new(config) {
         Ok(client) => client,
         Err(trouble) => return refuse(&trouble, err),
@@ -61,18 +61,18 @@ pub fn verb(config: &Config, pace: Pace, out: &mut dyn Write, err: &mut dyn Writ
         let _ = ask.send(());
         let mut trouble = None;
         match runtime.block_on(screen.wait_for(answers.recv())) {
-            Woken::Done(Some(Ok(answer))) => before = now.replace(answer),
+            WaitResult::Done(Some(Ok(answer))) => before = now.replace(answer),
             // A gateway that is started again comes back; a script wants to know.
-            Woken::Done(Some(Err(e))) if is_screen && now.is_some() => trouble = Some(e),
-            Woken::Done(Some(Err(e))) => {
+            WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => trouble = Some(e),
+            WaitResult::Done(Some(Err(e))) => {
                 drop(screen);
                 return refuse(&e, err);
             }
-            Woken::Done(None) | Woken::Ended => break,
+            WaitResult::Done(None) | WaitResult::Ended => break,
         }
         if let Some(now) = now.as_ref().filter(|_| is_screen || before.is_some()) {
             let (width, height) = screen.size().unwrap_or((usize::MAX, usize::MAX));
-            sheet = Look { before: before.as_ref().filter(|_| trouble.is_none()), now }.sheet(width)?;
+            sheet = StatusDelta { before: before.as_ref().filter(|_| trouble.is_none()), now }.sheet(width)?;
             if let Some(trouble) = trouble {
                 sheet = format!("{}\n{sheet}", words(&Value::from(format!("no answer: {trouble}")), width));
             }
@@ -85,7 +85,7 @@ pub fn verb(config: &Config, pace: Pace, out: &mut dyn Write, err: &mut dyn Writ
         }
         // A rate needs time to pass; `--interval` says how much.
         let pause = async { tokio::time::sleep(pace.interval).await };
-        if matches!(runtime.block_on(screen.wait_for(pause)), Woken::Ended) {
+        if matches!(runtime.block_on(screen.wait_for(pause)), WaitResult::Ended) {
             break;
         }
     }
@@ -94,21 +94,21 @@ pub fn verb(config: &Config, pace: Pace, out: &mut dyn Write, err: &mut dyn Writ
         // What was seen last stays on the terminal.
         out.write_all(sheet.as_bytes())?;
     }
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }
 
-fn refuse(trouble: &Trouble, err: &mut dyn Write) -> io::Result<Exit> {
+fn refuse(trouble: &ClientError, err: &mut dyn Write) -> io::Result<Exit> {
     writeln!(err, "error: no running gateway could be asked: {trouble}")?;
-    Ok(if matches!(trouble, Trouble::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
+    Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
 }
 
 /// Two answers of `/api/v1/status`, one after the other.
-struct Look<'a> {
+struct StatusDelta<'a> {
     before: Option<&'a Value>,
     now: &'a Value,
 }
 
-impl Look<'_> {
+impl StatusDelta<'_> {
     /// How fast a number grows, a second. None: there is nothing to compare with, such as after a restart.
     fn rate(&self, of: impl Fn(&Value) -> u64) -> Option<f64> {
         let before = self.before.filter(|before| before["node"]["started_ms"] == self.now["node"]["started_ms"])?;
@@ -162,9 +162,9 @@ impl Look<'_> {
                 ]
             })
             .collect();
-        let right = Side::Right;
+        let right = Alignment::Right;
         let heads = [
-            ("SIGNAL", Side::Left),
+            ("SIGNAL", Alignment::Left),
             ("IN/S", right),
             ("REFUSED/S", right),
             ("DROPPED/S", right),
@@ -200,7 +200,7 @@ impl Look<'_> {
                 ]
             })
             .collect();
-        let (left, right) = (Side::Left, Side::Right);
+        let (left, right) = (Alignment::Left, Alignment::Right);
         let heads = [
             ("DESTINATION", left),
             ("STATE", left),
@@ -283,7 +283,8 @@ mod tests {
     #[test]
     fn a_rate_is_what_came_between_two_looks() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 10_000, 3000, 11));
-        let sheet = Look { before: Some(&before), now: &now }.sheet(usize::MAX).expect("memory takes every line");
+        let sheet =
+            StatusDelta { before: Some(&before), now: &now }.sheet(usize::MAX).expect("memory takes every line");
         let wanted = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on the disk; ready
 
@@ -294,7 +295,7 @@ DESTINATION  STATE        SENT/S  WAITING     SIZE     OLDEST  DOING
 loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J from 127.0.0.1:3100
 ";
         assert_eq!(sheet, wanted);
-        let narrow = Look { before: Some(&before), now: &now }.sheet(20).expect("memory takes every line");
+        let narrow = StatusDelta { before: Some(&before), now: &now }.sheet(20).expect("memory takes every line");
         assert!(narrow.lines().all(|line| line.chars().count() <= 20), "{narrow}");
     }
 
@@ -306,7 +307,7 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
         to["suspects"] = json!({ "records": 1, "from": "shop/cart", "others_accepted": true });
         to["rejections"] =
             json!([{ "reason": "refused", "records": 41, "from": "{a=\"b\"}", "text": "too old", "at_ms": 97_000 }]);
-        let sheet = Look { before: None, now: &now }.sheet(usize::MAX).expect("memory takes every line");
+        let sheet = StatusDelta { before: None, now: &now }.sheet(usize::MAX).expect("memory takes every line");
         for line in [
             "1 min 1 s  waits for 1 record of shop/cart: HTTP 500, others get through\n",
             "loki/logs fails on records of shop/cart; to put them into quarantine: gateway wal set-aside loki/logs\n",
@@ -319,8 +320,8 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     #[test]
     fn after_a_restart_there_is_no_rate_until_the_next_look() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 101_000, 3000, 11));
-        assert_eq!(Look { before: Some(&before), now: &now }.rate(|status| number(&status["now_ms"])), None);
-        assert_eq!(Look { before: None, now: &now }.rate(|status| number(&status["now_ms"])), None);
-        assert_eq!(Look { before: Some(&now), now: &now }.rate(|_| 1), None, "no time has passed");
+        assert_eq!(StatusDelta { before: Some(&before), now: &now }.rate(|status| number(&status["now_ms"])), None);
+        assert_eq!(StatusDelta { before: None, now: &now }.rate(|status| number(&status["now_ms"])), None);
+        assert_eq!(StatusDelta { before: Some(&now), now: &now }.rate(|_| 1), None, "no time has passed");
     }
 }

@@ -19,7 +19,7 @@ const CLEAR_BELOW: &str = "\x1b[J";
 const ENDS: [u8; 4] = [b'q', b'Q', 3, 4];
 
 /// What somebody was woken by.
-pub(super) enum Woken<T> {
+pub(super) enum WaitResult<T> {
     Done(T),
     /// A key or a signal says that it is enough.
     Ended,
@@ -67,16 +67,16 @@ impl Screen {
         Some((width.0.into(), height.0.into())).filter(|(width, height)| *width > 0 && *height > 0)
     }
 
-    pub(super) async fn wait_for<T>(&mut self, what: impl Future<Output = T>) -> Woken<T> {
+    pub(super) async fn wait_for<T>(&mut self, what: impl Future<Output = T>) -> WaitResult<T> {
         let [interrupt, terminate, hangup] = &mut self.signals;
         tokio::select! {
             biased;
             // None: nobody listens to keys.
-            Some(()) = self.pressed.recv() => Woken::Ended,
-            _ = interrupt.recv() => Woken::Ended,
-            _ = terminate.recv() => Woken::Ended,
-            _ = hangup.recv() => Woken::Ended,
-            done = what => Woken::Done(done),
+            Some(()) = self.pressed.recv() => WaitResult::Ended,
+            _ = interrupt.recv() => WaitResult::Ended,
+            _ = terminate.recv() => WaitResult::Ended,
+            _ = hangup.recv() => WaitResult::Ended,
+            done = what => WaitResult::Done(done),
         }
     }
 

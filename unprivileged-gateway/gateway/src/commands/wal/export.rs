@@ -13,17 +13,17 @@ use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use store::frame_json::Stored;
+use store::frame_json::ExportedFrame;
 use store::log_json;
 use store::quarantine::crossed_off;
 use wal::QUARANTINE;
-use wal::inspect::{Entry, Found, Inspection, Placed};
+use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
 /// What others logged is nobody else's business.
 const OWNER_ONLY: u32 = 0o600;
 
 /// Writes one frame.
-type Line<'a> = &'a mut dyn FnMut(&Stored, &mut dyn Write) -> io::Result<()>;
+type Line<'a> = &'a mut dyn FnMut(&ExportedFrame, &mut dyn Write) -> io::Result<()>;
 
 /// `gateway wal export`.
 pub(super) fn logs(
@@ -37,7 +37,7 @@ pub(super) fn logs(
         Some(signal) => vec![signal],
         None => Signal::ALL.into_iter().map(Signal::name).collect(),
     };
-    let mut line = |stored: &Stored, out: &mut dyn Write| line(out, &stored.line());
+    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| line(out, &stored.line());
     export(source, &wanted, output, &mut line, out, err)
 }
 
@@ -50,12 +50,12 @@ pub(super) fn quarantine(
 ) -> Answer<Exit> {
     // What is crossed off stands behind it, so the log is read twice.
     let mut dealt_with = BTreeSet::new();
-    let mut notes = |stored: &Stored, _: &mut dyn Write| {
+    let mut notes = |stored: &ExportedFrame, _: &mut dyn Write| {
         dealt_with.extend(crossed_off(&stored.payload).into_iter().flatten());
         Ok(())
     };
     export(source, &[QUARANTINE], None, &mut notes, &mut io::sink(), &mut io::sink())?;
-    let mut line = |stored: &Stored, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
+    let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
         _ if crossed_off(&stored.payload).is_some() || dealt_with.contains(&stored.hash()) => Ok(()),
         Some(piece) => line(out, &log_json::piece(&piece)),
         None => line(out, &stored.line()),
@@ -103,7 +103,7 @@ fn export(
         )?;
         return Ok(Exit::Failed);
     }
-    Ok(Exit::Fine)
+    Ok(Exit::Success)
 }
 
 /// Returns how many stretches could not be read.
@@ -120,7 +120,9 @@ fn walk(seen: &Inspection, log: &str, line: Line<'_>, out: &mut dyn Write, err: 
                 unreadable += 1;
                 say(&log_json::unreadable(log, &u), err)?;
             }
-            Found::Record(Placed { entry: Entry::Frame(frame), .. }) => line(&Stored::new(log, *frame), out)?,
+            Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
+                line(&ExportedFrame::new(log, *frame), out)?
+            }
             Found::Record(_) => {}
         }
     }
@@ -133,7 +135,7 @@ fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &
         let mut page = match client.get(&format!("export/{log}?from={from}"), SOON) {
             Ok(page) => page,
             // Not every signal has a log.
-            Err(super::Trouble::Refused { status: 404, .. }) => return Ok(unreadable),
+            Err(super::ClientError::Refused { status: 404, .. }) => return Ok(unreadable),
             Err(e) => return Err(asked(e).into()),
         };
         for u in page["unreadable"].as_array().into_iter().flatten() {
@@ -142,7 +144,7 @@ fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &
         }
         if let Value::Array(frames) = page["frames"].take() {
             for frame in frames {
-                let stored: Stored = serde_json::from_value(frame).map_err(|e| {
+                let stored: ExportedFrame = serde_json::from_value(frame).map_err(|e| {
                     Failure(
                         Exit::Unavailable,
                         format!("the gateway at {} answers in another version's words: {e}", client.address()),

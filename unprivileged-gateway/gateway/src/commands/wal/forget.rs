@@ -5,13 +5,13 @@
 
 use super::{Failure, SOON, Source, asked, views};
 use crate::cli::Exit;
-use crate::commands::client::Trouble;
+use crate::commands::client::ClientError;
 use config::{Config, Loaded};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
-use store::operations::{ForgetError, Given, given, is_configured, listed};
+use store::operations::{DroppedBacklog, ForgetError, given, is_configured, listed};
 use telemetry::now_ns;
 use wal::{DestinationId, Folder, FolderOptions, Log, LogOptions, Space};
 
@@ -21,7 +21,7 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
         Source::Gateway(client) => {
             let path = format!("forget/{}/{}", encoded(kind), encoded(name));
             client.post(&path, SOON).map_err(|e| match e {
-                Trouble::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
+                ClientError::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
                 e => asked(e),
             })
         }
@@ -67,7 +67,12 @@ fn unconfigured(
 }
 
 /// With the real lock, which a gateway that starts meanwhile respects.
-fn offline(config: &Config, all: &[String], logs: &[String], id: &DestinationId) -> Result<Vec<Given>, Failure> {
+fn offline(
+    config: &Config,
+    all: &[String],
+    logs: &[String],
+    id: &DestinationId,
+) -> Result<Vec<DroppedBacklog>, Failure> {
     // A folder that exists on tmpfs was made there on purpose.
     let options = FolderOptions { allow_volatile: true };
     let folder =
@@ -81,7 +86,7 @@ fn offline(config: &Config, all: &[String], logs: &[String], id: &DestinationId)
         let options = LogOptions::new(name, folder.node(), folder.epoch(), space.clone(), nonce);
         let (log, _) = Log::open(Arc::new(disk), options, now_ns()).map_err(Failure::storage)?;
         let gone = log.forget(id, now_ns()).map_err(Failure::storage)?;
-        done.push(Given { log: name.clone(), records: gone.items, bytes: gone.bytes });
+        done.push(DroppedBacklog { log: name.clone(), records: gone.items, bytes: gone.bytes });
     }
     Ok(done)
 }

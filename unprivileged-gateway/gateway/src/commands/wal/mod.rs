@@ -8,8 +8,8 @@ mod forget;
 #[cfg(test)]
 mod tests;
 
-use crate::cli::{Exit, Format, QuarantineVerb, WalVerb};
-use crate::commands::client::{Client, Trouble};
+use crate::cli::{Exit, Format, QuarantineCommand, WalCommand};
+use crate::commands::client::{Client, ClientError};
 use config::Loaded;
 use forget::encoded;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ use store::operations::is_configured;
 use store::quarantine::Summary;
 use telemetry::now_ns;
 use wal::QUARANTINE;
-use wal::inspect::{Holder, InspectError, Inspection, LogView, holder};
+use wal::inspect::{InspectError, Inspection, LockHolder, LogView, holder};
 
 /// Rows of `wal quarantine list`; the API gives no more at a time.
 const ROWS_MAX: usize = 1_000;
@@ -40,76 +40,76 @@ impl Failure {
     }
 }
 
-enum Ended {
+enum CommandError {
     With(Failure),
     /// The answer could not be written.
     Output(io::Error),
 }
 
-impl From<Failure> for Ended {
-    fn from(failure: Failure) -> Ended {
-        Ended::With(failure)
+impl From<Failure> for CommandError {
+    fn from(failure: Failure) -> CommandError {
+        CommandError::With(failure)
     }
 }
 
-impl From<io::Error> for Ended {
-    fn from(error: io::Error) -> Ended {
-        Ended::Output(error)
+impl From<io::Error> for CommandError {
+    fn from(error: io::Error) -> CommandError {
+        CommandError::Output(error)
     }
 }
 
-type Answer<T> = Result<T, Ended>;
+type Answer<T> = Result<T, CommandError>;
 
 /// Runs a verb; the answer goes to stdout, errors to stderr as one sentence each.
-pub fn run(loaded: &Loaded, verb: &WalVerb) -> ExitCode {
+pub fn run(loaded: &Loaded, verb: &WalCommand) -> ExitCode {
     let mut out = BufWriter::new(io::stdout().lock());
     answer(loaded, verb, &mut out, &mut io::stderr().lock()).into()
 }
 
 /// The same, to any output.
-pub fn answer(loaded: &Loaded, verb: &WalVerb, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
+pub fn answer(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let ended = perform(loaded, verb, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
     match ended {
         Ok(exit) => exit,
         // `gateway wal export | head` is no failure worth words.
-        Err(Ended::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Fine,
-        Err(Ended::Output(e)) => {
+        Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success,
+        Err(CommandError::Output(e)) => {
             let _ = writeln!(err, "error: writing the answer failed: {e}");
             Exit::Failed
         }
-        Err(Ended::With(Failure(exit, text))) => {
+        Err(CommandError::With(Failure(exit, text))) => {
             let _ = writeln!(err, "error: {text}");
             exit
         }
     }
 }
 
-fn perform(loaded: &Loaded, verb: &WalVerb, out: &mut dyn Write, err: &mut dyn Write) -> Answer<Exit> {
+fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dyn Write) -> Answer<Exit> {
     let source = Source::find(loaded)?;
     let exit = match verb {
-        WalVerb::Stats { format } => {
+        WalCommand::Stats { format } => {
             let value = source.stats(loaded)?;
             shown(&value, *format, crate::commands::text::stats, out)?;
-            Exit::Fine
+            Exit::Success
         }
-        WalVerb::Verify { format } => {
+        WalCommand::Verify { format } => {
             let value = source.verify()?;
             shown(&value, *format, crate::commands::text::verified, out)?;
-            if value["ok"] == true { Exit::Fine } else { Exit::Failed }
+            if value["ok"] == true { Exit::Success } else { Exit::Failed }
         }
-        WalVerb::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
-        WalVerb::Forget { destination } => {
+        WalCommand::Export { signal, output } => export::logs(&source, signal.as_deref(), output.as_deref(), out, err)?,
+        WalCommand::Forget { destination } => {
             let value = forget::forget(source, loaded, destination)?;
             crate::commands::text::forgotten(&value, out)?;
-            return Ok(Exit::Fine);
+            return Ok(Exit::Success);
         }
-        WalVerb::SetAside { destination } => {
+        WalCommand::SetAside { destination } => {
             let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
             let value = source.replay(&format!("set-aside/{}/{}", encoded(kind), encoded(name)))?;
             crate::commands::text::set_aside(&value, out)?;
-            return Ok(Exit::Fine);
+            return Ok(Exit::Success);
         }
-        WalVerb::Replay { destination, since, until, signal } => {
+        WalCommand::Replay { destination, since, until, signal } => {
             let ago = |name, ago: &Option<Duration>| {
                 ago.map(|ago| format!("{name}={}", (now_ns() / 1_000_000).saturating_sub(ago.as_millis() as u64)))
             };
@@ -122,21 +122,21 @@ fn perform(loaded: &Loaded, verb: &WalVerb, out: &mut dyn Write, err: &mut dyn W
             if value["signals"].as_array().is_some_and(|rows| rows.iter().any(stays)) {
                 Exit::Failed
             } else {
-                Exit::Fine
+                Exit::Success
             }
         }
-        WalVerb::Quarantine(QuarantineVerb::List { format }) => {
+        WalCommand::Quarantine(QuarantineCommand::List { format }) => {
             shown(&source.quarantine(ROWS_MAX)?, *format, crate::commands::text::quarantine, out)?;
-            Exit::Fine
+            Exit::Success
         }
-        WalVerb::Quarantine(QuarantineVerb::Show { id }) => {
+        WalCommand::Quarantine(QuarantineCommand::Show { id }) => {
             crate::commands::text::piece(&source.piece(*id)?, out)?;
-            Exit::Fine
+            Exit::Success
         }
-        WalVerb::Quarantine(QuarantineVerb::Export { output }) => {
+        WalCommand::Quarantine(QuarantineCommand::Export { output }) => {
             export::quarantine(&source, output.as_deref(), out, err)?
         }
-        WalVerb::Quarantine(QuarantineVerb::Replay { destination, id }) => {
+        WalCommand::Quarantine(QuarantineCommand::Replay { destination, id }) => {
             let destination = destination.as_ref().map(|name| format!("destination={}", encoded(name)));
             let query: Vec<String> = destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect();
             let value = source.replay(&format!("quarantine/replay?{}", query.join("&")))?;
@@ -145,7 +145,7 @@ fn perform(loaded: &Loaded, verb: &WalVerb, out: &mut dyn Write, err: &mut dyn W
             if value["destinations"].as_array().is_some_and(|rows| rows.iter().any(stays)) {
                 Exit::Failed
             } else {
-                Exit::Fine
+                Exit::Success
             }
         }
     };
@@ -181,8 +181,8 @@ impl Source {
         let config = &loaded.config;
         let path = &config.storage.path;
         let pid = match holder(path) {
-            Ok(Holder::Nobody) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
-            Ok(Holder::Process(pid)) => pid,
+            Ok(LockHolder::Nobody) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
+            Ok(LockHolder::Process(pid)) => pid,
             // Another user's folder: that gateway may still answer.
             Err(e @ InspectError::Unreadable { .. }) => {
                 let asked = Client::new(config).and_then(|client| Ok((client.get("stats", SOON)?, client)));
@@ -252,7 +252,7 @@ impl Source {
             return Err(Failure(Exit::Unavailable, text));
         };
         client.post(path, LONG).map_err(|e| match e {
-            Trouble::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
+            ClientError::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
             e => asked(e),
         })
     }
@@ -261,7 +261,7 @@ impl Source {
         let missing = || Failure(Exit::Failed, format!("no quarantined record has the number {id}"));
         match self {
             Source::Gateway(client) => client.get(&format!("quarantine/{id}"), LONG).map_err(|e| match e {
-                Trouble::Refused { status: 404, .. } => missing(),
+                ClientError::Refused { status: 404, .. } => missing(),
                 e => asked(e),
             }),
             Source::Folder(seen) => quarantine_of(seen)?
@@ -271,7 +271,7 @@ impl Source {
     }
 }
 
-fn asked(e: Trouble) -> Failure {
+fn asked(e: ClientError) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
 }
 

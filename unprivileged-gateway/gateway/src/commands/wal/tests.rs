@@ -5,12 +5,12 @@ mod trouble;
 
 use super::*;
 use crate::status::Status;
-use admin::reloads::Reloads;
-use admin::wal_service::Desk;
+use admin::reloads::ReloadHandle;
+use admin::wal_service::StoreAdmin;
 use admin::{Admin, NodeInfo};
 use arc_swap::ArcSwap;
-use config::{Auth, Imagined, Override, Request, load};
-use model::envelope::{self, Kind, Sidecar};
+use config::{Auth, FakeEnvironment, Override, Request, load};
+use model::envelope::{self, IntakeMetadata, Kind};
 use model::signal::Signal;
 use model::wire;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -23,7 +23,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::budget::Budget;
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use store::operations::FORGET_RULE;
 use store::{QuarantineItem, Store};
 use telemetry::Telemetry;
@@ -35,14 +35,14 @@ use wal::DestinationId;
 const OLD: &str = "send: { loki: { logs: { url: 'http://127.0.0.1:1' }, old: { url: 'http://127.0.0.1:1' } } }\n";
 const NEW: &str = "send: { loki: { logs: { url: 'http://127.0.0.1:1' } } }\n";
 
-struct House {
+struct TestGateway {
     dir: TempDir,
     more: String,
 }
 
-impl House {
-    fn new() -> House {
-        House { dir: tempfile::tempdir().unwrap(), more: "http: { listen: '127.0.0.1:9' }\n".to_owned() }
+impl TestGateway {
+    fn new() -> TestGateway {
+        TestGateway { dir: tempfile::tempdir().unwrap(), more: "http: { listen: '127.0.0.1:9' }\n".to_owned() }
     }
 
     fn storage(&self) -> PathBuf {
@@ -54,7 +54,7 @@ impl House {
         let text = format!("storage: {{ path: '{}', max: 64MiB }}\n{send}{}", self.storage().display(), self.more);
         std::fs::write(&file, text).unwrap();
         let request = Request { files: vec![file], ..Request::default() };
-        load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"))
+        load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"))
     }
 
     fn store(&self, send: &str) -> (Store, Telemetry) {
@@ -76,7 +76,7 @@ impl House {
         let otlp = item(4, "partly_stored", "otlp").with_payload(request(4).encode_to_vec().into(), 2);
         let push = item(5, "partly_stored", "loki").with_payload(push(), 1);
         for item in [line, otlp, push] {
-            store.quarantine().keep(&item).await.unwrap();
+            store.quarantine().store(&item).await.unwrap();
         }
         store
     }
@@ -86,16 +86,16 @@ impl House {
         store.close();
     }
 
-    fn say(&self, send: &str, verb: &WalVerb) -> Said {
+    fn say(&self, send: &str, verb: &WalCommand) -> CommandOutput {
         said(&self.loaded(send), verb)
     }
 }
 
 async fn offer(store: &Store, body: bytes::Bytes, items: u32) {
-    let sidecar = Sidecar { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..Sidecar::default() };
+    let intake_meta = IntakeMetadata { received_at: now_ns(), peer: "127.0.0.1:7".into(), ..IntakeMetadata::default() };
     let kind = Kind::OtlpLogs;
     let (signal, source) = (Signal::Logs, From_::OtlpHttp);
-    let offered = Offered { signal, kind, items, sidecar, body: vec![body], source, origin: None };
+    let offered = IncomingFrame { signal, kind, items, intake_meta, body: vec![body], source, origin: None };
     store.accept(offered).await.unwrap();
 }
 
@@ -134,13 +134,13 @@ fn push() -> bytes::Bytes {
 }
 
 #[derive(Debug)]
-struct Said {
+struct CommandOutput {
     exit: Exit,
     out: String,
     err: String,
 }
 
-impl Said {
+impl CommandOutput {
     fn json(&self) -> Value {
         assert_eq!(self.err, "");
         serde_json::from_str(&self.out).unwrap()
@@ -150,38 +150,38 @@ impl Said {
     }
 }
 
-fn said(loaded: &Loaded, verb: &WalVerb) -> Said {
+fn said(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let exit = answer(loaded, verb, &mut out, &mut err);
-    Said { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
+    CommandOutput { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }
 
-fn stats(format: Format) -> WalVerb {
-    WalVerb::Stats { format }
+fn stats(format: Format) -> WalCommand {
+    WalCommand::Stats { format }
 }
 
-fn verify(format: Format) -> WalVerb {
-    WalVerb::Verify { format }
+fn verify(format: Format) -> WalCommand {
+    WalCommand::Verify { format }
 }
 
-fn export() -> WalVerb {
-    WalVerb::Export { signal: None, output: None }
+fn export() -> WalCommand {
+    WalCommand::Export { signal: None, output: None }
 }
 
-fn forgetting(destination: &str) -> WalVerb {
-    WalVerb::Forget { destination: destination.to_owned() }
+fn forgetting(destination: &str) -> WalCommand {
+    WalCommand::Forget { destination: destination.to_owned() }
 }
 
-fn list() -> WalVerb {
-    WalVerb::Quarantine(QuarantineVerb::List { format: Format::Json })
+fn list() -> WalCommand {
+    WalCommand::Quarantine(QuarantineCommand::List { format: Format::Json })
 }
 
-fn show(id: u64) -> WalVerb {
-    WalVerb::Quarantine(QuarantineVerb::Show { id })
+fn show(id: u64) -> WalCommand {
+    WalCommand::Quarantine(QuarantineCommand::Show { id })
 }
 
-fn export_quarantine() -> WalVerb {
-    WalVerb::Quarantine(QuarantineVerb::Export { output: None })
+fn export_quarantine() -> WalCommand {
+    WalCommand::Quarantine(QuarantineCommand::Export { output: None })
 }
 
 fn files(path: &Path, all: &mut BTreeMap<PathBuf, Vec<u8>>) {
@@ -202,39 +202,39 @@ fn destination<'a>(stats: &'a Value, log: &str, name: &str) -> &'a Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_gateways_folder_is_shown_and_not_a_byte_of_it_changes() {
-    let house = House::new();
-    house.filled().await;
+    let fixture = TestGateway::new();
+    fixture.filled().await;
     let mut before = BTreeMap::new();
-    files(&house.storage(), &mut before);
+    files(&fixture.storage(), &mut before);
     tokio::task::block_in_place(|| {
-        let value = house.say(NEW, &stats(Format::Json)).json();
+        let value = fixture.say(NEW, &stats(Format::Json)).json();
         let (kept, gone) = (destination(&value, "logs", "loki/logs"), destination(&value, "logs", "loki/old"));
         assert_eq!((&kept["waiting"]["records"], &kept["configured"]), (&41.into(), &true.into()));
         assert_eq!((&gone["waiting"]["records"], &gone["configured"]), (&41.into(), &false.into()));
-        let text = house.say(NEW, &stats(Format::Text)).out;
+        let text = fixture.say(NEW, &stats(Format::Text)).out;
         assert!(text.contains("held by nobody") && text.contains("loki/old"), "{text}");
-        let checked = house.say(NEW, &verify(Format::Json));
-        assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Fine, &true.into()));
-        let text = house.say(NEW, &verify(Format::Text)).out;
+        let checked = fixture.say(NEW, &verify(Format::Json));
+        assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Success, &true.into()));
+        let text = fixture.say(NEW, &verify(Format::Text)).out;
         assert!(text.contains("whole") && !text.contains("DAMAGED"), "{text}");
-        assert_eq!(house.say(NEW, &export()).lines().len(), 21);
-        assert_eq!(house.say(NEW, &list()).json()["total"], 3);
-        assert_eq!(house.say(NEW, &export_quarantine()).lines().len(), 3);
+        assert_eq!(fixture.say(NEW, &export()).lines().len(), 21);
+        assert_eq!(fixture.say(NEW, &list()).json()["total"], 3);
+        assert_eq!(fixture.say(NEW, &export_quarantine()).lines().len(), 3);
     });
     let mut after = BTreeMap::new();
-    files(&house.storage(), &mut after);
+    files(&fixture.storage(), &mut after);
     assert!(before == after, "an inspection writes nothing");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_exported_is_what_was_sent() {
-    let house = House::new();
-    house.filled().await;
+    let fixture = TestGateway::new();
+    fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let file = house.dir.path().join("out.jsonl");
-        let verb = WalVerb::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
-        let told = house.say(NEW, &verb);
-        assert_eq!((told.exit, told.out.as_str(), told.err.as_str()), (Exit::Fine, "", ""));
+        let file = fixture.dir.path().join("out.jsonl");
+        let verb = WalCommand::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
+        let told = fixture.say(NEW, &verb);
+        assert_eq!((told.exit, told.out.as_str(), told.err.as_str()), (Exit::Success, "", ""));
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let text = std::fs::read_to_string(&file).unwrap();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -255,9 +255,9 @@ async fn what_is_exported_is_what_was_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_an_export_join_without_gap_or_repeat() {
-    let house = House::new();
-    house.filled().await;
-    let view = Inspection::open(&house.storage()).unwrap().log("logs").unwrap();
+    let fixture = TestGateway::new();
+    fixture.filled().await;
+    let view = Inspection::open(&fixture.storage()).unwrap().log("logs").unwrap();
     let (mut from, mut seqs, mut pages) = (0, Vec::new(), 0);
     loop {
         let page = log_json::export_page(&view, from, 300);
@@ -272,44 +272,44 @@ async fn pages_of_an_export_join_without_gap_or_repeat() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantined_pieces_are_listed_newest_first_and_opened() {
-    let house = House::new();
-    house.filled().await;
+    let fixture = TestGateway::new();
+    fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let value = house.say(NEW, &list()).json();
+        let value = fixture.say(NEW, &list()).json();
         let items = value["items"].as_array().unwrap();
         let seqs: Vec<&Value> = items.iter().map(|item| &item["seq"]).collect();
         assert_eq!((seqs, &value["records"]), (vec![&json!(5), &json!(4), &json!(3)], &json!(4)));
         let id = |i: usize| items[i]["id"].as_u64().unwrap();
-        let text = house.say(NEW, &show(id(2))).out;
+        let text = fixture.say(NEW, &show(id(2))).out;
         assert!(text.contains("line_too_long") && text.contains("a line") && text.contains("too long"), "{text}");
-        let text = house.say(NEW, &show(id(0))).out;
+        let text = fixture.say(NEW, &show(id(0))).out;
         for part in ["hello", "5000000007", "\"k\": \"v\"", "app="] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let missing = house.say(NEW, &show(99));
+        let missing = fixture.say(NEW, &show(99));
         assert_eq!(missing.exit, Exit::Failed);
         assert!(missing.err.contains("99"), "{}", missing.err);
-        let lines = house.say(NEW, &export_quarantine()).lines();
+        let lines = fixture.say(NEW, &export_quarantine()).lines();
         let back: ExportLogsServiceRequest = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
         assert_eq!((back, &lines[0]["payload"]["value"]), (request(4), &"a line".into()));
-        let text = house.say(NEW, &WalVerb::Quarantine(QuarantineVerb::List { format: Format::Text })).out;
+        let text = fixture.say(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
         assert!(text.contains("3 pieces, 4 records") && !text.contains('\u{7}'), "{text}");
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_ends_verify_and_export_with_one_and_is_named() {
-    let house = House::new();
-    house.filled().await;
+    let fixture = TestGateway::new();
+    fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let logs = house.storage().join("logs");
+        let logs = fixture.storage().join("logs");
         let names = std::fs::read_dir(&logs).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
         let name = names.filter(|n| n.ends_with(".seg")).max().unwrap();
         let bytes = std::fs::read(logs.join(&name)).unwrap();
         let at = bytes.windows(7).position(|w| w == b"line 20").unwrap();
         let file = std::fs::OpenOptions::new().write(true).open(logs.join(&name)).unwrap();
         file.write_all_at(b"rot", at as u64).unwrap();
-        let checked = house.say(NEW, &verify(Format::Json));
+        let checked = fixture.say(NEW, &verify(Format::Json));
         assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Failed, &false.into()));
         let log = &checked.json()["logs"][0];
         assert_eq!((&log["name"], &log["lost_records"]), (&"logs".into(), &2.into()));
@@ -317,9 +317,9 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         assert_eq!(hole["file"], format!("logs/{name}"));
         let range = hole["from"].as_u64().unwrap()..hole["to"].as_u64().unwrap();
         assert!(range.contains(&(at as u64)), "{hole}");
-        let text = house.say(NEW, &verify(Format::Text)).out;
+        let text = fixture.say(NEW, &verify(Format::Text)).out;
         assert!(text.contains("DAMAGED") && text.contains(&format!("logs/{name}: bytes")), "{text}");
-        let told = house.say(NEW, &export());
+        let told = fixture.say(NEW, &export());
         assert_eq!((told.exit, told.lines().len()), (Exit::Failed, 20));
         assert!(told.err.contains(&name) && told.err.contains("not complete"), "{}", told.err);
     });
@@ -327,11 +327,11 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
-    let house = House::new();
-    let store = house.fill().await;
+    let fixture = TestGateway::new();
+    let store = fixture.fill().await;
     tokio::task::block_in_place(|| {
         for verb in [stats(Format::Text), verify(Format::Text), export(), forgetting("loki/old"), list()] {
-            let told = house.say(NEW, &verb);
+            let told = fixture.say(NEW, &verb);
             assert_eq!((told.exit, told.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
             assert!(told.err.contains(&format!("process {}", std::process::id())), "{}", told.err);
             assert!(told.err.contains("127.0.0.1:9"), "{}", told.err);
@@ -339,57 +339,57 @@ async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
     });
     store.close();
     drop(store);
-    std::fs::remove_dir_all(house.storage()).unwrap();
-    let told = tokio::task::block_in_place(|| house.say(NEW, &stats(Format::Text)));
+    std::fs::remove_dir_all(fixture.storage()).unwrap();
+    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
     assert_eq!(told.exit, Exit::Storage);
-    assert!(told.err.contains("there is no storage folder") && !house.storage().exists(), "{}", told.err);
+    assert!(told.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", told.err);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused() {
-    let house = House::new();
-    house.filled().await;
+    let fixture = TestGateway::new();
+    fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let told = house.say(OLD, &forgetting("loki/old"));
+        let told = fixture.say(OLD, &forgetting("loki/old"));
         assert_eq!(told.exit, Exit::Failed);
         assert!(told.err.contains("still in the configuration"), "{}", told.err);
-        let told = house.say(NEW, &forgetting("loki/none"));
+        let told = fixture.say(NEW, &forgetting("loki/none"));
         assert!(told.exit == Exit::Failed && told.err.contains("loki/logs, loki/old"), "{}", told.err);
-        let told = house.say(NEW, &forgetting("operator/keep"));
+        let told = fixture.say(NEW, &forgetting("operator/keep"));
         assert!(told.exit == Exit::Failed && told.err.contains("still in the configuration"), "{}", told.err);
-        let place = ("storage.path", house.storage().display().to_string());
+        let place = ("storage.path", fixture.storage().display().to_string());
         let overrides = vec![Override {
             layer: config::Layer::Flag,
             name: "--storage".to_owned(),
-            value: config::Given::At(place.0, place.1),
+            value: config::OverrideValue::At(place.0, place.1),
         }];
-        let unconfigured = load(&Request { overrides, ..Request::default() }, &Imagined::default()).unwrap();
+        let unconfigured = load(&Request { overrides, ..Request::default() }, &FakeEnvironment::default()).unwrap();
         let told = said(&unconfigured, &forgetting("loki/old"));
         assert!(told.exit == Exit::Usage && told.err.contains("-c"), "{}", told.err);
 
-        let told = house.say(NEW, &forgetting("loki/old"));
-        assert_eq!((told.exit, told.err.as_str()), (Exit::Fine, ""));
+        let told = fixture.say(NEW, &forgetting("loki/old"));
+        assert_eq!((told.exit, told.err.as_str()), (Exit::Success, ""));
         assert!(told.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", told.out);
-        let value = house.say(NEW, &stats(Format::Json)).json();
+        let value = fixture.say(NEW, &stats(Format::Json)).json();
         assert_eq!(destination(&value, "logs", "loki/old"), &Value::Null);
         assert_eq!(destination(&value, "logs", "loki/logs")["waiting"]["records"], 41);
     });
-    let (store, _) = house.store(NEW);
+    let (store, _) = fixture.store(NEW);
     let names: Vec<String> = store.logs().flat_map(|l| l.log.stats().destinations).map(|d| d.id.to_string()).collect();
     assert_eq!(names, ["loki/logs"]);
     store.close();
 }
 
 /// A running gateway's office on a port that is then written into the configuration.
-async fn serving(house: &mut House, http: &str, send: &str) -> (Store, Telemetry, oneshot::Sender<()>) {
+async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, Telemetry, oneshot::Sender<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    house.more = format!("http: {{ listen: '{}'{http} }}\n", listener.local_addr().unwrap());
-    let (store, telemetry) = house.store(send);
-    let loaded = house.loaded(send);
+    fixture.more = format!("http: {{ listen: '{}'{http} }}\n", listener.local_addr().unwrap());
+    let (store, telemetry) = fixture.store(send);
+    let loaded = fixture.loaded(send);
     let config = Arc::new(loaded.config.clone());
     let tls = config.http.tls.as_ref().map(|files| net::tls::Server::load(files, &[net::tls::ALPN_HTTP1]).unwrap());
     let cluster = Cluster::alone("n1", config.http.listen);
-    let admin = Admin::new(admin::Parts {
+    let admin = Admin::new(admin::AdminContext {
         telemetry: telemetry.clone(),
         status: Arc::new(Status::new(
             &config,
@@ -402,9 +402,9 @@ async fn serving(house: &mut House, http: &str, send: &str) -> (Store, Telemetry
         probe: None,
         targets: Default::default(),
         cluster,
-        wal: Arc::new(Desk::new(store.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
+        wal: Arc::new(StoreAdmin::new(store.clone(), Arc::new(ArcSwap::new(config.clone())), telemetry.clone())),
         node: NodeInfo::default(),
-        reloads: Reloads::new(Default::default()).0,
+        reloads: ReloadHandle::new(Default::default()).0,
         http: config.http.clone(),
         token: admin::token(&config.storage.path).unwrap(),
         leave: Default::default(),
@@ -418,36 +418,36 @@ async fn serving(house: &mut House, http: &str, send: &str) -> (Store, Telemetry
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_gateway_answers_as_its_folder_would() {
-    let mut house = House::new();
-    house.filled().await;
+    let mut fixture = TestGateway::new();
+    fixture.filled().await;
     let (alone, kept) = tokio::task::block_in_place(|| {
-        (house.say(NEW, &export()).lines(), house.say(NEW, &export_quarantine()).lines())
+        (fixture.say(NEW, &export()).lines(), fixture.say(NEW, &export_quarantine()).lines())
     });
-    let (store, telemetry, _open) = serving(&mut house, "", NEW).await;
+    let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| {
-        let value = house.say(NEW, &stats(Format::Json)).json();
+        let value = fixture.say(NEW, &stats(Format::Json)).json();
         assert_eq!(value["pid"], std::process::id());
         assert_eq!(destination(&value, "logs", "loki/old")["configured"], false);
         assert_eq!(destination(&value, "logs", "loki/old")["waiting"]["records"], 41);
-        let text = house.say(NEW, &stats(Format::Text)).out;
+        let text = fixture.say(NEW, &stats(Format::Text)).out;
         assert!(text.contains("which answers"), "{text}");
-        assert_eq!(house.say(NEW, &verify(Format::Text)).exit, Exit::Fine);
-        assert_eq!(house.say(NEW, &export()).lines(), alone);
-        assert_eq!(house.say(NEW, &export_quarantine()).lines(), kept);
-        let listed = house.say(NEW, &list()).json();
+        assert_eq!(fixture.say(NEW, &verify(Format::Text)).exit, Exit::Success);
+        assert_eq!(fixture.say(NEW, &export()).lines(), alone);
+        assert_eq!(fixture.say(NEW, &export_quarantine()).lines(), kept);
+        let listed = fixture.say(NEW, &list()).json();
         assert_eq!(listed["total"], 3);
-        let shown = house.say(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
+        let shown = fixture.say(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
         assert!(shown.out.contains("a line"), "{shown:?}");
-        let missing = house.say(NEW, &show(99));
+        let missing = fixture.say(NEW, &show(99));
         assert_eq!((missing.exit, missing.err.contains("99")), (Exit::Failed, true));
 
         for (name, sentence) in [("loki/logs", "still in the configuration"), ("loki/no/ne", "not registered")] {
-            let told = house.say(NEW, &forgetting(name));
+            let told = fixture.say(NEW, &forgetting(name));
             assert!(told.exit == Exit::Failed && told.err.contains(sentence), "{told:?}");
         }
-        let told = house.say(NEW, &forgetting("loki/old"));
-        assert!(told.exit == Exit::Fine && told.out.contains("41 records"), "{told:?}");
-        assert_eq!(destination(&house.say(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
+        let told = fixture.say(NEW, &forgetting("loki/old"));
+        assert!(told.exit == Exit::Success && told.out.contains("41 records"), "{told:?}");
+        assert_eq!(destination(&fixture.say(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
     assert_eq!(dropped.get(FORGET_RULE), Some(&41));
@@ -456,7 +456,7 @@ async fn a_running_gateway_answers_as_its_folder_would() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_has_another_folder_is_not_taken_for_the_holder() {
-    let (mut asked, mut other) = (House::new(), House::new());
+    let (mut asked, mut other) = (TestGateway::new(), TestGateway::new());
     let held = asked.fill().await;
     let (store, _, _open) = serving(&mut other, ", auth: none", NEW).await;
     asked.more = other.more.clone();
@@ -466,15 +466,15 @@ async fn a_gateway_that_has_another_folder_is_not_taken_for_the_holder() {
     assert_eq!(told.exit, Exit::Unavailable);
     assert!(told.err.contains("process 1 holds") && told.err.contains("instead"), "{}", told.err);
     let told = tokio::task::block_in_place(|| other.say(NEW, &stats(Format::Text)));
-    assert_eq!(told.exit, Exit::Fine, "auth: none needs no key");
+    assert_eq!(told.exit, Exit::Success, "auth: none needs no key");
     held.close();
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn over_https_only_the_configured_certificate_is_believed() {
-    let mut house = House::new();
-    let pem = |name: &str| house.dir.path().join(name);
+    let mut fixture = TestGateway::new();
+    let pem = |name: &str| fixture.dir.path().join(name);
     for name in ["a", "b"] {
         let made = rcgen::generate_simple_self_signed(vec!["elsewhere.example".to_owned()]).unwrap();
         std::fs::write(pem(&format!("{name}.crt")), made.cert.pem()).unwrap();
@@ -482,14 +482,14 @@ async fn over_https_only_the_configured_certificate_is_believed() {
     }
     let (cert, key) = (pem("a.crt"), pem("a.key"));
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
-    let (store, _, _open) = serving(&mut house, &tls, NEW).await;
-    let told = tokio::task::block_in_place(|| house.say(NEW, &stats(Format::Text)));
-    assert_eq!((told.exit, told.err.as_str()), (Exit::Fine, ""));
-    std::fs::copy(house.dir.path().join("b.crt"), &cert).unwrap();
-    let told = tokio::task::block_in_place(|| house.say(NEW, &stats(Format::Text)));
+    let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
+    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
+    assert_eq!((told.exit, told.err.as_str()), (Exit::Success, ""));
+    std::fs::copy(fixture.dir.path().join("b.crt"), &cert).unwrap();
+    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
     assert_eq!(told.exit, Exit::Unavailable);
     assert!(told.err.contains("another certificate"), "{}", told.err);
-    let mut mutual = house.loaded(NEW);
+    let mut mutual = fixture.loaded(NEW);
     mutual.config.http.auth = Auth::Mtls;
     let told = tokio::task::block_in_place(|| said(&mutual, &stats(Format::Text)));
     assert!(told.exit == Exit::Unavailable && told.err.contains("client certificate"), "{}", told.err);

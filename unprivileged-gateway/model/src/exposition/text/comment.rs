@@ -1,7 +1,7 @@
 //! Comments that mean something: what a family is, in which unit, and when an OpenMetrics body ends.
 
 use super::{Line, Lines, Read};
-use crate::exposition::Fault;
+use crate::exposition::ParseError;
 use crate::series::Type;
 use memchr::memchr;
 
@@ -21,7 +21,7 @@ impl<'a> Lines<'a> {
             self.rest();
             return Ok(None);
         }
-        self.blanks();
+        self.skip_whitespace();
         let rest = &self.body[self.at..];
         let (word, blank) = (rest.get(..4), matches!(rest.get(4), Some(b' ' | b'\t')));
         let Some(word @ (b"HELP" | b"TYPE")) = word.filter(|_| blank) else {
@@ -29,7 +29,7 @@ impl<'a> Lines<'a> {
             return Ok(None);
         };
         self.at += word.len();
-        self.blanks();
+        self.skip_whitespace();
         let family = self.family()?;
         let at = self.at;
         // One character parts name and text, whatever it is.
@@ -55,7 +55,7 @@ impl<'a> Lines<'a> {
         let family = self.family()?;
         let at = self.at;
         if !self.eat(b' ') || memchr(b'\n', &self.body[at..]).is_none() {
-            return Err(Fault { what: "the text behind a family's name is missing", at });
+            return Err(ParseError { what: "the text behind a family's name is missing", at });
         }
         let text = self.rest();
         self.about(word, family, text, at).map(Some)
@@ -74,13 +74,13 @@ impl<'a> Lines<'a> {
 
     fn about(&mut self, word: &[u8], family: &'a str, text: &'a [u8], at: usize) -> Read<Line<'a>> {
         let Ok(text) = std::str::from_utf8(text) else {
-            return Err(Fault { what: "the text behind a family's name is not UTF-8", at });
+            return Err(ParseError { what: "the text behind a family's name is not UTF-8", at });
         };
         match word {
             b"HELP" => Ok(Line::Help { family, help: text }),
             b"TYPE" => {
                 let Some(kind) = kind_of(text, self.strict) else {
-                    return Err(Fault { what: "this type does not exist", at });
+                    return Err(ParseError { what: "this type does not exist", at });
                 };
                 self.kind = kind;
                 Ok(Line::Type { family, kind })
@@ -88,7 +88,7 @@ impl<'a> Lines<'a> {
             _ => {
                 let fits = family.strip_suffix(text).is_some_and(|before| before.ends_with('_'));
                 if !text.is_empty() && !fits {
-                    return Err(Fault { what: "a unit must be the last word of its family's name", at });
+                    return Err(ParseError { what: "a unit must be the last word of its family's name", at });
                 }
                 Ok(Line::Unit { family, unit: text })
             }

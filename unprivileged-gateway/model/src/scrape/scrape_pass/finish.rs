@@ -1,36 +1,36 @@
-//! The end of a scrape: who is missing, what is said of the scrape itself, and the shelf in its new order.
+//! The end of a scrape: who is missing, what is said of the scrape itself, and the cache in its new order.
 
-use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, Round, before};
-use crate::scrape::series_cache::{Shelf, Walk};
-use crate::scrape::{Failure, Sums};
+use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, ScrapePass, before};
+use crate::scrape::series_cache::{CacheCursor, SeriesCache};
+use crate::scrape::{ScrapeCounts, ScrapeError};
 use crate::series::{Count, Histogram, STALE, Type, put_family};
 use crate::wire;
 use std::collections::HashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
-impl Round<'_> {
-    /// Ends what is missing, writes the report and puts the shelf in the order of this body. Errors: the whole scrape fails.
-    pub(in crate::scrape) fn finish(&mut self) -> Result<Sums, Failure> {
+impl ScrapePass<'_> {
+    /// Ends what is missing, writes the report and puts the cache in the order of this body. Errors: the whole scrape fails.
+    pub(in crate::scrape) fn finish(&mut self) -> Result<ScrapeCounts, ScrapeError> {
         let limit = self.how.limits.samples;
         if limit > 0 && self.passed > limit {
             let text = format!("{} samples are left after relabelling, the limit is {limit}", self.passed);
-            return Err(Failure { reason: "sample_limit", text });
+            return Err(ScrapeError { reason: "sample_limit", text });
         }
         if self.out.len() - self.begin > self.out_max {
             let most = self.out_max >> 20;
             let text = format!(
                 "the series of this scrape take more than {most} MiB with their labels: drop some by relabelling"
             );
-            return Err(Failure { reason: "record_limit", text });
+            return Err(ScrapeError { reason: "record_limit", text });
         }
         if self.late {
-            let sums = Sums { items: 0, ..self.sums };
+            let sums = ScrapeCounts { items: 0, ..self.sums };
             self.give_up();
             return Ok(sums);
         }
         match self.loose.take() {
             None => {
-                let cards = self.memory.shelf.len();
+                let cards = self.memory.cache.len();
                 (self.next..cards).for_each(|card| self.end_card(card, None));
                 self.memory.gone = cards - self.next;
             }
@@ -50,17 +50,17 @@ impl Round<'_> {
     fn arrange(&mut self, order: &[u32]) {
         let memory = &mut *self.memory;
         if order.iter().zip(0..).all(|(card, at)| *card == at) {
-            memory.shelf.shrink();
+            memory.cache.shrink();
             return;
         }
-        let (mut new, mut last, mut walk) = (Shelf::default(), Vec::new(), Walk::default());
+        let (mut new, mut last, mut walk) = (SeriesCache::default(), Vec::new(), CacheCursor::default());
         for card in order.iter().map(|card| *card as usize) {
-            memory.shelf.read(&mut walk, card);
-            let (key, length) = (memory.shelf.keys[card], memory.shelf.lengths[card]);
-            new.push(key, length, memory.shelf.marks[card], &walk.labels, &mut last);
+            memory.cache.read(&mut walk, card);
+            let (key, length) = (memory.cache.keys[card], memory.cache.lengths[card]);
+            new.push(key, length, memory.cache.marks[card], &walk.labels, &mut last);
         }
         new.shrink();
-        memory.shelf = new;
+        memory.cache = new;
         if !memory.extra.is_empty() {
             memory.extra = order.iter().map(|card| memory.extra[*card as usize]).collect();
         }
@@ -69,18 +69,18 @@ impl Round<'_> {
     /// Markers for all series.
     pub(in crate::scrape) fn end_series(&mut self) {
         if !self.late {
-            (0..self.memory.shelf.len()).for_each(|card| self.end_card(card, None));
+            (0..self.memory.cache.len()).for_each(|card| self.end_card(card, None));
         }
     }
 
     /// A staleness marker, if the series had a value. `written`: label sets that this record has under another card.
     fn end_card(&mut self, card: usize, written: Option<&HashSet<u64, ByHash>>) {
-        let mark = self.memory.shelf.marks[card];
+        let mark = self.memory.cache.marks[card];
         if mark & LIVE == 0 {
             return;
         }
-        self.memory.shelf.marks[card] = mark & !LIVE;
-        self.memory.shelf.read(&mut self.walk, card);
+        self.memory.cache.marks[card] = mark & !LIVE;
+        self.memory.cache.read(&mut self.walk, card);
         let at_ms = self.stamp.at_ms;
         if written.is_some_and(|written| written.contains(&xxh3_64(&self.walk.labels))) {
             return;
@@ -135,19 +135,19 @@ impl Round<'_> {
         self.memory.last_ms = Some(self.stamp.at_ms);
     }
 
-    pub(in crate::scrape) fn sums(&self) -> Sums {
+    pub(in crate::scrape) fn sums(&self) -> ScrapeCounts {
         self.sums
     }
 
     /// Takes back what this round wrote and remembered; gives what it had counted.
-    pub(in crate::scrape) fn give_up(&mut self) -> Sums {
+    pub(in crate::scrape) fn give_up(&mut self) -> ScrapeCounts {
         self.out.truncate(self.begin);
-        let shelf = &mut self.memory.shelf;
+        let cache = &mut self.memory.cache;
         if let Some(loose) = self.loose.take() {
-            shelf.marks = loose.marks;
+            cache.marks = loose.marks;
         }
-        shelf.truncate(self.end);
-        shelf.marks.iter_mut().for_each(|mark| *mark = before(*mark));
+        cache.truncate(self.end);
+        cache.marks.iter_mut().for_each(|mark| *mark = before(*mark));
         self.memory.extra = std::mem::take(&mut self.extra);
         self.sums
     }

@@ -1,23 +1,23 @@
 //! Text bodies, line by line: a guess first, the book second.
 
-use super::Round;
+use super::ScrapePass;
 use crate::exposition::text::{Line, Lines, Point, unescaped};
-use crate::exposition::{Fault, plain_name};
-use crate::scrape::Failure;
+use crate::exposition::{ParseError, plain_name};
+use crate::scrape::ScrapeError;
 use crate::series::{Type, put_family};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-impl Round<'_> {
-    pub(super) fn text(&mut self, body: &[u8], strict: bool) -> Result<(), Failure> {
-        let malformed = |fault: Fault| Failure { reason: "malformed", text: fault.in_text(body) };
+impl ScrapePass<'_> {
+    pub(super) fn text(&mut self, body: &[u8], strict: bool) -> Result<(), ScrapeError> {
+        let malformed = |fault: ParseError| ScrapeError { reason: "malformed", text: fault.in_text(body) };
         let mut lines = Lines::new(body, strict);
-        let mut about = About::default();
+        let mut about = FamilyMetadata::default();
         loop {
             let seed = self.memory.seed ^ bounds(lines.kind());
-            if let Some((length, key)) = self.guess()
+            if let Some((length, key)) = self.predict_next()
                 && let Some(point) =
-                    lines.expected(length, |raw| xxh3_64_with_seed(raw, seed) == key).map_err(malformed)?
+                    lines.read_known_series(length, |raw| xxh3_64_with_seed(raw, seed) == key).map_err(malformed)?
             {
                 self.point(self.next, point, &lines);
                 continue;
@@ -28,7 +28,7 @@ impl Round<'_> {
                     let key = xxh3_64_with_seed(raw, seed);
                     let card = match self.find(key) {
                         Some(card) => card,
-                        None => self.learn(key, raw.len(), lines.labels())?,
+                        None => self.add_series(key, raw.len(), lines.labels())?,
                     };
                     self.point(card, point, &lines);
                 }
@@ -62,21 +62,21 @@ fn bounds(kind: Type) -> u64 {
 
 /// What comments say of a family, until the next one is named.
 #[derive(Default)]
-struct About<'a> {
+struct FamilyMetadata<'a> {
     family: &'a str,
     kind: Type,
     help: Cow<'a, str>,
     unit: &'a str,
 }
 
-impl<'a> About<'a> {
+impl<'a> FamilyMetadata<'a> {
     /// Of this family; writes down the one before.
-    fn of(&mut self, family: &'a str, out: &mut Vec<u8>) -> &mut About<'a> {
+    fn of(&mut self, family: &'a str, out: &mut Vec<u8>) -> &mut FamilyMetadata<'a> {
         if self.family != family {
             if !self.family.is_empty() {
                 put_family(out, &plain_name(self.family, true), self.kind, &self.help, self.unit);
             }
-            *self = About { family, ..About::default() };
+            *self = FamilyMetadata { family, ..FamilyMetadata::default() };
         }
         self
     }

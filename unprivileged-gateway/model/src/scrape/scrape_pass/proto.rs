@@ -1,14 +1,14 @@
 //! Protobuf bodies: one metric is several series.
 //!
-//! A summary is a small orchestra that is written down voice by voice: `_count`, `_sum`, a line for each quantile; a histogram likewise,
-//! and once more as a whole if it is native. A voice is known by the hash of its metric's labels, its part and its bound, so that none of
-//! its names has to be put together for a series seen before.
+//! A summary becomes `_count`, `_sum` and a series for each quantile; a histogram likewise, and one more series if it is native. Each
+//! is known by the hash of its metric's labels, its part and its bound, so that none of its names has to be put together for a series
+//! seen before.
 
-use super::{FRACTIONS, NATIVE, Round};
+use super::{FRACTIONS, NATIVE, ScrapePass};
 use crate::exposition::protobuf::{Exemplar, Family, Kind, Metric, bound, families};
-use crate::exposition::{Fault, plain_name};
+use crate::exposition::{ParseError, plain_name};
 use crate::labels::NAME;
-use crate::scrape::{Failure, How};
+use crate::scrape::{ScrapeError, ScrapeOptions};
 use crate::series::{Count, Histogram, SCHEMA_MAX, put_counted, put_family};
 use std::borrow::Cow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -54,11 +54,11 @@ impl Part {
     }
 }
 
-impl Round<'_> {
-    pub(super) fn protobuf(&mut self, body: &[u8]) -> Result<(), Failure> {
+impl ScrapePass<'_> {
+    pub(super) fn protobuf(&mut self, body: &[u8]) -> Result<(), ScrapeError> {
         let mut metric = Metric::default();
         for family in families(body) {
-            let family = family.map_err(|fault| Failure { reason: "malformed", text: fault.in_bytes() })?;
+            let family = family.map_err(|fault| ScrapeError { reason: "malformed", text: fault.in_bytes() })?;
             put_family(self.out, &plain_name(family.name, true), family.kind.type_of(), family.help, family.unit);
             let seed = xxh3_64_with_seed(family.name.as_bytes(), self.memory.seed ^ FORM_SEED);
             for raw in family.metrics() {
@@ -69,7 +69,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn metric<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), Failure> {
+    fn metric<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), ScrapeError> {
         match family.kind {
             Kind::Counter | Kind::Gauge | Kind::Untyped => {
                 return self.voice(family, metric, Part::Whole, metric.value, metric.exemplar);
@@ -109,7 +109,7 @@ impl Round<'_> {
         part: Part,
         value: f64,
         exemplar: Option<Exemplar<'b>>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ScrapeError> {
         let card = self.card(family, metric, part)?;
         let Some(opened) = self.open(card, metric.at_ms) else { return Ok(()) };
         match self.began(metric).filter(|_| family.kind != Kind::Gauge && !matches!(part, Part::Quantile(_))) {
@@ -129,16 +129,16 @@ impl Round<'_> {
         metric.began_ms.filter(|began_ms| self.how.beginnings && *began_ms > 0)
     }
 
-    fn native<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), Failure> {
+    fn native<'b>(&mut self, family: &Family<'b>, metric: &mut Metric<'b>) -> Result<(), ScrapeError> {
         metric.native.check().map_err(|what| malformed(family, what))?;
         fit(self.how, &mut metric.native).map_err(|text| {
             let text = format!("{text} in {:?}", family.name);
-            Failure { reason: "bucket_limit", text }
+            ScrapeError { reason: "bucket_limit", text }
         })?;
         let card = self.card(family, metric, Part::Native)?;
         let Some(opened) = self.open(card, metric.at_ms) else { return Ok(()) };
         let fractions = matches!(metric.native.count, Count::Float(_));
-        let mark = &mut self.memory.shelf.marks[card];
+        let mark = &mut self.memory.cache.marks[card];
         *mark = (*mark & !FRACTIONS) | NATIVE | if fractions { FRACTIONS } else { 0 };
         metric.native.at_ms = opened.at_ms;
         metric.native.began_ms = self.began(metric);
@@ -158,7 +158,7 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn card<'b>(&mut self, family: &Family<'b>, metric: &Metric<'b>, part: Part) -> Result<usize, Failure> {
+    fn card<'b>(&mut self, family: &Family<'b>, metric: &Metric<'b>, part: Part) -> Result<usize, ScrapeError> {
         let key = part.key(metric.hash);
         if let Some(card) = self.find(key) {
             return Ok(card);
@@ -168,12 +168,12 @@ impl Round<'_> {
         let mut labels = metric.labels().map_err(|what| malformed(family, what))?;
         labels.insert(0, (Cow::Borrowed(NAME), name));
         labels.extend(label.map(|(name, value)| (Cow::Borrowed(name), bound(value))));
-        self.learn(key, 0, labels.into_iter())
+        self.add_series(key, 0, labels.into_iter())
     }
 }
 
 /// Makes a histogram coarser until receivers know its schema and it fits the limit. Errors: why it cannot.
-fn fit(how: &How, histogram: &mut Histogram) -> Result<(), String> {
+fn fit(how: &ScrapeOptions, histogram: &mut Histogram) -> Result<(), String> {
     histogram.compact();
     let limit = how.limits.buckets;
     while histogram.schema > SCHEMA_MAX || (limit > 0 && histogram.buckets() as u64 > limit) {
@@ -185,7 +185,7 @@ fn fit(how: &How, histogram: &mut Histogram) -> Result<(), String> {
     Ok(())
 }
 
-fn malformed(family: &Family<'_>, what: &'static str) -> Failure {
-    let text = format!("{} in {:?}", Fault { what, at: family.at }.in_bytes(), family.name);
-    Failure { reason: "malformed", text }
+fn malformed(family: &Family<'_>, what: &'static str) -> ScrapeError {
+    let text = format!("{} in {:?}", ParseError { what, at: family.at }.in_bytes(), family.name);
+    ScrapeError { reason: "malformed", text }
 }

@@ -1,7 +1,7 @@
 //! The core's QUIC listener.
 //!
 //! A client's address and certificate are validated within a deadline before a [`session`] begins. Renewed certificates apply to new
-//! connections. Leaving members connect to a second listener and authenticate with the cluster key ([`Bond`]).
+//! connections. Leaving members connect to a second listener and authenticate with the cluster key ([`ClusterAuth`]).
 //!
 //! Limitation: a certificate that was revoked is noticed when its connection is renewed, within `max_connection_age`.
 
@@ -11,14 +11,14 @@ mod quarantine;
 mod session;
 mod signal_receiver;
 
-use super::cluster_auth::{self, Bond};
+use super::cluster_auth::{self, ClusterAuth};
 use super::wire::{ALPN, BUNDLE_BYTES_MAX};
 use super::{transport, turned};
-use crate::leave::Orphans;
-use config::EdgeIn;
-use net::tls::{self, Reload, TlsError};
-use node_connections::Seats;
-use node_owners::Owners;
+use crate::leave::OrphanedLogs;
+use config::EdgeReceiver;
+use net::tls::{self, ReloadOutcome, TlsError};
+use node_connections::NodeConnections;
+use node_owners::NodeOwners;
 use quinn::{Endpoint, Incoming, TokioRuntime, VarInt};
 use std::io;
 use std::net::SocketAddr;
@@ -62,31 +62,31 @@ pub enum ListenError {
 }
 
 /// By what somebody proves that he may come in.
-enum Door {
-    Edges(Owners),
-    Members { bond: Bond, orphans: Orphans },
+enum PeerAuth {
+    Edges(NodeOwners),
+    Members { bond: ClusterAuth, orphans: OrphanedLogs },
 }
 
 /// What all sessions share.
-struct Desk {
+struct SessionContext {
     store: Store,
     telemetry: Telemetry,
     budget: Budget,
-    door: Door,
-    seats: Seats,
+    listener: PeerAuth,
+    seats: NodeConnections,
     node: NodeId,
     name: String,
     max_age: Duration,
 }
 
-impl Desk {
-    fn new(parts: &Parts<'_>, door: Door, max_age: Duration) -> Arc<Desk> {
-        Arc::new(Desk {
+impl SessionContext {
+    fn new(parts: &Parts<'_>, listener: PeerAuth, max_age: Duration) -> Arc<SessionContext> {
+        Arc::new(SessionContext {
             store: parts.store.clone(),
             telemetry: parts.telemetry.clone(),
             budget: parts.budget.clone(),
-            door,
-            seats: Seats::new(parts.budget.limit() / ROOM_SHARE),
+            listener,
+            seats: NodeConnections::new(parts.budget.limit() / ROOM_SHARE),
             node: parts.store.folder().node(),
             name: parts.name.to_owned(),
             max_age,
@@ -99,9 +99,9 @@ impl Desk {
     }
 
     fn source(&self) -> Source {
-        match self.door {
-            Door::Edges(_) => Source::Edge,
-            Door::Members { .. } => Source::Leaver,
+        match self.listener {
+            PeerAuth::Edges(_) => Source::Edge,
+            PeerAuth::Members { .. } => Source::HandOver,
         }
     }
 }
@@ -111,7 +111,7 @@ pub struct Listener {
     endpoint: Endpoint,
     /// None: for members.
     tls: Option<Arc<tls::Server>>,
-    desk: Arc<Desk>,
+    transfer: Arc<SessionContext>,
     most: usize,
 }
 
@@ -126,7 +126,7 @@ pub struct Parts<'a> {
 
 impl Listener {
     /// Must run inside a tokio runtime.
-    pub fn bind(config: &EdgeIn, parts: &Parts<'_>) -> Result<Listener, ListenError> {
+    pub fn bind(config: &EdgeReceiver, parts: &Parts<'_>) -> Result<Listener, ListenError> {
         let failed = |source| ListenError::Bind { address: config.listen, source };
         let tls = tls::Server::load(&config.tls, &[ALPN])?;
         let secret = std::fs::read(&config.tls.key_file).map_err(|e| ListenError::Unusable(e.to_string()))?;
@@ -134,12 +134,18 @@ impl Listener {
         let socket = transport::socket(config.listen).map_err(failed)?;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime))
             .map_err(failed)?;
-        let desk = Desk::new(parts, Door::Edges(Owners::new(parts.storage)), config.max_connection_age);
-        Ok(Listener { endpoint, tls: Some(tls), desk, most: config.max_connections as usize })
+        let transfer =
+            SessionContext::new(parts, PeerAuth::Edges(NodeOwners::new(parts.storage)), config.max_connection_age);
+        Ok(Listener { endpoint, tls: Some(tls), transfer, most: config.max_connections as usize })
     }
 
     /// The side entrance. If `at` is taken, it is on another port: members are told which. Must run inside a tokio runtime.
-    pub fn for_members(at: SocketAddr, bond: Bond, orphans: Orphans, parts: &Parts<'_>) -> Result<Listener, String> {
+    pub fn bind_hand_over(
+        at: SocketAddr,
+        bond: ClusterAuth,
+        orphans: OrphanedLogs,
+        parts: &Parts<'_>,
+    ) -> Result<Listener, String> {
         let server = transport::server(cluster_auth::server()?).map_err(|e| e.to_string())?;
         let socket = transport::socket(at).or_else(|error| {
             tracing::info!(%error, "UDP {at} (cluster.hand_over_port) cannot be had: any free port will do");
@@ -148,8 +154,8 @@ impl Listener {
         let socket = socket.map_err(|e| format!("no UDP port at {}: {e}", at.ip()))?;
         let secret = parts.store.folder().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
-        let desk = Desk::new(parts, Door::Members { bond, orphans }, MEMBER_AGE);
-        Ok(Listener { endpoint: endpoint.map_err(|e| e.to_string())?, tls: None, desk, most: MEMBERS_MAX })
+        let transfer = SessionContext::new(parts, PeerAuth::Members { bond, orphans }, MEMBER_AGE);
+        Ok(Listener { endpoint: endpoint.map_err(|e| e.to_string())?, tls: None, transfer, most: MEMBERS_MAX })
     }
 
     pub fn local_addr(&self) -> Option<SocketAddr> {
@@ -172,7 +178,7 @@ impl Listener {
             };
             let Some(incoming) = incoming else { break };
             if let Some(incoming) = self.judge(incoming, sessions.len()) {
-                sessions.spawn(session::run(self.desk.clone(), incoming, stopped.clone()));
+                sessions.spawn(session::run(self.transfer.clone(), incoming, stopped.clone()));
             }
         }
         self.endpoint.set_server_config(None);
@@ -186,11 +192,11 @@ impl Listener {
 
     /// None: it was answered already.
     fn judge(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
-        let seated = self.desk.seats.count() as usize;
+        let seated = self.transfer.seats.count() as usize;
         let shaking = sessions.saturating_sub(seated);
         if seated >= self.most || shaking >= 2 * HANDSHAKES {
             tracing::warn!(address = %incoming.remote_address(), seated, shaking, "too many gateways at once: turned away (receive.edge.max_connections)");
-            self.desk.telemetry.edges().refused("crowded");
+            self.transfer.telemetry.edges().refused("crowded");
             incoming.refuse();
             return None;
         }
@@ -205,15 +211,15 @@ impl Listener {
     fn renew(&self) {
         let Some(tls) = &self.tls else { return };
         match tls.check() {
-            Reload::Unchanged => {}
-            Reload::Renewed => match transport::server(tls.current()) {
+            ReloadOutcome::Unchanged => {}
+            ReloadOutcome::Renewed => match transport::server(tls.current()) {
                 Ok(config) => {
                     self.endpoint.set_server_config(Some(config));
                     tracing::info!("certificate for other gateways renewed; open connections stay");
                 }
                 Err(error) => tracing::error!(%error, "certificate for other gateways not renewed"),
             },
-            Reload::Kept(error) => {
+            ReloadOutcome::Kept(error) => {
                 tracing::error!(%error, "certificate for other gateways not renewed: the old one stays")
             }
         }

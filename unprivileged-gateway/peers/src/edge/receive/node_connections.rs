@@ -17,13 +17,13 @@ use wal::{Epoch, NodeId};
 const SIGN_OF_LIFE: Duration = Duration::from_millis(750);
 /// How often that is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Least that a connection may have on the road. Unit: bytes.
+/// Least that a connection may have in flight. Unit: bytes.
 const WINDOW_MIN: u64 = 64 << 10;
 /// Said to a connection whose node has come back by another.
 const REPLACED: VarInt = VarInt::from_u32(2);
 
 #[derive(Clone)]
-struct Seated {
+struct ActiveConnection {
     epoch: Epoch,
     connection: Connection,
     /// Closes when the seat is free.
@@ -32,18 +32,18 @@ struct Seated {
 
 /// All seats.
 #[derive(Clone)]
-pub(super) struct Seats(Arc<Mutex<Inner>>);
+pub(super) struct NodeConnections(Arc<Mutex<Inner>>);
 
 struct Inner {
-    seated: BTreeMap<NodeId, Seated>,
+    seated: BTreeMap<NodeId, ActiveConnection>,
     /// Room of all connections together, and what each has of it now. Unit: bytes.
-    room: u64,
+    receive_window_total: u64,
     window: u32,
 }
 
 /// A node's right to send; the next connection of the node waits until it is dropped.
-pub(super) struct Seat {
-    seats: Seats,
+pub(super) struct NodeSlot {
+    seats: NodeConnections,
     node: NodeId,
     _taken: watch::Sender<()>,
 }
@@ -59,10 +59,14 @@ pub(super) struct InUse {
     second: SocketAddr,
 }
 
-impl Seats {
+impl NodeConnections {
     /// `room`: for bytes that have arrived and were not read, all connections together.
-    pub(super) fn new(room: u64) -> Seats {
-        Seats(Arc::new(Mutex::new(Inner { seated: BTreeMap::new(), room, window: CONNECTION_WINDOW })))
+    pub(super) fn new(room: u64) -> NodeConnections {
+        NodeConnections(Arc::new(Mutex::new(Inner {
+            seated: BTreeMap::new(),
+            receive_window_total: room,
+            window: CONNECTION_WINDOW,
+        })))
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -74,9 +78,9 @@ impl Seats {
     }
 
     /// Takes the node's seat, from a connection that is dead if need be. Safe to cancel.
-    pub(super) async fn take(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<Seat, InUse> {
+    pub(super) async fn take(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, InUse> {
         loop {
-            let mut before = match self.sit(node, epoch, connection) {
+            let mut before = match self.try_claim(node, epoch, connection) {
                 Ok(seat) => return Ok(seat),
                 Err(before) => before,
             };
@@ -91,16 +95,16 @@ impl Seats {
     }
 
     /// Err: who sits there.
-    fn sit(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<Seat, Seated> {
+    fn try_claim(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, ActiveConnection> {
         let mut inner = self.lock();
         if let Some(before) = inner.seated.get(&node) {
             return Err(before.clone());
         }
         let (sender, taken) = watch::channel(());
-        inner.seated.insert(node, Seated { epoch, connection: connection.clone(), taken });
+        inner.seated.insert(node, ActiveConnection { epoch, connection: connection.clone(), taken });
         connection.set_receive_window(VarInt::from_u32(inner.window));
         inner.share();
-        Ok(Seat { seats: self.clone(), node, _taken: sender })
+        Ok(NodeSlot { seats: self.clone(), node, _taken: sender })
     }
 
     /// Whether anything is heard of it once it has been asked to answer.
@@ -124,7 +128,7 @@ impl Seats {
 impl Inner {
     /// In steps of two, so that a thousand who come one after the other do not change each other's windows a thousand times.
     fn share(&mut self) {
-        let each = self.room / self.seated.len().next_power_of_two() as u64;
+        let each = self.receive_window_total / self.seated.len().next_power_of_two() as u64;
         let window = each.clamp(WINDOW_MIN, CONNECTION_WINDOW.into()) as u32;
         if window != self.window {
             self.window = window;
@@ -133,7 +137,7 @@ impl Inner {
     }
 }
 
-impl Drop for Seat {
+impl Drop for NodeSlot {
     fn drop(&mut self) {
         let mut inner = self.seats.lock();
         inner.seated.remove(&self.node);

@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 512;
 
 /// Why a node is not let in under this certificate.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Denied {
+pub(super) enum OwnershipError {
     #[error(
         "node {node} belongs to the certificate of {owner}, and this one is of {name}: give the edge its own storage.path, or remove its line from {file}"
     )]
@@ -31,32 +31,37 @@ pub(super) enum Denied {
 
 /// The book. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Owners {
+pub(super) struct NodeOwners {
     path: PathBuf,
     writing: Arc<Mutex<()>>,
 }
 
-impl Owners {
-    pub(super) fn new(storage: &Path) -> Owners {
-        Owners { path: storage.join(FILE), writing: Arc::default() }
+impl NodeOwners {
+    pub(super) fn new(storage: &Path) -> NodeOwners {
+        NodeOwners { path: storage.join(FILE), writing: Arc::default() }
     }
 
     /// Checks that `node` belongs to one of the certificate's names, and enters it under the first if it is new. Blocks on the disk.
-    pub(super) fn admit(&self, node: NodeId, names: &[String]) -> Result<(), Denied> {
+    pub(super) fn admit(&self, node: NodeId, names: &[String]) -> Result<(), OwnershipError> {
         let _one_writer = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let file = || self.path.display().to_string();
-        let disk = |source| Denied::Disk { file: file(), source };
+        let disk = |source| OwnershipError::Disk { file: file(), source };
         let book = self.read().map_err(disk)?;
         let id = node.to_string();
         let lines = || book.lines().filter_map(|line| line.split_once(' '));
         if let Some((_, owner)) = lines().find(|(of, _)| *of == id) {
             return match names.iter().any(|name| name == owner.trim()) {
                 true => Ok(()),
-                false => Err(Denied::Owned { node, owner: owner.trim().into(), name: names.join(", "), file: file() }),
+                false => Err(OwnershipError::Owned {
+                    node,
+                    owner: owner.trim().into(),
+                    name: names.join(", "),
+                    file: file(),
+                }),
             };
         }
         if lines().count() >= NODES_MAX {
-            return Err(Denied::Crowded { file: file() });
+            return Err(OwnershipError::Crowded { file: file() });
         }
         let name = names.first().map_or("", String::as_str);
         // A line that a crash cut short must not swallow this one.
@@ -106,14 +111,14 @@ mod tests {
     fn a_node_never_appears_under_a_second_name_until_its_line_is_removed() -> io::Result<()> {
         let folder = tempfile::tempdir()?;
         let (one, two) = (NodeId([1; 16]), NodeId([2; 16]));
-        let owners = Owners::new(folder.path());
+        let owners = NodeOwners::new(folder.path());
         assert!(owners.admit(one, &names(&["a.example", "b.example"])).is_ok());
         assert!(owners.admit(one, &names(&["z.example", "a.example"])).is_ok(), "the order of names does not matter");
         assert!(owners.admit(two, &names(&["a.example"])).is_ok(), "a name may own several");
         let denied = owners.admit(one, &names(&["b.example"])).expect_err("it belongs to a.example").to_string();
         assert!(denied.contains("a.example") && denied.contains("b.example") && denied.contains(FILE), "{denied}");
         // After a restart, and after an operator has taken the line out.
-        let owners = Owners::new(folder.path());
+        let owners = NodeOwners::new(folder.path());
         assert!(owners.admit(one, &names(&["b.example"])).is_err());
         std::fs::write(folder.path().join(FILE), format!("{two} a.example\n{one}"))?;
         assert!(owners.admit(one, &names(&["b.example"])).is_ok(), "half a line says nothing");

@@ -2,38 +2,44 @@
 //!
 //! They are appended in order and acknowledged after each sync. A full quarantine drops its oldest records, of any origin.
 
-use super::super::message_reader::{Arrived, Inbox};
-use super::super::wire::{Begin, Durable, Frame, Message, Reason, Refused};
+use super::super::message_reader::{MessageReader, ReceivedMessage};
+use super::super::wire::{Ack, Begin, Frame, Message, Reason, Refused};
 use super::signal_receiver::{Origin, refused};
-use super::{Desk, session};
+use super::{SessionContext, session};
 use futures_util::FutureExt;
 use quinn::{RecvStream, SendStream};
 use std::time::Duration;
 use telemetry::now_ns;
 use wal::{NewFrame, Stream};
 
-/// Letters in an open drawer, at most. Unit: bytes.
+/// Frames in an open drawer, at most. Unit: bytes.
 const OPEN_MAX: usize = 1 << 20;
 /// When a member that was refused may come back.
 const COME_BACK: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(desk: &Desk, origin: &Origin, begin: Begin, mut inbox: Inbox<RecvStream>, mut out: SendStream) {
-    if let Err(refused) = take(desk, origin, begin, &mut inbox, &mut out).await {
+pub(super) async fn run(
+    transfer: &SessionContext,
+    origin: &Origin,
+    begin: Begin,
+    mut inbox: MessageReader<RecvStream>,
+    mut out: SendStream,
+) {
+    if let Err(refused) = take(transfer, origin, begin, &mut inbox, &mut out).await {
         tracing::warn!(node = %origin.node, why = refused.why, "quarantined records of a member that leaves were refused");
-        session::last_word(&mut out, Message::Refused(refused)).await;
+        session::send_final(&mut out, Message::Refused(refused)).await;
     }
 }
 
 async fn take(
-    desk: &Desk,
+    transfer: &SessionContext,
     origin: &Origin,
     begin: Begin,
-    inbox: &mut Inbox<RecvStream>,
+    inbox: &mut MessageReader<RecvStream>,
     out: &mut SendStream,
 ) -> Result<(), Refused> {
-    let (quarantine, stream) = (desk.store.quarantine(), Stream::Hop(origin.node, begin.epoch));
+    let (quarantine, stream) = (transfer.store.quarantine(), Stream::Gateway(origin.node, begin.epoch));
     let unavailable = |why: String| refused(Reason::Unavailable, COME_BACK, why);
-    let begun = quarantine.log().begin_hop(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
+    let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
     let (mut next, mut told, mut open) = (begin.next, begin.next, 0);
     loop {
@@ -43,7 +49,7 @@ async fn take(
             None => {
                 if next > told {
                     quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
-                    if out.write_all(&Message::Durable(Durable { upto: next }).bytes(0)).await.is_err() {
+                    if out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await.is_err() {
                         return Ok(());
                     }
                     (told, open) = (next, 0);
@@ -51,12 +57,12 @@ async fn take(
                 inbox.next().await
             }
         };
-        let Ok(Some(Arrived { message, payload, .. })) = arrived else { break };
+        let Ok(Some(ReceivedMessage { message, payload, .. })) = arrived else { break };
         match message {
             // The operator, who has no address.
             Message::Waiting(_) => {}
             Message::Frame(Frame { seq, items, raw_len, codec, .. }) if seq == next => {
-                let stamp = wal::Origin::Hop { node: origin.node, epoch: begin.epoch, seq };
+                let stamp = wal::Origin::Gateway { node: origin.node, epoch: begin.epoch, seq };
                 let (parts, origin) = ([&payload[..]], Some(&stamp));
                 let frame = NewFrame {
                     parts: &parts,
@@ -80,7 +86,7 @@ async fn take(
     }
     if next > told {
         quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
-        let _ = out.write_all(&Message::Durable(Durable { upto: next }).bytes(0)).await;
+        let _ = out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await;
     }
     let _ = out.finish();
     Ok(())

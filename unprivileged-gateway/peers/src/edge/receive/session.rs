@@ -2,14 +2,14 @@
 //!
 //! At its maximum age or at shutdown no further frame is begun, and what is synced is acknowledged.
 
-use super::super::cluster_auth::{Bond, Side};
-use super::super::message_reader::{Arrived, Inbox};
+use super::super::cluster_auth::{ClusterAuth, HandOverRole};
+use super::super::message_reader::{MessageReader, ReceivedMessage};
 use super::super::turned;
-use super::super::wire::{Held, Hello, Leaving, Message, QUARANTINE, Reason, Refused, VERSION, Welcome};
-use super::node_connections::Seat;
+use super::super::wire::{GoAway, Hello, Message, QUARANTINE, Reason, Refused, StoredUpTo, VERSION, Welcome};
+use super::node_connections::NodeSlot;
 use super::node_owners::names_of;
 use super::signal_receiver::{self, Origin};
-use super::{CLOSED, Desk, Door};
+use super::{CLOSED, PeerAuth, SessionContext};
 use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
@@ -34,10 +34,10 @@ const REFUSED: VarInt = VarInt::from_u32(1);
 /// The first stream.
 struct Control {
     out: SendStream,
-    inbox: Inbox<RecvStream>,
+    inbox: MessageReader<RecvStream>,
 }
 
-pub(super) async fn run(desk: Arc<Desk>, incoming: Incoming, stopped: watch::Receiver<bool>) {
+pub(super) async fn run(transfer: Arc<SessionContext>, incoming: Incoming, stopped: watch::Receiver<bool>) {
     let address = incoming.remote_address();
     let handshake = async { incoming.accept()?.await };
     let connection = match timeout(HANDSHAKE_MAX, handshake).await {
@@ -46,38 +46,38 @@ pub(super) async fn run(desk: Arc<Desk>, incoming: Incoming, stopped: watch::Rec
             let why =
                 other.map_or("it took too long".to_owned(), |e| e.map_or_else(|e| e.to_string(), |_| String::new()));
             tracing::warn!(%address, why, "a gateway was not let in: the handshake failed");
-            return desk.telemetry.edges().refused("handshake");
+            return transfer.telemetry.edges().refused("handshake");
         }
     };
     let Ok(Some((mut control, hello))) = timeout(HANDSHAKE_MAX, hello(&connection)).await else {
         tracing::warn!(%address, "a gateway was not let in: it did not say Hello");
-        desk.telemetry.edges().refused(Reason::Malformed.name());
+        transfer.telemetry.edges().refused(Reason::Malformed.name());
         return connection.close(REFUSED, b"no Hello");
     };
     let names = certificate(&connection);
-    let seat = match admit(&desk, &connection, &mut control, &hello, &names).await {
+    let seat = match admit(&transfer, &connection, &mut control, &hello, &names).await {
         Ok(seat) => seat,
         Err(refused) => {
             tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "a gateway was not let in");
-            desk.telemetry.edges().refused(refused.reason.name());
+            transfer.telemetry.edges().refused(refused.reason.name());
             let why = refused.why.clone();
-            let _ = timeout(REFUSAL_MAX, last_word(&mut control.out, Message::Refused(refused))).await;
+            let _ = timeout(REFUSAL_MAX, send_final(&mut control.out, Message::Refused(refused))).await;
             return connection.close(REFUSED, why.as_bytes());
         }
     };
     let node = hello.node.to_string();
     tracing::info!(%address, node, name = hello.name, certificate = names.join(" "), "an edge has connected");
     let peer = Peer { name: hello.name.clone(), certificate: names, address: address.to_string(), since_ms: unix_ms() };
-    desk.telemetry.edges().arrived(node.clone(), peer);
-    let why = serve(&desk, &connection, &mut control, &hello, stopped).await;
-    desk.telemetry.edges().left(&node);
+    transfer.telemetry.edges().arrived(node.clone(), peer);
+    let why = serve(&transfer, &connection, &mut control, &hello, stopped).await;
+    transfer.telemetry.edges().left(&node);
     tracing::info!(%address, node, name = hello.name, why, "an edge has left");
     drop(seat);
 }
 
 async fn hello(connection: &Connection) -> Option<(Control, Hello)> {
     let (out, from) = connection.accept_bi().await.ok()?;
-    let mut inbox = Inbox::new(from, None);
+    let mut inbox = MessageReader::new(from, None);
     match inbox.next().await.ok()??.message {
         Message::Hello(hello) => Some((Control { out, inbox }, hello)),
         _ => None,
@@ -91,44 +91,44 @@ fn certificate(connection: &Connection) -> Vec<String> {
 
 /// Errors: what the edge is told before the connection closes.
 async fn admit(
-    desk: &Arc<Desk>,
+    transfer: &Arc<SessionContext>,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
     names: &[String],
-) -> Result<Seat, Refused> {
+) -> Result<NodeSlot, Refused> {
     let refused = |reason, after_ms, why: String| Refused { reason, after_ms, at: 0, why };
     if hello.version != VERSION {
         let why = format!("this core speaks version {VERSION} of the hop, the edge {}: update both", hello.version);
         return Err(refused(Reason::Version, 60_000, why));
     }
-    match &desk.door {
-        Door::Edges(_) if names.is_empty() => {
+    match &transfer.listener {
+        PeerAuth::Edges(_) if names.is_empty() => {
             let why = "the certificate has no name: it needs a DNS name or a URI as subjectAltName".to_owned();
             return Err(refused(Reason::Name, 60_000, why));
         }
-        Door::Edges(owners) => {
+        PeerAuth::Edges(owners) => {
             let (book, node, names) = (owners.clone(), hello.node, names.to_vec());
             let admitted = tokio::task::spawn_blocking(move || book.admit(node, &names).map_err(|e| e.to_string()));
             admitted.await.unwrap_or_else(|e| Err(e.to_string())).map_err(|why| refused(Reason::Name, 30_000, why))?;
         }
-        Door::Members { bond, .. } => {
-            let Ok(Ok(Some(Arrived { message: Message::Pledge(pledge), .. }))) =
+        PeerAuth::Members { bond, .. } => {
+            let Ok(Ok(Some(ReceivedMessage { message: Message::Pledge(pledge), .. }))) =
                 timeout(HANDSHAKE_MAX, control.inbox.next()).await
             else {
                 return Err(refused(Reason::Malformed, 60_000, "a pledge was expected".into()));
             };
-            let judged = bond.judge(connection, (Side::Leaver, hello.node), &pledge);
+            let judged = bond.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &pledge);
             judged.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
         }
     }
-    let seat = desk.seats.take(hello.node, hello.epoch, connection).await;
+    let seat = transfer.seats.take(hello.node, hello.epoch, connection).await;
     seat.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
 }
 
 /// Until the connection ends, by whose word soever. Gives the reason.
 async fn serve(
-    desk: &Arc<Desk>,
+    transfer: &Arc<SessionContext>,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
@@ -136,30 +136,30 @@ async fn serve(
 ) -> String {
     let welcome = Message::Welcome(Welcome {
         version: VERSION,
-        node: desk.node,
-        name: desk.name.clone(),
-        bundles: desk.bundles(),
+        node: transfer.node,
+        name: transfer.name.clone(),
+        bundles: transfer.bundles(),
     });
     if let Err(e) = control.out.write_all(&welcome.bytes(0)).await {
         return e.to_string();
     }
-    if let Door::Members { bond, .. } = &desk.door
-        && let Err(why) = say_what_is_held(desk, bond, connection, control, hello).await
+    if let PeerAuth::Members { bond, .. } = &transfer.listener
+        && let Err(why) = send_progress(transfer, bond, connection, control, hello).await
     {
         return why;
     }
     let origin = Origin { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
     let (leave, leaving) = watch::channel(false);
     let mut lanes = JoinSet::new();
-    let age = tokio::time::sleep(desk.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
+    let age = tokio::time::sleep(transfer.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
     tokio::pin!(age);
     let word = loop {
         tokio::select! {
-            () = turned(&mut stopped) => break Leaving::Draining,
-            () = &mut age => break Leaving::Aged,
+            () = turned(&mut stopped) => break GoAway::Draining,
+            () = &mut age => break GoAway::Aged,
             Some(_) = lanes.join_next(), if !lanes.is_empty() => {}
             stream = connection.accept_bi() => match stream {
-                Ok(stream) => drop(lanes.spawn(signal_receiver::run(desk.clone(), origin.clone(), stream, leaving.clone()))),
+                Ok(stream) => drop(lanes.spawn(signal_receiver::run(transfer.clone(), origin.clone(), stream, leaving.clone()))),
                 Err(e) => {
                     // What they hold is in the log; nobody is there to be told.
                     lanes.shutdown().await;
@@ -167,8 +167,8 @@ async fn serve(
                 }
             },
             said = control.inbox.next() => {
-                if let (Door::Members { orphans, .. }, Ok(Some(Arrived { message: Message::Remains(remains), .. }))) =
-                    (&desk.door, &said)
+                if let (PeerAuth::Members { orphans, .. }, Ok(Some(ReceivedMessage { message: Message::Remains(remains), .. }))) =
+                    (&transfer.listener, &said)
                 {
                     orphans.note(&hello.name, *remains);
                     continue;
@@ -190,35 +190,35 @@ async fn serve(
     })
     .await;
     let why = match word {
-        Leaving::Aged => "the connection is old and is renewed",
-        Leaving::Draining => "this gateway is about to end",
+        GoAway::Aged => "the connection is old and is renewed",
+        GoAway::Draining => "this gateway is about to end",
     };
     connection.close(CLOSED, why.as_bytes());
     why.to_owned()
 }
 
 /// To a member that leaves: that we are one too, and what of its log is here already. Errors: why that is the end.
-async fn say_what_is_held(
-    desk: &Desk,
-    bond: &Bond,
+async fn send_progress(
+    transfer: &SessionContext,
+    bond: &ClusterAuth,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
 ) -> Result<(), String> {
-    let pledge = bond.pledge(connection, Side::Heir, hello.node).ok_or("the session gives no proof")?;
+    let pledge = bond.prove_key(connection, HandOverRole::Successor, hello.node).ok_or("the session gives no proof")?;
     let mut said = Message::Pledge(pledge).bytes(0);
     for signal in Signal::ALL {
-        let upto = timeout(SETTLE_MAX, desk.store.held_of(signal, hello.node)).await;
+        let upto = timeout(SETTLE_MAX, transfer.store.stored_up_to(signal, hello.node)).await;
         let upto = upto.map_err(|_| format!("the disk under the {signal} log does not answer"))?;
-        said.extend(Message::Held(Held { signal: signal as u8, upto }).bytes(0));
+        said.extend(Message::Held(StoredUpTo { signal: signal as u8, upto }).bytes(0));
     }
-    let upto = desk.store.quarantine().log().reach_of(hello.node).synced;
-    said.extend(Message::Held(Held { signal: QUARANTINE, upto }).bytes(0));
+    let upto = transfer.store.quarantine().log().node_progress(hello.node).synced;
+    said.extend(Message::Held(StoredUpTo { signal: QUARANTINE, upto }).bytes(0));
     control.out.write_all(&said).await.map_err(|e| e.to_string())
 }
 
 /// Writes a message and waits until it was read.
-pub(super) async fn last_word(out: &mut SendStream, message: Message) {
+pub(super) async fn send_final(out: &mut SendStream, message: Message) {
     if out.write_all(&message.bytes(0)).await.is_ok() && out.finish().is_ok() {
         let _ = out.stopped().await;
     }

@@ -1,13 +1,13 @@
 //! Receives one signal of one edge: appends frames in order and acknowledges them after the sync.
 //!
-//! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself knows how far it is ([`Store::reach`]).
+//! Invariant: a frame and its origin's sequence number are one WAL record, so the WAL itself knows how far it is ([`store::Store::reach`]).
 //! Bundles are appended frame by frame. A refused frame ends the stream; the edge resumes at the last acknowledgement.
 
-use super::super::bundle::Opened;
-use super::super::message_reader::{Arrived, Fault, Inbox};
+use super::super::bundle::BundleReader;
+use super::super::message_reader::{MessageReader, ReadFailure, ReceivedMessage};
 use super::super::turned;
-use super::super::wire::{Begin, Durable, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
-use super::{Desk, Door, quarantine, session};
+use super::super::wire::{Ack, Begin, Frame, Gap, HOPS_MAX, Message, QUARANTINE, Reason, Refused, WAITING_MAX};
+use super::{PeerAuth, SessionContext, quarantine, session};
 use bytes::Bytes;
 use model::Malformed;
 use model::signal::Signal;
@@ -54,22 +54,22 @@ enum End {
     Gone,
 }
 
-struct Laid {
+struct UnsyncedFrames {
     end: u64,
     items: u64,
     bytes: u64,
 }
 
 /// Read, and not yet taken by the log.
-struct Front {
+struct PendingFrame {
     message: Message,
     payload: Bytes,
     since: Instant,
     _permit: Option<Permit>,
 }
 
-struct Lane {
-    desk: Arc<Desk>,
+struct SignalReceiver {
+    transfer: Arc<SessionContext>,
     signal: Signal,
     source: Source,
     begin: Begin,
@@ -77,58 +77,58 @@ struct Lane {
     /// Of a member that leaves: where its frames may still have to go.
     waiting: Vec<DestinationId>,
     stream: Stream,
-    inbox: Inbox<RecvStream>,
+    inbox: MessageReader<RecvStream>,
     out: SendStream,
     rounds: watch::Receiver<u64>,
     /// The number that must come next.
     next: u64,
-    told: u64,
-    laid: VecDeque<Laid>,
+    acked: u64,
+    laid: VecDeque<UnsyncedFrames>,
     unsynced: u64,
-    front: Option<Front>,
+    front: Option<PendingFrame>,
     /// What is left of a bundle. Its permit goes with it.
-    bundle: Option<(Opened, Option<Permit>)>,
+    bundle: Option<(BundleReader, Option<Permit>)>,
 }
 
 pub(super) async fn run(
-    desk: Arc<Desk>,
+    transfer: Arc<SessionContext>,
     origin: Origin,
     (mut out, from): (SendStream, RecvStream),
     mut leaving: watch::Receiver<bool>,
 ) {
-    let mut inbox = Inbox::new(from, Some(desk.budget.clone()));
+    let mut inbox = MessageReader::new(from, Some(transfer.budget.clone()));
     let begin = match inbox.next().await {
-        Ok(Some(Arrived { message: Message::Begin(begin), .. })) => begin,
-        _ => return desk.telemetry.edges().refused(Reason::Malformed.name()),
+        Ok(Some(ReceivedMessage { message: Message::Begin(begin), .. })) => begin,
+        _ => return transfer.telemetry.edges().refused(Reason::Malformed.name()),
     };
-    if let (QUARANTINE, Door::Members { .. }) = (begin.signal, &desk.door) {
-        return quarantine::run(&desk, &origin, begin, inbox, out).await;
+    if let (QUARANTINE, PeerAuth::Members { .. }) = (begin.signal, &transfer.listener) {
+        return quarantine::run(&transfer, &origin, begin, inbox, out).await;
     }
     let Some(signal) = Signal::ALL.get(usize::from(begin.signal)).copied() else {
         let refused = refused(Reason::Unserved, UNSERVED, "this core knows no such signal".into());
-        return session::last_word(&mut out, Message::Refused(refused)).await;
+        return session::send_final(&mut out, Message::Refused(refused)).await;
     };
     let _turn = origin.turns[signal as usize].lock().await;
-    let Some(log) = desk.store.log(signal) else {
+    let Some(log) = transfer.store.log(signal) else {
         let why = format!(
             "nothing at this core takes {signal}: configure a destination there, or leave {signal} out of `signals` here"
         );
-        desk.telemetry.edges().refused(Reason::Unserved.name());
-        return session::last_word(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
+        transfer.telemetry.edges().refused(Reason::Unserved.name());
+        return session::send_final(&mut out, Message::Refused(refused(Reason::Unserved, UNSERVED, why))).await;
     };
-    let waiting = match desk.door {
-        Door::Edges(_) => Vec::new(),
-        Door::Members { .. } => match waiting(&desk, signal, &mut inbox).await {
+    let waiting = match transfer.listener {
+        PeerAuth::Edges(_) => Vec::new(),
+        PeerAuth::Members { .. } => match waiting(&transfer, signal, &mut inbox).await {
             Ok(waiting) => waiting,
-            Err(refused) => return session::last_word(&mut out, Message::Refused(refused)).await,
+            Err(refused) => return session::send_final(&mut out, Message::Refused(refused)).await,
         },
     };
     let rounds = log.committer.rounds();
     let node = origin.node;
-    let stream = Stream::Hop(node, begin.epoch);
-    let mut lane = Lane {
+    let stream = Stream::Gateway(node, begin.epoch);
+    let mut lane = SignalReceiver {
         signal,
-        source: desk.source(),
+        source: transfer.source(),
         waiting,
         node,
         stream,
@@ -136,13 +136,13 @@ pub(super) async fn run(
         out,
         rounds,
         next: begin.next,
-        told: begin.next,
+        acked: begin.next,
         laid: VecDeque::new(),
         unsynced: 0,
         front: None,
         bundle: None,
         begin,
-        desk,
+        transfer,
     };
     let end = match lane.begin() {
         Ok(()) => lane.serve(&mut leaving).await.err().unwrap_or(End::Finished),
@@ -151,16 +151,16 @@ pub(super) async fn run(
     lane.finish(end).await;
 }
 
-/// Reads where a leaver's frames may have to go, and has the log know it.
+/// Reads where a leaving node's frames may have to go, and has the log know it.
 async fn waiting(
-    desk: &Arc<Desk>,
+    transfer: &Arc<SessionContext>,
     signal: Signal,
-    inbox: &mut Inbox<RecvStream>,
+    inbox: &mut MessageReader<RecvStream>,
 ) -> Result<Vec<DestinationId>, Refused> {
     let mut ids = Vec::new();
     loop {
         match inbox.next().await {
-            Ok(Some(Arrived { message: Message::Waiting(waiting), .. })) if ids.len() < WAITING_MAX => {
+            Ok(Some(ReceivedMessage { message: Message::Waiting(waiting), .. })) if ids.len() < WAITING_MAX => {
                 let (kind, name) = waiting.id.split_once('/').unwrap_or((&waiting.id, ""));
                 ids.push(DestinationId::new(kind, name));
                 if waiting.last {
@@ -170,7 +170,7 @@ async fn waiting(
             _ => return Err(refused(Reason::Malformed, COME_BACK, "destinations were expected".into())),
         }
     }
-    let (store, all) = (desk.store.clone(), ids.clone());
+    let (store, all) = (transfer.store.clone(), ids.clone());
     let adopted = tokio::task::spawn_blocking(move || store.adopt(signal, &all).map_err(|refusal| refusal.message));
     let adopted = adopted.await.unwrap_or_else(|e| Err(e.to_string()));
     adopted.map(|()| ids).map_err(|why| refused(Reason::Unavailable, COME_BACK, why))
@@ -184,19 +184,19 @@ fn malformed(why: &Malformed) -> End {
     End::Refused(refused(Reason::Malformed, COME_BACK, why.to_string()))
 }
 
-impl Lane {
+impl SignalReceiver {
     fn begin(&mut self) -> Result<(), End> {
         let Begin { epoch, first, next, .. } = self.begin;
-        let begun = self.desk.store.begin_relay(self.signal, (self.node, epoch), first, next);
+        let begun = self.transfer.store.begin_relay(self.signal, (self.node, epoch), first, next);
         begun.map_err(|refusal| self.refusal(&refusal, 0, 0))
     }
 
     /// Err: the end, whichever it is.
     async fn serve(&mut self, leaving: &mut watch::Receiver<bool>) -> Result<(), End> {
         loop {
-            self.lay()?;
+            self.append_pending()?;
             while self.front.is_none() && self.unsynced < UNSYNCED_MAX && self.unpack()? {
-                self.lay()?;
+                self.append_pending()?;
                 tokio::task::yield_now().await;
             }
             let room = self.front.is_none() && self.bundle.is_none() && self.unsynced < UNSYNCED_MAX;
@@ -218,29 +218,29 @@ impl Lane {
         }
     }
 
-    fn fault(&self, fault: Fault) -> End {
+    fn fault(&self, fault: ReadFailure) -> End {
         let why = fault.to_string();
         match fault {
-            Fault::Gone(_) => End::Gone,
-            Fault::Malformed(_) => End::Refused(refused(Reason::Malformed, COME_BACK, why)),
-            Fault::TooLarge { message, .. } => {
+            ReadFailure::Gone(_) => End::Gone,
+            ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, COME_BACK, why)),
+            ReadFailure::TooLarge { message, .. } => {
                 let Message::Frame(Frame { seq: at, items, .. }) = *message else {
                     // The edge was told how much a bundle may hold.
                     return End::Refused(refused(Reason::Malformed, COME_BACK, why));
                 };
-                self.desk.telemetry.refused(self.source, self.signal, "too_large", items.into());
-                End::Refused(Refused { at, ..refused(Reason::Unfit, Duration::ZERO, why) })
+                self.transfer.telemetry.refused(self.source, self.signal, "too_large", items.into());
+                End::Refused(Refused { at, ..refused(Reason::UnacceptableFrame, Duration::ZERO, why) })
             }
         }
     }
 
-    fn take(&mut self, arrived: Arrived) -> Result<(), End> {
-        let Arrived { message, payload, permit } = arrived;
+    fn take(&mut self, arrived: ReceivedMessage) -> Result<(), End> {
+        let ReceivedMessage { message, payload, permit } = arrived;
         if let Message::Bundle(bundle) = message {
-            let opened = Opened::new(bundle, &payload).map_err(|e| malformed(&e))?;
+            let opened = BundleReader::new(bundle, &payload).map_err(|e| malformed(&e))?;
             self.bundle = Some((opened, permit));
         } else {
-            self.front = Some(Front { message, payload, since: Instant::now(), _permit: permit });
+            self.front = Some(PendingFrame { message, payload, since: Instant::now(), _permit: permit });
         }
         Ok(())
     }
@@ -253,22 +253,26 @@ impl Lane {
             return Ok(false);
         };
         let payload;
-        (frame.codec, payload) = frame_codec::shelve(frame.codec, raw);
-        self.front = Some(Front { message: Message::Frame(frame), payload, since: Instant::now(), _permit: None });
+        (frame.codec, payload) = frame_codec::recompress(frame.codec, raw);
+        self.front =
+            Some(PendingFrame { message: Message::Frame(frame), payload, since: Instant::now(), _permit: None });
         Ok(true)
     }
 
     /// Lays what is in front. It stays there while the disk is slow.
-    fn lay(&mut self) -> Result<(), End> {
+    fn append_pending(&mut self) -> Result<(), End> {
         let Some(front) = self.front.take() else { return Ok(()) };
         match &front.message {
             Message::Frame(frame) => {
                 self.in_order(frame.seq, frame.seq.saturating_add(1))?;
-                // A leaver ends, so that nothing can go round for ever by it: that is no hop.
+                // A leaving node ends, so that nothing can go round for ever by it: that is no hop.
                 if self.source == Source::Edge && frame.hops >= HOPS_MAX {
                     let why = format!("it has passed {HOPS_MAX} gateways: do two of them send to each other?");
-                    self.desk.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
-                    return Err(End::Refused(Refused { at: frame.seq, ..refused(Reason::Unfit, Duration::ZERO, why) }));
+                    self.transfer.telemetry.refused(self.source, self.signal, "hops", frame.items.into());
+                    return Err(End::Refused(Refused {
+                        at: frame.seq,
+                        ..refused(Reason::UnacceptableFrame, Duration::ZERO, why)
+                    }));
                 }
                 match self.relay(frame, &front.payload) {
                     Ok(new) => {
@@ -276,7 +280,7 @@ impl Lane {
                         let items = if new { frame.items.into() } else { 0 };
                         self.next = frame.seq + 1;
                         self.unsynced += bytes;
-                        self.laid.push_back(Laid { end: self.next, items, bytes });
+                        self.laid.push_back(UnsyncedFrames { end: self.next, items, bytes });
                     }
                     Err(refusal) if refusal.reason == "disk_slow" => self.front = Some(front),
                     Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
@@ -305,20 +309,20 @@ impl Lane {
             done: &done,
             payload,
         };
-        self.desk.store.relay(self.signal, self.source, &relayed)
+        self.transfer.store.relay(self.signal, self.source, &relayed)
     }
 
     fn gap(&mut self, gap: &Gap) -> Result<(), End> {
         self.in_order(gap.from, gap.to)?;
-        let declared = self.desk.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
+        let declared = self.transfer.store.declare_gap(self.signal, &self.stream, (gap.from, gap.to), gap.cause.name());
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let (node, signal, cause) = (self.node, self.signal, gap.cause.name());
             tracing::warn!(%node, %signal, records = gap.records, cause, "an edge cannot supply records, and the log says so");
-            self.desk.telemetry.edges().missing(signal, cause, gap.records);
+            self.transfer.telemetry.edges().missing(signal, cause, gap.records);
         }
         self.next = gap.to;
-        self.laid.push_back(Laid { end: gap.to, items: 0, bytes: 0 });
+        self.laid.push_back(UnsyncedFrames { end: gap.to, items: 0, bytes: 0 });
         Ok(())
     }
 
@@ -331,9 +335,9 @@ impl Lane {
     }
 
     fn refusal(&self, refusal: &Refusal, at: u64, items: u64) -> End {
-        self.desk.telemetry.refused(self.source, self.signal, refusal.reason, items);
+        self.transfer.telemetry.refused(self.source, self.signal, refusal.reason, items);
         let reason = match refusal.class {
-            RefusalClass::Invalid => Reason::Unfit,
+            RefusalClass::Invalid => Reason::UnacceptableFrame,
             RefusalClass::Exhausted => Reason::Full,
             RefusalClass::Unavailable => Reason::Unavailable,
         };
@@ -343,23 +347,23 @@ impl Lane {
 
     /// Says what has become safe since the last time.
     async fn acknowledge(&mut self) -> Result<(), End> {
-        let reach = self.desk.store.reach(self.signal, &self.stream);
+        let reach = self.transfer.store.reach(self.signal, &self.stream);
         // The log may hold more than has come on this stream: what came by an earlier one.
         let upto = reach.synced.min(self.next);
         while let Some(laid) = self.laid.pop_front_if(|laid| laid.end <= upto) {
             self.unsynced -= laid.bytes;
             if laid.items > 0 {
-                self.desk.telemetry.accepted(self.source, self.signal, laid.items, laid.bytes);
+                self.transfer.telemetry.accepted(self.source, self.signal, laid.items, laid.bytes);
             }
         }
-        if upto > self.told {
-            let durable = Message::Durable(Durable { upto }).bytes(0);
+        if upto > self.acked {
+            let durable = Message::Durable(Ack { upto }).bytes(0);
             match timeout(ANSWER_MAX, self.out.write_all(&durable)).await {
-                Ok(Ok(())) => self.told = upto,
+                Ok(Ok(())) => self.acked = upto,
                 _ => return Err(End::Gone),
             }
         }
-        if reach.laid < self.next {
+        if reach.appended < self.next {
             let why = format!(
                 "the disk under this core's {} log has failed; what was not confirmed is to be sent again",
                 self.signal
@@ -385,8 +389,8 @@ impl Lane {
         if let End::Refused(refused) = end {
             let (node, signal) = (self.node, self.signal);
             tracing::warn!(%node, %signal, reason = refused.reason.name(), why = refused.why, "records of an edge were refused; it keeps them");
-            self.desk.telemetry.edges().refused(refused.reason.name());
-            let word = session::last_word(&mut self.out, Message::Refused(refused));
+            self.transfer.telemetry.edges().refused(refused.reason.name());
+            let word = session::send_final(&mut self.out, Message::Refused(refused));
             let _ = timeout(ANSWER_MAX, word).await;
         } else {
             let _ = self.out.finish();

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use wal::NodeId;
 
 /// How long a core may be gone before its edges go elsewhere.
-pub(super) const LOYAL: Duration = Duration::from_secs(60);
+pub(super) const STICKY_FOR: Duration = Duration::from_secs(60);
 
 /// One edge's choice.
 #[derive(Debug)]
-pub(super) struct Home {
+pub(super) struct CoreSelector {
     node: NodeId,
     /// Where it was welcomed last.
     at: Option<SocketAddr>,
@@ -22,17 +22,17 @@ pub(super) struct Home {
     drains: bool,
 }
 
-impl Home {
-    pub(super) fn new(node: NodeId) -> Home {
-        Home { node, at: None, gone_since: None, failures: 0, drains: false }
+impl CoreSelector {
+    pub(super) fn new(node: NodeId) -> CoreSelector {
+        CoreSelector { node, at: None, gone_since: None, failures: 0, drains: false }
     }
 
     /// Where to try now. None: there is no address at all.
-    pub(super) fn choose(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
+    pub(super) fn select(&self, found: &[SocketAddr], now: Instant) -> Option<SocketAddr> {
         let mut ranked = found.to_vec();
         ranked.sort_by_key(|address| std::cmp::Reverse(self.weight(*address)));
         ranked.dedup();
-        let is_gone = self.gone_since.is_some_and(|since| now.duration_since(since) >= LOYAL);
+        let is_gone = self.gone_since.is_some_and(|since| now.duration_since(since) >= STICKY_FOR);
         match self.at.filter(|at| ranked.contains(at)) {
             Some(at) if !self.drains && !is_gone => Some(at),
             Some(at) => {
@@ -54,7 +54,7 @@ impl Home {
     }
 
     /// The connection is over. `drains`: the core said that it ends.
-    pub(super) fn left(&mut self, drains: bool, now: Instant) {
+    pub(super) fn disconnected(&mut self, drains: bool, now: Instant) {
         (self.gone_since, self.drains) = (Some(now), drains);
     }
 
@@ -62,7 +62,7 @@ impl Home {
     pub(super) fn failed(&mut self, now: Instant) {
         self.gone_since.get_or_insert(now);
         // While it waits for its own core it does not walk on in the list of the others.
-        if self.at.is_none() || self.drains || self.gone_since.is_some_and(|s| now.duration_since(s) >= LOYAL) {
+        if self.at.is_none() || self.drains || self.gone_since.is_some_and(|s| now.duration_since(s) >= STICKY_FOR) {
             self.failures += 1;
         }
     }
@@ -80,40 +80,40 @@ mod tests {
     #[test]
     fn it_stays_for_a_minute_then_moves_and_stays_there() {
         let (all, t) = (cores(3), Instant::now());
-        let mut home = Home::new(NodeId([1; 16]));
-        let first = home.choose(&all, t).expect("there are three");
+        let mut home = CoreSelector::new(NodeId([1; 16]));
+        let first = home.select(&all, t).expect("there are three");
         home.welcomed(first);
-        home.left(false, t);
+        home.disconnected(false, t);
         for s in [0, 5, 59] {
             let now = t + Duration::from_secs(s);
-            assert_eq!(home.choose(&all, now), Some(first), "after {s} s");
+            assert_eq!(home.select(&all, now), Some(first), "after {s} s");
             home.failed(now);
         }
-        let now = t + LOYAL;
+        let now = t + STICKY_FOR;
         let mut tried = Vec::new();
         for _ in 0..3 {
-            tried.extend(home.choose(&all, now));
+            tried.extend(home.select(&all, now));
             home.failed(now);
         }
         assert_eq!(tried.last(), Some(&first), "all others first: {tried:?}");
         assert_eq!(tried.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
         home.welcomed(tried[0]);
-        home.left(false, now);
-        assert_eq!(home.choose(&all, now), Some(tried[0]), "it does not run back");
+        home.disconnected(false, now);
+        assert_eq!(home.select(&all, now), Some(tried[0]), "it does not run back");
     }
 
     #[test]
     fn it_leaves_a_core_that_drains_at_once_unless_there_is_no_other() {
         let (all, t) = (cores(2), Instant::now());
-        let mut home = Home::new(NodeId([1; 16]));
+        let mut home = CoreSelector::new(NodeId([1; 16]));
         home.welcomed(all[0]);
-        home.left(true, t);
-        assert_eq!(home.choose(&all, t), Some(all[1]));
-        assert_eq!(home.choose(&all[..1], t), Some(all[0]));
+        home.disconnected(true, t);
+        assert_eq!(home.select(&all, t), Some(all[1]));
+        assert_eq!(home.select(&all[..1], t), Some(all[0]));
         // Its address is gone from the name: no use waiting for it.
-        home.left(false, t);
-        assert_eq!(home.choose(&all[1..], t), Some(all[1]));
-        assert_eq!(home.choose(&[], t), None);
+        home.disconnected(false, t);
+        assert_eq!(home.select(&all[1..], t), Some(all[1]));
+        assert_eq!(home.select(&[], t), None);
     }
 
     #[test]
@@ -124,8 +124,8 @@ mod tests {
             let node = NodeId([i; 16]);
             let mut backwards = all.clone();
             backwards.reverse();
-            let chosen = Home::new(node).choose(&all, t);
-            assert_eq!(chosen, Home::new(node).choose(&backwards, t));
+            let chosen = CoreSelector::new(node).select(&all, t);
+            assert_eq!(chosen, CoreSelector::new(node).select(&backwards, t));
             *loads.entry(chosen.expect("there are four")).or_default() += 1;
         }
         assert!(loads.len() == 4 && loads.values().all(|n| (32..=96).contains(n)), "{loads:?}");

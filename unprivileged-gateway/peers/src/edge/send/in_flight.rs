@@ -1,22 +1,22 @@
 //! The frames of one stream that are queued, or sent and not yet acknowledged.
 //!
-//! On a slow path ([`Road::look`]) frames are bundled, and only as much is queued as keeps the connection busy. The congestion window
+//! On a slow path ([`InFlight::update_path`]) frames are bundled, and only as much is queued as keeps the connection busy. The congestion window
 //! tells a slow path after some round trips; until then up to [`QUEUE_MAX`] leave unbundled.
 
-use super::super::bundle::Packer;
+use super::super::bundle::BundleBuilder;
 use super::super::wire::{Begin, Cause, Frame as Slip, Gap, Message};
 use bytes::Bytes;
 use quinn::PathStats;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use store::frame_codec;
-use store::reader::cursor_tracker::{Belt, Counts, Step};
+use store::reader::cursor_tracker::{Counts, CursorStep, CursorTracker};
 use telemetry::{Request, now_ns};
 use wal::{Epoch, Frame};
 
 /// Waits for the connection to take it, before more is read from the log. Unit: bytes.
 const QUEUE_MAX: u64 = 512 << 10;
-/// Frames on the road, whatever their size.
+/// Frames in flight, whatever their size.
 const SENT_MAX: usize = 16 << 10;
 /// A window that lets fewer bytes a second through costs more time than pressing saves processor: 100 Mbit/s.
 const NARROW: f64 = 12.5e6;
@@ -37,7 +37,7 @@ struct Sent {
 }
 
 /// One stream.
-pub(super) struct Road {
+pub(super) struct InFlight {
     pub(super) epoch: Epoch,
     /// Behind the last number that was said, or waits in `packer`.
     pub(super) next: u64,
@@ -48,14 +48,14 @@ pub(super) struct Road {
     signed: u64,
     sent: VecDeque<Sent>,
     /// How many of `sent` are wholly written, and up to which number.
-    flown: usize,
+    written_frames: usize,
     pub(super) flown_end: u64,
-    belt: Belt,
+    tracker: CursorTracker,
     /// Frames of another start follow: this stream takes no more.
     pub(super) ends: bool,
-    width: Width,
-    /// Given while bytes wait for a narrow road to a core that takes bundles.
-    packer: Option<Packer>,
+    width: PathCapacity,
+    /// Given while bytes wait for a narrow path to a core that takes bundles.
+    packer: Option<BundleBuilder>,
     packed: Vec<Frame>,
     /// What may be unsigned before more is read. Unit: bytes.
     unsigned_max: u64,
@@ -63,21 +63,21 @@ pub(super) struct Road {
     pub(super) bundled: u64,
 }
 
-/// What is known of how many bytes the road takes.
+/// What is known of how many bytes the path takes.
 #[derive(Debug, Default)]
-struct Width {
+struct PathCapacity {
     /// Since when bytes have waited for a small window.
     since: Option<Instant>,
     /// That was long enough. Holds until the window is large.
     is_narrow: bool,
 }
 
-impl Width {
+impl PathCapacity {
     /// Whether the window is small. `waits`: there are more bytes than it lets through.
-    fn look(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
+    fn update_path(&mut self, path: &PathStats, waits: bool, now: Instant) -> bool {
         let is_small = (path.cwnd as f64) < NARROW * path.rtt.as_secs_f64();
         if !is_small {
-            *self = Width::default();
+            *self = PathCapacity::default();
         } else if waits {
             self.is_narrow |= now - *self.since.get_or_insert(now) >= path.rtt * ROUNDS;
         } else {
@@ -87,9 +87,9 @@ impl Width {
     }
 }
 
-impl Road {
-    pub(super) fn new(begin: &Begin) -> Road {
-        let mut road = Road {
+impl InFlight {
+    pub(super) fn new(begin: &Begin) -> InFlight {
+        let mut in_flight = InFlight {
             epoch: begin.epoch,
             next: begin.next,
             queue: VecDeque::new(),
@@ -97,18 +97,18 @@ impl Road {
             written: 0,
             signed: 0,
             sent: VecDeque::new(),
-            flown: 0,
+            written_frames: 0,
             flown_end: begin.next,
-            belt: Belt::default(),
+            tracker: CursorTracker::default(),
             ends: false,
-            width: Width::default(),
+            width: PathCapacity::default(),
             packer: None,
             packed: Vec::new(),
             unsigned_max: u64::MAX,
             bundled: 0,
         };
-        road.put(Message::Begin(*begin).bytes(0).into());
-        road
+        in_flight.put(Message::Begin(*begin).bytes(0).into());
+        in_flight
     }
 
     fn put(&mut self, bytes: Bytes) {
@@ -127,11 +127,11 @@ impl Road {
         self.sent.is_empty() && self.queue.is_empty()
     }
 
-    /// Looks how narrow the road is, before `more` bytes are put on it. `bundles`: the most that one may hold; 0: the core takes none.
-    pub(super) fn look(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
+    /// Looks how narrow the path is, before `more` bytes are put on it. `bundles`: the most that one may hold; 0: the core takes none.
+    pub(super) fn update_path(&mut self, path: &PathStats, more: u64, bundles: usize, now: Instant) {
         let waits = self.queued - self.signed + more > 2 * path.cwnd;
-        let is_small = self.width.look(path, waits, now);
-        self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| Packer::new(bundles));
+        let is_small = self.width.update_path(path, waits, now);
+        self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| BundleBuilder::new(bundles));
         // Enough for a disk there that takes its time; what still lies here can be pressed together with what comes.
         self.unsigned_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
@@ -143,23 +143,23 @@ impl Road {
             && packer.takes(raw.len())
         {
             if packer.is_full_for(raw.len()) {
-                self.ship();
+                self.flush();
             }
             if let Some(packer) = &mut self.packer {
                 packer.add(slip(&frame), &raw);
             }
             return self.packed.push(frame);
         }
-        self.ship();
-        self.alone(frame);
+        self.flush();
+        self.send_single(frame);
     }
 
     /// Sends what is packed; frame by frame if that takes fewer bytes.
-    pub(super) fn ship(&mut self) {
+    pub(super) fn flush(&mut self) {
         let frames = std::mem::take(&mut self.packed);
         let Some(packer) = self.packer.as_mut().filter(|_| !frames.is_empty()) else { return };
-        let Some((bundle, pressed)) = packer.press(frames.iter().map(|frame| frame.payload.len()).sum()) else {
-            return frames.into_iter().for_each(|frame| self.alone(frame));
+        let Some((bundle, pressed)) = packer.compress(frames.iter().map(|frame| frame.payload.len()).sum()) else {
+            return frames.into_iter().for_each(|frame| self.send_single(frame));
         };
         let mut bytes = pressed.len() as u64;
         self.put(Message::Bundle(bundle).bytes(pressed.len()).into());
@@ -173,7 +173,7 @@ impl Road {
     }
 
     /// As it lies.
-    fn alone(&mut self, frame: Frame) {
+    fn send_single(&mut self, frame: Frame) {
         let bytes = frame.payload.len();
         self.put(Message::Frame(slip(&frame)).bytes(bytes).into());
         let (end, items, appended_at) = (frame.seq + 1, frame.items.into(), frame.appended_at);
@@ -186,7 +186,7 @@ impl Road {
     pub(super) fn gap(&mut self, to: u64, records: u64, cause: Cause, counts: Counts) {
         // A reader may name a hole that begins before the cursor.
         if to > self.next {
-            self.ship();
+            self.flush();
             self.put(Message::Gap(Gap { from: self.next, to, records, cause }).bytes(0).into());
             self.next = to;
             self.sent(to, records, 0, counts);
@@ -194,7 +194,7 @@ impl Road {
     }
 
     fn sent(&mut self, end: u64, items: u64, appended_at: u64, counts: Counts) {
-        let batch = self.belt.place(end, items);
+        let batch = self.tracker.add_batch(end, items);
         let (at, since) = (self.queued, Instant::now());
         self.sent.push_back(Sent { batch, end, at, counts, items, appended_at, since });
     }
@@ -203,9 +203,9 @@ impl Road {
     pub(super) fn wrote(&mut self, bytes: usize, chunks: usize) {
         self.queue.drain(..chunks);
         self.written += bytes as u64;
-        while let Some(sent) = self.sent.get(self.flown).filter(|sent| sent.at <= self.written) {
+        while let Some(sent) = self.sent.get(self.written_frames).filter(|sent| sent.at <= self.written) {
             self.flown_end = sent.end;
-            self.flown += 1;
+            self.written_frames += 1;
         }
     }
 
@@ -213,18 +213,18 @@ impl Road {
         self.queue.clear();
         self.ends = true;
         // Keeps the stream open for the core's last words: they say up to where it holds.
-        self.sent.truncate(self.flown);
+        self.sent.truncate(self.written_frames);
     }
 
     /// Records that have left and were not signed for.
     pub(super) fn under_way(&self) -> u64 {
-        self.sent.iter().take(self.flown).map(|sent| sent.items).sum()
+        self.sent.iter().take(self.written_frames).map(|sent| sent.items).sum()
     }
 
     /// Crosses off everything below `upto`, and adds it to `request`. Gives the cursor's next step, if it is one.
-    pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<Step> {
+    pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<CursorStep> {
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
-            self.flown -= 1;
+            self.written_frames -= 1;
             self.signed = sent.at;
             request.seconds = request.seconds.max(sent.since.elapsed().as_secs_f64());
             request.bytes += sent.counts.bytes;
@@ -232,9 +232,9 @@ impl Road {
             if request.age_s.is_none() && sent.appended_at > 0 {
                 request.age_s = Some(Duration::from_nanos(now_ns().saturating_sub(sent.appended_at)).as_secs_f64());
             }
-            self.belt.finish(sent.batch, sent.counts);
+            self.tracker.finish(sent.batch, sent.counts);
         }
-        self.belt.step()
+        self.tracker.step()
     }
 }
 
@@ -254,12 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn a_road_is_narrow_once_bytes_have_waited_for_a_window_that_stays_small() {
+    fn a_path_is_narrow_once_bytes_have_waited_for_a_window_that_stays_small() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let mut width = Width::default();
+        let mut width = PathCapacity::default();
         let mut is_narrow = |path: &PathStats, waits, ms| {
-            width.look(path, waits, at(ms));
+            width.update_path(path, waits, at(ms));
             width.is_narrow
         };
         let long = path(20_000, 50);
@@ -271,11 +271,11 @@ mod tests {
 
     #[test]
     fn bundles_are_for_bytes_that_wait_and_for_cores_that_take_them() {
-        let mut road = Road::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 9 });
+        let mut in_flight = InFlight::new(&Begin { signal: 0, epoch: Epoch::default(), first: 1, next: 1, last: 9 });
         let begun = Instant::now();
         let mut packs = |ms, more, bundles| {
-            road.look(&path(20_000, 50), more, bundles, begun + Duration::from_millis(ms));
-            road.packer.is_some()
+            in_flight.update_path(&path(20_000, 50), more, bundles, begun + Duration::from_millis(ms));
+            in_flight.packer.is_some()
         };
         assert!(!packs(0, 1 << 20, 1 << 20), "nothing is known yet");
         let later = [(1 << 20, 1 << 20), (1 << 20, 0), (30_000, 1 << 20)];

@@ -7,16 +7,16 @@ mod core_selection;
 mod in_flight;
 mod signal_sender;
 
-use super::message_reader::Inbox;
-use super::wire::{ALPN, Hello, Leaving, Message, Refused, VERSION, Welcome};
+use super::message_reader::MessageReader;
+use super::wire::{ALPN, GoAway, Hello, Message, Refused, VERSION, Welcome};
 use super::{transport, turned};
-use config::{Config, EdgeOut};
-use core_selection::Home;
+use config::{Config, EdgeDestination};
+use core_selection::CoreSelector;
 use futures_util::future::join_all;
 use net::client_tls::client_config;
 use net::http::SetupError;
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
-use signal_sender::Lane;
+use signal_sender::SignalSender;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -41,9 +41,9 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// One `send.edge` entry at work.
-struct Courier {
+struct EdgeSender {
     id: DestinationId,
-    to: EdgeOut,
+    to: EdgeDestination,
     host: String,
     port: u16,
     node: NodeId,
@@ -51,7 +51,7 @@ struct Courier {
     name: String,
     telemetry: Telemetry,
     stop: watch::Receiver<bool>,
-    home: Home,
+    home: CoreSelector,
     /// The core that welcomed us last.
     core: Option<NodeId>,
 }
@@ -75,11 +75,12 @@ pub fn start(
         for signal in &to.signals {
             let log = store.log(*signal).ok_or_else(|| failed(format!("{signal} has no log")))?;
             lanes.push(
-                Lane::new(&id, log, store, telemetry, stop).ok_or_else(|| failed("it was not registered".into()))?,
+                SignalSender::new(&id, log, store, telemetry, stop)
+                    .ok_or_else(|| failed("it was not registered".into()))?,
             );
         }
         let node = store.folder().node();
-        let mut courier = Courier {
+        let mut courier = EdgeSender {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
             node,
@@ -87,7 +88,7 @@ pub fn start(
             name: config.node.name.clone(),
             telemetry: telemetry.clone(),
             stop: stop.clone(),
-            home: Home::new(node),
+            home: CoreSelector::new(node),
             core: None,
             to: to.clone(),
             id: id.clone(),
@@ -103,32 +104,32 @@ pub fn start(
     Ok(threads)
 }
 
-fn tls(to: &EdgeOut) -> Result<rustls::ClientConfig, net::client_tls::ClientTlsError> {
+fn tls(to: &EdgeDestination) -> Result<rustls::ClientConfig, net::client_tls::ClientTlsError> {
     client_config(&to.tls, &[ALPN])
 }
 
 /// A connection on which we are welcome.
-struct Joined {
+struct CoreConnection {
     endpoint: Endpoint,
     connection: Connection,
     address: SocketAddr,
     /// Held open: its end is our goodbye.
     _out: SendStream,
-    inbox: Inbox<RecvStream>,
+    inbox: MessageReader<RecvStream>,
     core: Welcome,
 }
 
 /// Why there is none, and how long the core wants us to wait.
-struct NotJoined(String, Option<Duration>);
+struct ConnectFailure(String, Option<Duration>);
 
-impl std::convert::From<String> for NotJoined {
-    fn from(why: String) -> NotJoined {
-        NotJoined(why, None)
+impl std::convert::From<String> for ConnectFailure {
+    fn from(why: String) -> ConnectFailure {
+        ConnectFailure(why, None)
     }
 }
 
-impl Courier {
-    async fn rounds(&mut self, lanes: &mut [Lane]) {
+impl EdgeSender {
+    async fn rounds(&mut self, lanes: &mut [SignalSender]) {
         let mut backoff = Backoff::default();
         while !*self.stop.borrow() {
             let mut stop = self.stop.clone();
@@ -142,10 +143,10 @@ impl Courier {
                     self.home.welcomed(joined.address);
                     self.greet(&joined.core, lanes);
                     let drains = self.serve(joined, lanes).await;
-                    self.home.left(drains, Instant::now());
+                    self.home.disconnected(drains, Instant::now());
                     AT_ONCE.mul_f64(1.0 + fastrand::f64())
                 }
-                Err(NotJoined(why, after)) => {
+                Err(ConnectFailure(why, after)) => {
                     self.home.failed(Instant::now());
                     let pause = backoff.next(fastrand::f64(), after);
                     tracing::warn!(destination = %self.id, why, pause_ms = pause.as_millis() as u64, "no core; records wait in the log");
@@ -158,7 +159,7 @@ impl Courier {
     }
 
     /// Another core does not know what the last one has.
-    fn greet(&mut self, core: &Welcome, lanes: &mut [Lane]) {
+    fn greet(&mut self, core: &Welcome, lanes: &mut [SignalSender]) {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         tracing::info!(destination = %self.id, core = core.name, node = %core.node, moved, "connected to a core");
         let dials = self.telemetry.edges();
@@ -173,15 +174,15 @@ impl Courier {
         }
     }
 
-    async fn join(&self) -> Result<Joined, NotJoined> {
+    async fn join(&self) -> Result<CoreConnection, ConnectFailure> {
         let (host, port) = (&self.host, self.port);
         let found = match timeout(LOOK_UP_MAX, tokio::net::lookup_host((host.as_str(), port))).await {
             Ok(Ok(found)) => found.collect::<Vec<_>>(),
             Ok(Err(e)) => return Err(format!("cannot look up {host}: {e}").into()),
             Err(_) => return Err(format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()).into()),
         };
-        let address = self.home.choose(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
-        let at = |e: &dyn std::fmt::Display| NotJoined(format!("core {host} ({address}): {e}"), None);
+        let address = self.home.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        let at = |e: &dyn std::fmt::Display| ConnectFailure(format!("core {host} ({address}): {e}"), None);
         let config = tls(&self.to).map_err(|e| at(&e))?;
         let config = transport::client(config, self.to.congestion).map_err(|e| at(&e))?;
         let local = match address {
@@ -198,9 +199,9 @@ impl Courier {
         };
         match timeout(WELCOME_MAX, shaking).await {
             Ok(Ok((connection, out, inbox, core))) => {
-                Ok(Joined { endpoint, connection, address, _out: out, inbox, core })
+                Ok(CoreConnection { endpoint, connection, address, _out: out, inbox, core })
             }
-            Ok(Err(NotJoined(why, after))) => Err(NotJoined(why, after)),
+            Ok(Err(ConnectFailure(why, after))) => Err(ConnectFailure(why, after)),
             Err(_) => Err(at(&format!("no answer within {} s", WELCOME_MAX.as_secs()))),
         }
     }
@@ -208,19 +209,19 @@ impl Courier {
     async fn introduce(
         &self,
         connection: Connection,
-    ) -> Result<(Connection, SendStream, Inbox<RecvStream>, Welcome), NotJoined> {
+    ) -> Result<(Connection, SendStream, MessageReader<RecvStream>, Welcome), ConnectFailure> {
         // With TLS 1.3 the core judges our certificate only now: its verdict comes as the end of the connection.
         let gone = |connection: &Connection, e: &dyn std::fmt::Display| {
             let why = connection.close_reason().map_or_else(|| e.to_string(), |reason| explained(&reason));
-            NotJoined(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
+            ConnectFailure(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
         };
         let (mut out, from) = connection.open_bi().await.map_err(|e| gone(&connection, &e))?;
         let hello = Hello { version: VERSION, node: self.node, epoch: self.epoch, name: self.name.clone() };
         out.write_all(&Message::Hello(hello).bytes(0)).await.map_err(|e| gone(&connection, &e))?;
-        let mut inbox = Inbox::new(from, None);
+        let mut inbox = MessageReader::new(from, None);
         match inbox.next().await.map_err(|e| gone(&connection, &e))?.map(|arrived| arrived.message) {
             Some(Message::Welcome(core)) => Ok((connection, out, inbox, core)),
-            Some(Message::Refused(Refused { after_ms, why, .. })) => Err(NotJoined(
+            Some(Message::Refused(Refused { after_ms, why, .. })) => Err(ConnectFailure(
                 format!("core {} refuses us: {why}", self.host),
                 Some(Duration::from_millis(after_ms.into())),
             )),
@@ -229,14 +230,14 @@ impl Courier {
     }
 
     /// Until the connection ends. True: the core drains.
-    async fn serve(&mut self, joined: Joined, lanes: &mut [Lane]) -> bool {
-        let Joined { endpoint, connection, mut inbox, core, .. } = joined;
+    async fn serve(&mut self, joined: CoreConnection, lanes: &mut [SignalSender]) -> bool {
+        let CoreConnection { endpoint, connection, mut inbox, core, .. } = joined;
         let mut drains = false;
         let work = join_all(lanes.iter_mut().map(|lane| lane.run(&connection)));
         let word = async {
             match inbox.next().await.ok().flatten().map(|arrived| arrived.message) {
                 Some(Message::Leaving(leaving)) => {
-                    drains = leaving == Leaving::Draining;
+                    drains = leaving == GoAway::Draining;
                     // It confirms what it has, and closes.
                     let _ = timeout(LEAVE_MAX, connection.closed()).await;
                     connection.close(CLOSED, b"");
@@ -251,7 +252,7 @@ impl Courier {
             ends
         };
         let (ends, ()) = tokio::join!(work, word);
-        if ends.contains(&signal_sender::End::Distrusted) {
+        if ends.contains(&signal_sender::End::InvalidAck) {
             self.telemetry.edges().distrusted(self.id.as_str());
         }
         let why = connection.close_reason().map_or_else(String::new, |reason| explained(&reason));

@@ -1,20 +1,20 @@
-//! Sends one signal to a core in WAL order ([`Lane::load`]), and advances the cursor on acknowledgement ([`Lane::settle`]).
+//! Sends one signal to a core in WAL order ([`SignalSender::enqueue`]), and advances the cursor on acknowledgement ([`SignalSender::apply_ack`]).
 //!
 //! Sequence numbers without a frame for this core are declared as gaps. Retries read the WAL again. A stream carries one epoch; the
 //! next begins when all of it is acknowledged.
 
-use super::super::message_reader::{Fault, Inbox};
+use super::super::message_reader::{MessageReader, ReadFailure};
 use super::super::turned;
-use super::super::wire::{Begin, Cause, Durable, HOPS_MAX, Message, Reason, Refused};
-use super::in_flight::Road;
+use super::super::wire::{Ack, Begin, Cause, HOPS_MAX, Message, Reason, Refused};
+use super::in_flight::InFlight;
 use model::signal::Signal;
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError, Written};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::reader::cursor_tracker::Counts;
-use store::reader::keep;
+use store::reader::quarantine_until_synced;
 use store::reader::retry::Backoff;
-use store::{Ledger, QuarantineItem, Quarantined, SignalLog, Store, frame_codec};
+use store::{Ledger, QuarantineItem, QuarantineLog, SignalLog, Store, frame_codec};
 use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
 use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader};
@@ -38,24 +38,24 @@ pub(super) enum End {
     Stopped,
     Lost,
     /// The core has confirmed what it was not sent.
-    Distrusted,
+    InvalidAck,
 }
 
 /// Why a stream is over.
-enum Over {
+enum StreamEnd {
     /// Nothing is wrong: there is more, for another stream.
     Next,
     Pause(Duration),
     End(End),
 }
 
-pub(super) struct Lane {
+pub(super) struct SignalSender {
     id: DestinationId,
     signal: Signal,
     log: Log,
     rounds: watch::Receiver<u64>,
     ledger: Arc<Ledger>,
-    quarantine: Quarantined,
+    quarantine: QuarantineLog,
     stop: watch::Receiver<bool>,
     /// Of this start.
     epoch: Epoch,
@@ -63,7 +63,7 @@ pub(super) struct Lane {
     unfit: Option<(u64, String)>,
     /// The first frame that was not confirmed when the core could not read something, and how often in a row.
     malformed: Option<(u64, u32)>,
-    /// Records on the road when the last connection ended.
+    /// Records in flight when the last connection ended.
     under_way: u64,
     backoff: Backoff,
     /// The most that a bundle for this core may hold. Unit: bytes; 0: it takes none.
@@ -74,13 +74,13 @@ pub(super) struct Lane {
 /// What a turn waits for.
 enum Event {
     Stop,
-    Answer(Result<Option<Message>, Fault>),
+    Answer(Result<Option<Message>, ReadFailure>),
     Wrote(Result<Written, WriteError>),
     /// Something was committed.
     More,
 }
 
-impl Lane {
+impl SignalSender {
     /// None: the destination is not registered in this log.
     pub(super) fn new(
         id: &DestinationId,
@@ -88,8 +88,8 @@ impl Lane {
         store: &Store,
         telemetry: &Telemetry,
         stop: &watch::Receiver<bool>,
-    ) -> Option<Lane> {
-        Some(Lane {
+    ) -> Option<SignalSender> {
+        Some(SignalSender {
             id: id.clone(),
             signal: log.signal,
             log: log.log.clone(),
@@ -115,7 +115,7 @@ impl Lane {
         self.ledger.failed(why.to_owned(), pause);
     }
 
-    /// A core has let us in, and says how much a bundle may hold. Gives the records that were on the road to the last one.
+    /// A core has let us in, and says how much a bundle may hold. Gives the records that were in flight to the last one.
     pub(super) fn welcomed(&mut self, bundles: usize) -> u64 {
         self.ledger.succeeded();
         // They lie compressed.
@@ -127,9 +127,9 @@ impl Lane {
     pub(super) async fn run(&mut self, connection: &Connection) -> End {
         loop {
             match self.stream(connection).await {
-                Over::Next => {}
-                Over::End(end) => return end,
-                Over::Pause(pause) => tokio::select! {
+                StreamEnd::Next => {}
+                StreamEnd::End(end) => return end,
+                StreamEnd::Pause(pause) => tokio::select! {
                     () = turned(&mut self.stop) => return End::Stopped,
                     _ = connection.closed() => return End::Lost,
                     () = tokio::time::sleep(pause) => {}
@@ -138,14 +138,14 @@ impl Lane {
         }
     }
 
-    async fn stream(&mut self, connection: &Connection) -> Over {
+    async fn stream(&mut self, connection: &Connection) -> StreamEnd {
         let next = self.log.cursor(&self.id).unwrap_or_default().seq;
         let mut reader = self.log.reader(next);
         let batch = match self.first(&mut reader, connection).await {
             Ok(batch) => batch,
             Err(over) => return over,
         };
-        let Ok((out, from)) = connection.open_bi().await else { return Over::End(End::Lost) };
+        let Ok((out, from)) = connection.open_bi().await else { return StreamEnd::End(End::Lost) };
         // A hole without a frame behind it is the newest thing there is: ours.
         let epoch = batch.frames.first().map_or(self.epoch, |frame| frame.epoch);
         let begin = Begin {
@@ -155,17 +155,17 @@ impl Lane {
             next,
             last: self.log.stats().next_seq.max(next),
         };
-        let mut road = Road::new(&begin);
-        let over = match self.load(&mut road, batch, connection).await {
-            true => self.drive(&mut road, &mut reader, connection, out, Inbox::new(from, None)).await,
-            false => Over::End(End::Stopped),
+        let mut in_flight = InFlight::new(&begin);
+        let over = match self.enqueue(&mut in_flight, batch, connection).await {
+            true => self.drive(&mut in_flight, &mut reader, connection, out, MessageReader::new(from, None)).await,
+            false => StreamEnd::End(End::Stopped),
         };
-        self.under_way = road.under_way();
+        self.under_way = in_flight.under_way();
         over
     }
 
     /// Waits until there is something to send, so that no stream stands open for nothing.
-    async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, Over> {
+    async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, StreamEnd> {
         loop {
             let batch = self.read(reader)?;
             if !(batch.frames.is_empty() && batch.skipped.is_empty()) {
@@ -173,93 +173,93 @@ impl Lane {
             }
             self.ledger.idle();
             tokio::select! {
-                () = turned(&mut self.stop) => return Err(Over::End(End::Stopped)),
-                _ = connection.closed() => return Err(Over::End(End::Lost)),
+                () = turned(&mut self.stop) => return Err(StreamEnd::End(End::Stopped)),
+                _ = connection.closed() => return Err(StreamEnd::End(End::Lost)),
                 _ = self.rounds.changed() => {}
             }
         }
     }
 
-    fn read(&self, reader: &mut Reader) -> Result<ReadBatch, Over> {
+    fn read(&self, reader: &mut Reader) -> Result<ReadBatch, StreamEnd> {
         reader.read(READ_BYTES).map_err(|e| {
             tracing::error!(destination = %self.id, signal = %self.signal, error = %e, "reading the log failed; trying again");
             self.failed(&format!("reading the log: {e}"), AGAIN);
-            Over::Pause(AGAIN)
+            StreamEnd::Pause(AGAIN)
         })
     }
 
     async fn drive(
         &mut self,
-        road: &mut Road,
+        in_flight: &mut InFlight,
         reader: &mut Reader,
         connection: &Connection,
         mut out: SendStream,
-        mut inbox: Inbox<RecvStream>,
-    ) -> Over {
+        mut inbox: MessageReader<RecvStream>,
+    ) -> StreamEnd {
         // After a silence: when to look into the log again.
         let mut wake: Option<Instant> = None;
         loop {
             let mut caught_up = false;
-            if road.has_room() && wake.is_none_or(|at| at <= Instant::now()) {
+            if in_flight.has_room() && wake.is_none_or(|at| at <= Instant::now()) {
                 let batch = match self.read(reader) {
                     Ok(batch) => batch,
                     Err(over) => return over,
                 };
                 wake = None;
                 caught_up = batch.frames.is_empty() && batch.skipped.is_empty();
-                if !self.load(road, batch, connection).await {
-                    return Over::End(End::Stopped);
+                if !self.enqueue(in_flight, batch, connection).await {
+                    return StreamEnd::End(End::Stopped);
                 }
             }
-            if road.is_idle() {
-                if road.ends {
+            if in_flight.is_idle() {
+                if in_flight.ends {
                     let _ = out.finish();
-                    return Over::Next;
+                    return StreamEnd::Next;
                 }
                 self.ledger.idle();
             }
-            let writes = !road.queue.is_empty();
+            let writes = !in_flight.queue.is_empty();
             let event = tokio::select! {
                 () = turned(&mut self.stop) => Event::Stop,
                 answer = inbox.next() => Event::Answer(answer.map(|arrived| arrived.map(|a| a.message))),
-                written = out.write_chunks(road.queue.make_contiguous()), if writes => Event::Wrote(written),
+                written = out.write_chunks(in_flight.queue.make_contiguous()), if writes => Event::Wrote(written),
                 _ = self.rounds.changed(), if caught_up => Event::More,
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now).into()), if wake.is_some() => continue,
             };
             match event {
-                Event::Stop => return Over::End(End::Stopped),
+                Event::Stop => return StreamEnd::End(End::Stopped),
                 Event::More => wake = Some(Instant::now() + LINGER),
-                Event::Wrote(Ok(written)) => road.wrote(written.bytes, written.chunks),
+                Event::Wrote(Ok(written)) => in_flight.wrote(written.bytes, written.chunks),
                 // The core reads no more, and says why on its side of the stream.
-                Event::Wrote(Err(WriteError::Stopped(_))) => road.give_up(),
+                Event::Wrote(Err(WriteError::Stopped(_))) => in_flight.give_up(),
                 Event::Answer(Ok(Some(Message::Durable(durable)))) => {
-                    if !self.settle(road, durable) {
-                        return self.distrust(road, durable, connection);
+                    if !self.apply_ack(in_flight, durable) {
+                        return self.distrust(in_flight, durable, connection);
                     }
                 }
                 Event::Answer(Ok(Some(Message::Refused(refused)))) => return self.refused(refused),
-                Event::Answer(Ok(_)) => return Over::Pause(AGAIN),
-                Event::Wrote(Err(_)) | Event::Answer(Err(_)) => return Over::End(End::Lost),
+                Event::Answer(Ok(_)) => return StreamEnd::Pause(AGAIN),
+                Event::Wrote(Err(_)) | Event::Answer(Err(_)) => return StreamEnd::End(End::Lost),
             }
         }
     }
 
-    fn distrust(&self, road: &Road, durable: Durable, connection: &Connection) -> Over {
+    fn distrust(&self, in_flight: &InFlight, durable: Ack, connection: &Connection) -> StreamEnd {
         let why = format!(
             "the core confirms {} up to number {}, and was sent up to {}: nothing is crossed off for it",
-            self.signal, durable.upto, road.flown_end
+            self.signal, durable.upto, in_flight.flown_end
         );
         tracing::error!(destination = %self.id, why, "the core cannot be believed; the connection is closed");
         self.failed(&why, AGAIN);
         connection.close(DISTRUSTED, why.as_bytes());
-        Over::End(End::Distrusted)
+        StreamEnd::End(End::InvalidAck)
     }
 
-    fn refused(&mut self, refused: Refused) -> Over {
+    fn refused(&mut self, refused: Refused) -> StreamEnd {
         let Refused { reason, after_ms, at, why } = refused;
-        if reason == Reason::Unfit {
+        if reason == Reason::UnacceptableFrame {
             self.unfit = Some((at, why));
-            return Over::Next;
+            return StreamEnd::Next;
         }
         if reason == Reason::Malformed {
             // If it was a bundle that it could not read, it can still read frames.
@@ -270,63 +270,63 @@ impl Lane {
             self.malformed = Some((next, times));
             if times >= MALFORMED_MAX {
                 (self.unfit, self.malformed) = (Some((next, why)), None);
-                return Over::Next;
+                return StreamEnd::Next;
             }
         }
         let pause = self.backoff.next(fastrand::f64(), Some(Duration::from_millis(after_ms.into())));
         tracing::warn!(destination = %self.id, signal = %self.signal, why, pause_ms = pause.as_millis() as u64, "the core takes nothing at the moment");
         self.failed(&format!("the core refuses: {why}"), pause);
-        Over::Pause(pause)
+        StreamEnd::Pause(pause)
     }
 
     /// Puts what was read on the queue. False: stopped.
-    async fn load(&self, road: &mut Road, batch: ReadBatch, connection: &Connection) -> bool {
+    async fn enqueue(&self, in_flight: &mut InFlight, batch: ReadBatch, connection: &Connection) -> bool {
         if !batch.frames.is_empty() {
             let more = batch.frames.iter().map(|frame| frame.payload.len() as u64).sum();
-            road.look(&connection.stats().path, more, self.bundles, Instant::now());
+            in_flight.update_path(&connection.stats().path, more, self.bundles, Instant::now());
         }
         for hole in batch.skipped {
             let (id, signal) = (&self.id, self.signal);
             tracing::error!(destination = %id, %signal, from = hole.from, to = hole.to, "unreadable records skipped");
-            road.gap(hole.to, hole.items, Cause::Damaged, Counts::damaged(hole.items));
+            in_flight.gap(hole.to, hole.items, Cause::Damaged, Counts::damaged(hole.items));
         }
         for frame in batch.frames {
-            if frame.epoch != road.epoch {
-                road.ends = true;
+            if frame.epoch != in_flight.epoch {
+                in_flight.ends = true;
                 break;
             }
             let items = u64::from(frame.items);
-            if frame.seq > road.next {
-                road.gap(frame.seq, 0, Cause::Unused, Counts::default());
+            if frame.seq > in_flight.next {
+                in_flight.gap(frame.seq, 0, Cause::Unused, Counts::default());
             }
             if frame.was_delivered(&self.id) {
                 // By another gateway that is gone now: that counts as sent.
-                road.gap(frame.seq + 1, 0, Cause::Delivered, Counts::default());
+                in_flight.gap(frame.seq + 1, 0, Cause::Delivered, Counts::default());
             } else if frame.is_done(&self.id) {
-                road.gap(frame.seq + 1, items, Cause::Excluded, Counts::dropped(INTAKE_OFF, items));
+                in_flight.gap(frame.seq + 1, items, Cause::Excluded, Counts::dropped(INTAKE_OFF, items));
             } else if let Some((reason, why)) = self.unfit(&frame) {
                 let item = QuarantineItem::new(&self.id, self.signal, frame.seq, reason, &why, "frame")
-                    .with_payload(frame_codec::whole(&frame), items);
-                if !keep(&self.quarantine, &self.ledger, &self.stop, &item).await {
+                    .with_payload(frame_codec::raw_payload(&frame), items);
+                if !quarantine_until_synced(&self.quarantine, &self.ledger, &self.stop, &item).await {
                     return false;
                 }
                 let counts = Counts::quarantined(reason, items, item.bytes());
-                road.gap(frame.seq + 1, items, Cause::Quarantined, counts);
+                in_flight.gap(frame.seq + 1, items, Cause::Quarantined, counts);
             } else {
-                road.frame(frame);
+                in_flight.frame(frame);
             }
         }
-        road.ship();
-        if road.bundled > 0 {
-            let records = std::mem::take(&mut road.bundled);
+        in_flight.flush();
+        if in_flight.bundled > 0 {
+            let records = std::mem::take(&mut in_flight.bundled);
             self.telemetry.edges().bundled(self.id.as_str(), self.signal, records);
         }
         true
     }
 
     /// Crosses off what is signed for. False: nobody can have signed for that.
-    fn settle(&mut self, road: &mut Road, durable: Durable) -> bool {
-        if durable.upto > road.flown_end {
+    fn apply_ack(&mut self, in_flight: &mut InFlight, durable: Ack) -> bool {
+        if durable.upto > in_flight.flown_end {
             return false;
         }
         let mut request = Request {
@@ -338,7 +338,7 @@ impl Lane {
             age_s: None,
             last_seq: durable.upto.saturating_sub(1),
         };
-        if let Some(step) = road.settle(durable.upto, &mut request) {
+        if let Some(step) = in_flight.settle(durable.upto, &mut request) {
             self.ledger.pass(&self.log, &step);
             self.ledger.requested(request);
         }

@@ -6,7 +6,7 @@ use wal::Origin;
 /// Number, codec and bytes of each frame: what must be the same on both disks.
 pub(super) fn essence(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> {
     let number = |f: &Frame| match f.origin {
-        Some(Origin::Hop { seq, .. }) => seq,
+        Some(Origin::Gateway { seq, .. }) => seq,
         _ => f.seq,
     };
     frames.iter().map(|f| (number(f), f.codec, f.items, f.payload.to_vec())).collect()
@@ -14,9 +14,9 @@ pub(super) fn essence(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_signals_arrive_once_in_order_and_as_they_lay() {
-    let scene = Scene::new();
-    let (core, address, listening) = scene.core(0);
-    let edge = scene.edge("edge", address);
+    let scenario = TestSetup::new();
+    let (core, address, listening) = scenario.core(0);
+    let edge = scenario.edge("edge", address);
     let threads = edge.send();
     for n in 1..=50 {
         for signal in Signal::ALL {
@@ -41,9 +41,9 @@ async fn all_signals_arrive_once_in_order_and_as_they_lay() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn either_end_may_stop_and_start_again() {
-    let scene = Scene::new();
-    let (mut core, address, mut listening) = scene.core(0);
-    let mut edge = scene.edge("edge", address);
+    let scenario = TestSetup::new();
+    let (mut core, address, mut listening) = scenario.core(0);
+    let mut edge = scenario.edge("edge", address);
     let mut threads = edge.send();
     let mut n = 0;
     for round in 0..6 {
@@ -53,14 +53,14 @@ async fn either_end_may_stop_and_start_again() {
         }
         if round % 2 == 0 {
             edge.end(threads).await;
-            edge = scene.edge("edge", address);
+            edge = scenario.edge("edge", address);
             threads = edge.send();
         } else {
             core.end(Vec::new()).await;
             listening.await.expect("it ends well");
             // The library closes its socket a moment after the last connection.
             until("the port is free", || std::net::UdpSocket::bind(address).is_ok()).await;
-            (core, _, listening) = scene.core(address.port());
+            (core, _, listening) = scenario.core(address.port());
         }
     }
     until("all is there", || core.frames(Signal::Logs).len() >= n as usize).await;

@@ -8,8 +8,8 @@ mod smoke;
 use super::super::{bundle, wire};
 use wal::{Codec, Epoch, NodeId};
 use wire::{
-    Begin, Cause, Durable, Frame, Gap, Held, Hello, Leaving, Message, Pledge, Reason, Refused, Remains, Waiting,
-    Welcome,
+    Ack, Begin, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination, Reason, Refused, StoredUpTo,
+    UndeliveredRest, Welcome,
 };
 
 #[test]
@@ -20,25 +20,25 @@ fn a_stream_from_anybody() {
         Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9 }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
         Message::Gap(Gap { from: 6, to: 7, records: 100, cause: Cause::Damaged }),
-        Message::Durable(Durable { upto: 8 }),
+        Message::Durable(Ack { upto: 8 }),
         Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
-        Message::Leaving(Leaving::Draining),
-        Message::Pledge(Pledge { proof: [3; 32], rules: 8 }),
-        Message::Waiting(Waiting { id: "loki/logs".into(), last: true }),
-        Message::Held(Held { signal: 3, upto: 78 }),
-        Message::Remains(Remains { records: 5, bytes: 6, life: 7 }),
+        Message::Leaving(GoAway::Draining),
+        Message::Pledge(KeyProof { proof: [3; 32], rules: 8 }),
+        Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
+        Message::Held(StoredUpTo { signal: 3, upto: 78 }),
+        Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
     ];
     let frame = Message::Frame(Frame { seq: 7, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 });
     let mut seeds: Vec<Vec<u8>> = said.iter().map(|message| message.bytes(0)).collect();
     seeds.push([frame.bytes(6), b"letter".to_vec()].concat());
-    let mut packer = bundle::Packer::new(1 << 20);
+    let mut packer = bundle::BundleBuilder::new(1 << 20);
     for seq in 1..4 {
         packer.add(
             Frame { seq, items: 1, raw_len: 0, codec: Codec::Lz4, hops: 0, done: 0 },
             b"letter, and letter, and letter",
         );
     }
-    let (said, pressed) = packer.press(usize::MAX).expect("it is likely");
+    let (said, pressed) = packer.compress(usize::MAX).expect("it is likely");
     seeds.push([&Message::Bundle(said).bytes(pressed.len()), &pressed[..]].concat());
     seeds.push(seeds.concat());
     smoke::play(&seeds, edge_protocol::messages);

@@ -1,11 +1,11 @@
 //! A member that leaves, and one that takes over: what is needed goes there, what is not does not, and nothing twice.
 
-use super::super::cluster_auth::Bond;
-use super::super::hand_over::{Heir, What};
+use super::super::cluster_auth::ClusterAuth;
+use super::super::hand_over::{HandOverScope, SuccessorConnection};
 use super::super::wire;
 use super::*;
-use crate::leave::Orphans;
-use ::cluster::Gave;
+use crate::leave::OrphanedLogs;
+use ::cluster::HandOverOutcome;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use store::{Ledger, QuarantineItem};
@@ -15,14 +15,14 @@ use wal::DestinationId;
 const SENDS: &str = "send:\n  loki: { a: { url: 'http://127.0.0.1:1' }, b: { url: 'http://127.0.0.1:1' } }\n  \
                      otlp: { t: { endpoint: '127.0.0.1:1', tls: off, signals: [ traces ] } }\n";
 
-impl Scene {
+impl TestSetup {
     /// A member of a cluster; `key`: its secret.
-    fn member(&self, name: &str, key: &str, sends: &str) -> (Gateway, Bond) {
+    fn member(&self, name: &str, key: &str, sends: &str) -> (Gateway, ClusterAuth) {
         let file = self.dir.path().join(format!("{name}.key"));
         std::fs::write(&file, key).expect("a temporary folder takes a file");
         let cluster = format!("cluster: {{ listen: '127.0.0.1:0', key_file: '{}' }}\n", file.display());
         let member = self.open(name, &format!("receive: {{ otlp: {{}} }}\n{cluster}{sends}"));
-        let bond = Bond::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
+        let bond = ClusterAuth::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
             .expect("the key is there")
             .expect("there is a cluster");
         (member, bond)
@@ -31,8 +31,8 @@ impl Scene {
 
 impl Gateway {
     /// Lets members in that leave.
-    fn listen(&self, bond: &Bond) -> (SocketAddr, Orphans, tokio::task::JoinHandle<()>) {
-        let (budget, orphans) = (Budget::new(32 << 20), Orphans::open(&self.config.storage.path));
+    fn listen(&self, bond: &ClusterAuth) -> (SocketAddr, OrphanedLogs, tokio::task::JoinHandle<()>) {
+        let (budget, orphans) = (Budget::new(32 << 20), OrphanedLogs::open(&self.config.storage.path));
         let parts = Parts {
             store: &self.store,
             telemetry: &self.telemetry,
@@ -42,7 +42,7 @@ impl Gateway {
         };
         let at = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener =
-            Listener::for_members(at, bond.clone(), orphans.clone(), &parts).unwrap_or_else(|e| panic!("{e}"));
+            Listener::bind_hand_over(at, bond.clone(), orphans.clone(), &parts).unwrap_or_else(|e| panic!("{e}"));
         let address = listener.local_addr().expect("it is bound");
         (address, orphans, tokio::spawn(listener.serve(self.stop.subscribe())))
     }
@@ -68,83 +68,94 @@ impl Gateway {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_goes_to_the_heir_with_a_note_of_who_has_had_it_and_never_twice() {
-    let scene = Scene::new();
-    let (heir, theirs) = scene.member("heir", "a key of all members", SENDS);
-    let (address, orphans, _listening) = heir.listen(&theirs);
-    let (leaver, ours) = scene.member("leaver", "a key of all members", SENDS);
+async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_never_twice() {
+    let scenario = TestSetup::new();
+    let (successor, theirs) = scenario.member("heir", "a key of all members", SENDS);
+    let (address, orphans, _listening) = successor.listen(&theirs);
+    let (leaving_node, ours) = scenario.member("leaver", "a key of all members", SENDS);
     for n in 1..=4 {
-        leaver.offer(Signal::Logs, n, body(n, 100)).await;
+        leaving_node.offer(Signal::Logs, n, body(n, 100)).await;
     }
-    leaver.offer(Signal::Traces, 7, body(1, 3 << 20)).await;
+    leaving_node.offer(Signal::Traces, 7, body(1, 3 << 20)).await;
     // `a` has had the first two, `b` none.
-    let log = leaver.store.log(Signal::Logs).expect("it is served").log.clone();
+    let log = leaving_node.store.log(Signal::Logs).expect("it is served").log.clone();
     log.advance(&DestinationId::new("loki", "a"), 3, 3, 0);
     // Three pieces lie in quarantine; the middle one was sent again.
     for text in ["first", "sent", "second"] {
-        leaver.store.quarantine().keep(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
+        leaving_node.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
     }
-    let pieces = leaver.store.quarantine().log().reader(0).read(usize::MAX).expect("it can be read").frames;
-    leaver.store.quarantine().cross_off(&[pieces[1].hash]).await.unwrap_or_else(|e| panic!("{}", e.message));
-    heir.store.quarantine().keep(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
+    let pieces = leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("it can be read").frames;
+    leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).await.unwrap_or_else(|e| panic!("{}", e.message));
+    successor.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
     // Of this life's end only what was synced is known to the next one.
     let folder = tempfile::tempdir().expect("a temporary folder");
     let before = folder.path().join("before");
-    let one = Heir::meet(address, &ours, &leaver.store, "leaver").await.unwrap_or_else(|e| panic!("{e}"));
-    assert_eq!((one.name.as_str(), one.settle(&leaver.store, What::Quarantine)), ("heir", Ok(0)));
-    copy(&leaver.config.storage.path, &before);
-    assert_eq!(one.take(&leaver.store, What::Quarantine).await, (Gave::All, String::new()));
+    let one = SuccessorConnection::connect(address, &ours, &leaving_node.store, "leaver")
+        .await
+        .unwrap_or_else(|e| panic!("{e}"));
+    assert_eq!((one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine)), ("heir", Ok(0)));
+    copy(&leaving_node.config.storage.path, &before);
+    assert_eq!(
+        one.transfer(&leaving_node.store, HandOverScope::Quarantine).await,
+        (HandOverOutcome::All, String::new())
+    );
     for (signal, id) in [(Signal::Logs, "loki/a"), (Signal::Logs, "loki/b"), (Signal::Traces, "otlp/t")] {
-        assert_eq!(leaver.waits(signal, id), 0, "{id}");
+        assert_eq!(leaving_node.waits(signal, id), 0, "{id}");
     }
-    let (ledger, log) = leaver.ledger_of(Signal::Logs, "loki/b");
+    let (ledger, log) = leaving_node.ledger_of(Signal::Logs, "loki/b");
     assert_eq!(ledger.look(&log, &Default::default()).sent, 10, "what was handed over counts as sent");
-    let done: Vec<(u32, Vec<String>)> = heir.frames(Signal::Logs).into_iter().map(|f| (f.items, f.done)).collect();
+    let done: Vec<(u32, Vec<String>)> = successor.frames(Signal::Logs).into_iter().map(|f| (f.items, f.done)).collect();
     let a = || vec!["+loki/a".to_owned()];
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
-    assert_eq!(heir.frames(Signal::Traces)[0].payload.len(), leaver.frames(Signal::Traces)[0].payload.len());
-    assert_eq!(leaver.store.quarantine().kept(), 0);
+    assert_eq!(successor.frames(Signal::Traces)[0].payload.len(), leaving_node.frames(Signal::Traces)[0].payload.len());
+    assert_eq!(leaving_node.store.quarantine().kept(), 0);
     let quarantined = [("leaver", "second"), ("leaver", "first"), ("heir", "its own")];
-    assert_eq!(heir.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
-    one.part(Some(wire::Remains { records: 5, bytes: 50, life: 1 })).await;
+    assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
+    one.finish(Some(wire::UndeliveredRest { records: 5, bytes: 50, life: 1 })).await;
     until("the rest is on the list", || orphans.all().len() == 1).await;
-    leaver.end(Vec::new()).await;
+    leaving_node.end(Vec::new()).await;
 
     // The same disk as it was before anything was crossed off: a process that was killed in the middle.
-    std::fs::remove_dir_all(scene.dir.path().join("leaver")).expect("it is ours");
-    std::fs::rename(&before, scene.dir.path().join("leaver")).expect("it is ours");
-    let (again, ours) = scene.member("leaver", "a key of all members", SENDS);
+    std::fs::remove_dir_all(scenario.dir.path().join("leaver")).expect("it is ours");
+    std::fs::rename(&before, scenario.dir.path().join("leaver")).expect("it is ours");
+    let (again, ours) = scenario.member("leaver", "a key of all members", SENDS);
     assert_eq!(again.waits(Signal::Logs, "loki/b"), 10);
-    let one = Heir::meet(address, &ours, &again.store, "leaver").await.unwrap_or_else(|e| panic!("{e}"));
-    assert_eq!(one.settle(&again.store, What::Quarantine), Ok(20), "17 that waited, and the three pieces");
+    let one =
+        SuccessorConnection::connect(address, &ours, &again.store, "leaver").await.unwrap_or_else(|e| panic!("{e}"));
+    assert_eq!(
+        one.apply_known(&again.store, HandOverScope::Quarantine),
+        Ok(20),
+        "17 that waited, and the three pieces"
+    );
     assert_eq!((again.waits(Signal::Logs, "loki/b"), again.waits(Signal::Traces, "otlp/t")), (0, 0));
     again.offer(Signal::Logs, 20, body(9, 100)).await;
-    assert_eq!(one.take(&again.store, What::Quarantine).await, (Gave::All, String::new()));
-    let items: Vec<u32> = heir.frames(Signal::Logs).iter().map(|f| f.items).collect();
+    assert_eq!(one.transfer(&again.store, HandOverScope::Quarantine).await, (HandOverOutcome::All, String::new()));
+    let items: Vec<u32> = successor.frames(Signal::Logs).iter().map(|f| f.items).collect();
     assert_eq!(items, [1, 2, 3, 4, 20]);
-    assert_eq!(heir.quarantined().len(), 3, "none of them twice");
-    one.part(None).await;
+    assert_eq!(successor.quarantined().len(), 3, "none of them twice");
+    one.finish(None).await;
     again.end(Vec::new()).await;
-    heir.end(Vec::new()).await;
+    successor.end(Vec::new()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_and_members_that_send_elsewhere_get_nothing_and_give_nothing() {
-    let scene = Scene::new();
-    let (heir, theirs) = scene.member("heir", "a key of all members", SENDS);
-    let (address, _, _listening) = heir.listen(&theirs);
+    let scenario = TestSetup::new();
+    let (successor, theirs) = scenario.member("heir", "a key of all members", SENDS);
+    let (address, _, _listening) = successor.listen(&theirs);
     let elsewhere = SENDS.replace("127.0.0.1:1'", "127.0.0.1:2'");
     for (name, key, sends, word, reason) in [
         ("stranger", "another key altogether", SENDS, "key of this cluster", "key"),
         ("mover", "a key of all members", &*elsewhere, "`send` section differs", "rules"),
     ] {
-        let (leaver, ours) = scene.member(name, key, sends);
-        let refused = Heir::meet(address, &ours, &leaver.store, name).await.err().unwrap_or_default();
+        let (leaving_node, ours) = scenario.member(name, key, sends);
+        let refused =
+            SuccessorConnection::connect(address, &ours, &leaving_node.store, name).await.err().unwrap_or_default();
         assert!(refused.contains(word), "{name}: {refused}");
-        assert_eq!(heir.refused(reason), 1);
-        leaver.end(Vec::new()).await;
+        assert_eq!(successor.refused(reason), 1);
+        leaving_node.end(Vec::new()).await;
     }
-    heir.end(Vec::new()).await;
+    successor.end(Vec::new()).await;
 }
 
 fn refused(text: &str) -> QuarantineItem {

@@ -1,10 +1,8 @@
 //! Strangers at the gate, edges that break the rules, and a core that lies.
 
-use super::super::message_reader::Inbox;
+use super::super::message_reader::MessageReader;
 use super::super::transport;
-use super::super::wire::{
-    self, ALPN, Begin, Durable, Frame as Slip, HOPS_MAX, Hello, Message, Reason, Refused, Welcome,
-};
+use super::super::wire::{self, ALPN, Ack, Begin, Frame as Slip, HOPS_MAX, Hello, Message, Reason, Refused, Welcome};
 use super::*;
 use config::{ClientTls, Congestion, ServerTls};
 use net::client_tls::client_config;
@@ -15,7 +13,7 @@ use wal::{Codec, Epoch, NodeId};
 const NODE: NodeId = NodeId([9; 16]);
 
 /// An edge whose every byte is the test's.
-pub(super) struct Stranger {
+pub(super) struct RawEdge {
     endpoint: Endpoint,
     connection: Connection,
     _out: SendStream,
@@ -26,7 +24,7 @@ pub(super) fn start(random: u64) -> Epoch {
     Epoch { counter: 1, random }
 }
 
-impl Scene {
+impl TestSetup {
     fn client(&self, pair: &Pair) -> rustls::ClientConfig {
         let (cert_file, key_file) = (Some(pair.cert.clone()), Some(pair.key.clone()));
         let tls = ClientTls { ca_file: Some(self.authority.ca()), cert_file, key_file, server_name: None };
@@ -58,26 +56,26 @@ impl Scene {
         shown.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().expect("certificates")[0].to_vec()
     }
 
-    pub(super) async fn knock(&self, pair: &Pair, core: SocketAddr, epoch: Epoch) -> Stranger {
+    pub(super) async fn connect_raw(&self, pair: &Pair, core: SocketAddr, epoch: Epoch) -> RawEdge {
         let (endpoint, connection) = self.dial(pair, core).await;
         let (mut out, from) = connection.open_bi().await.expect("a stream");
         let hello = Hello { version: wire::VERSION, node: NODE, epoch, name: "stranger".into() };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
-        let answer = Inbox::new(from, None).next().await.expect("an answer").expect("a message").message;
-        Stranger { endpoint, connection, _out: out, answer }
+        let answer = MessageReader::new(from, None).next().await.expect("an answer").expect("a message").message;
+        RawEdge { endpoint, connection, _out: out, answer }
     }
 }
 
-impl Stranger {
+impl RawEdge {
     fn refused(&self) -> Option<&Refused> {
         if let Message::Refused(refused) = &self.answer { Some(refused) } else { None }
     }
 
-    pub(super) async fn stream(&self, epoch: Epoch, next: u64) -> (SendStream, Inbox<RecvStream>) {
+    pub(super) async fn stream(&self, epoch: Epoch, next: u64) -> (SendStream, MessageReader<RecvStream>) {
         let (mut out, from) = self.connection.open_bi().await.expect("a stream");
         let begin = Begin { signal: 0, epoch, first: next, next, last: next + 100 };
         out.write_all(&Message::Begin(begin).bytes(0)).await.expect("room");
-        (out, Inbox::new(from, None))
+        (out, MessageReader::new(from, None))
     }
 }
 
@@ -96,7 +94,7 @@ pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
 }
 
 /// Everything that the core says on a stream.
-pub(super) async fn answers(mut inbox: Inbox<RecvStream>) -> Vec<Message> {
+pub(super) async fn answers(mut inbox: MessageReader<RecvStream>) -> Vec<Message> {
     let mut all = Vec::new();
     while let Ok(Some(arrived)) = tokio::time::timeout(PATIENCE, inbox.next()).await.expect("it ends") {
         all.push(arrived.message);
@@ -106,21 +104,21 @@ pub(super) async fn answers(mut inbox: Inbox<RecvStream>) -> Vec<Message> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_has_no_good_certificate_is_not_let_in_and_reads_why() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let edge = scene.edge("edge", address);
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let edge = scenario.edge("edge", address);
     // The edge's configuration names these files: they are exchanged before it first reads them.
-    let other = Authority::new(&scene.dir.path().join("others")).expect("another authority");
+    let other = Authority::new(&scenario.dir.path().join("others")).expect("another authority");
     let unknown = other.issue("edge", &["edge.example"]).expect("a certificate");
-    let mine = scene.dir.path().join("tls/edge");
+    let mine = scenario.dir.path().join("tls/edge");
     for file in ["pem", "key"] {
         std::fs::copy(unknown.cert.with_extension(file), mine.with_extension(file)).expect("a copy");
     }
     edge.offer(Signal::Logs, 1, body(1, 10)).await;
     let threads = edge.send();
     until("the edge says why", || edge.last_error(Signal::Logs).contains("refuses our certificate")).await;
-    let expired = scene.authority.issue_expired("old", &["old.example"]).expect("a certificate");
-    let (_endpoint, connection) = scene.dial(&expired, address).await;
+    let expired = scenario.authority.issue_expired("old", &["old.example"]).expect("a certificate");
+    let (_endpoint, connection) = scenario.dial(&expired, address).await;
     let why = connection.closed().await.to_string();
     assert!(why.contains("crypto") || why.contains("certificate"), "{why}");
     until("the core counts both", || core.refused("handshake") >= 2).await;
@@ -132,16 +130,16 @@ async fn who_has_no_good_certificate_is_not_let_in_and_reads_why() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let (mine, thief) = (scene.pair("mine"), scene.pair("thief"));
-    let first = scene.knock(&mine, address, start(1)).await;
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let (mine, thief) = (scenario.pair("mine"), scenario.pair("thief"));
+    let first = scenario.connect_raw(&mine, address, start(1)).await;
     assert!(matches!(first.answer, Message::Welcome(_)));
-    let stolen = scene.knock(&thief, address, start(2)).await;
+    let stolen = scenario.connect_raw(&thief, address, start(2)).await;
     let refused = stolen.refused().expect("another name");
     assert!(refused.reason == Reason::Name && refused.why.contains("mine.example"), "{refused:?}");
     // A copy of the disk, under the right name: refused while the first one lives, and both are named.
-    let copy = scene.knock(&mine, address, start(3)).await;
+    let copy = scenario.connect_raw(&mine, address, start(3)).await;
     let refused = copy.refused().expect("the seat is taken").clone();
     assert_eq!(refused.reason, Reason::InUse);
     for of in [&first, &copy] {
@@ -152,10 +150,10 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
     // Cut off without a word: its packets come from elsewhere now, and nobody hears what it is told.
     let elsewhere = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
     first.endpoint.rebind(elsewhere).expect("another socket");
-    let next = scene.knock(&mine, address, start(4)).await;
+    let next = scenario.connect_raw(&mine, address, start(4)).await;
     assert!(matches!(next.answer, Message::Welcome(_)), "{:?}", next.answer);
     // The same start comes back, and need not wait for its own coat.
-    let again = scene.knock(&mine, address, start(4)).await;
+    let again = scenario.connect_raw(&mine, address, start(4)).await;
     assert!(matches!(again.answer, Message::Welcome(_)));
     assert_eq!((core.refused("name"), core.refused("in_use")), (1, 1));
     assert_eq!(core.telemetry.edges().peers().len(), 1);
@@ -164,20 +162,20 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let stranger = scene.knock(&scene.pair("mine"), address, start(1)).await;
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let stranger = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let (mut out, inbox) = stranger.stream(start(1), 7).await;
     out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("room");
     let said = answers(inbox).await;
     assert!(matches!(said.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{said:?}");
-    assert!(said.contains(&Message::Durable(Durable { upto: 9 })), "{said:?}");
-    assert!(!said.contains(&Message::Durable(Durable { upto: 10 })), "{said:?}");
+    assert!(said.contains(&Message::Durable(Ack { upto: 9 })), "{said:?}");
+    assert!(!said.contains(&Message::Durable(Ack { upto: 10 })), "{said:?}");
     // It goes on at what was confirmed; what comes twice is stored once.
     let (mut out, inbox) = stranger.stream(start(1), 8).await;
     out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("room");
     let said = answers(inbox).await;
-    let unfit = Some(Reason::Unfit);
+    let unfit = Some(Reason::UnacceptableFrame);
     let last = said.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
     assert_eq!((last.map(|l| l.0), last.map(|l| l.1)), (unfit, Some(10)), "it has passed too many: {said:?}");
     assert_eq!(core.frames(Signal::Logs).len(), 3);
@@ -192,9 +190,9 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
-    let scene = Scene::new();
-    let liar = scene.played("liar");
-    let edge = scene.edge("edge", liar.local_addr().expect("it is bound"));
+    let scenario = TestSetup::new();
+    let liar = scenario.played("liar");
+    let edge = scenario.edge("edge", liar.local_addr().expect("it is bound"));
     edge.offer(Signal::Logs, 3, body(1, 10)).await;
     let threads = edge.send();
     let lies = tokio::spawn(async move {
@@ -202,10 +200,10 @@ async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
             let Ok(connection) = incoming.await else { continue };
             let _control = welcome(&connection, 0).await;
             let Ok((mut out, from)) = connection.accept_bi().await else { continue };
-            let mut inbox = Inbox::new(from, Some(Budget::new(1 << 20)));
+            let mut inbox = MessageReader::new(from, Some(Budget::new(1 << 20)));
             while let Ok(Some(arrived)) = inbox.next().await {
                 if let Message::Frame(slip) = arrived.message {
-                    let _ = out.write_all(&Message::Durable(Durable { upto: slip.seq + 2 }).bytes(0)).await;
+                    let _ = out.write_all(&Message::Durable(Ack { upto: slip.seq + 2 }).bytes(0)).await;
                 }
             }
         }
@@ -220,9 +218,9 @@ async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_no_core_can_take_is_laid_aside_and_holds_up_nobody() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core_with(0, 1 << 20, |_| {});
-    let edge = scene.edge("edge", address);
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core_with(0, 1 << 20, |_| {});
+    let edge = scenario.edge("edge", address);
     edge.offer(Signal::Logs, 1, body(1, 10)).await;
     let far = Relayed {
         done: &[],
@@ -253,9 +251,9 @@ async fn what_no_core_can_take_is_laid_aside_and_holds_up_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn there_is_no_early_data_to_replay() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let mut tls = scene.client(&scene.pair("mine"));
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let mut tls = scenario.client(&scenario.pair("mine"));
     tls.enable_early_data = true;
     let config = transport::client(tls, Congestion::default()).expect("QUIC can begin with it");
     let endpoint = Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a socket");
@@ -267,7 +265,7 @@ async fn there_is_no_early_data_to_replay() {
         let hello = Hello { version: wire::VERSION, node: NODE, epoch: start(1), name: "early".into() };
         out.write_all(&Message::Hello(hello).bytes(0)).await.expect("room");
         // By the time of the Welcome the ticket for the next connection is here.
-        assert!(matches!(Inbox::new(from, None).next().await, Ok(Some(_))));
+        assert!(matches!(MessageReader::new(from, None).next().await, Ok(Some(_))));
     }
     core.end(Vec::new()).await;
 }

@@ -8,9 +8,9 @@ mod renewal;
 mod slow_path;
 
 use super::receive::{Listener, Parts};
-use config::{Config, EdgeIn, Imagined, Request, load};
+use config::{Config, EdgeReceiver, FakeEnvironment, Request, load};
 use loadgen::certificates::{Authority, Pair};
-use model::envelope::{Kind, Sidecar};
+use model::envelope::{IntakeMetadata, Kind};
 use model::signal::Signal;
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::budget::Budget;
-use store::intake::Offered;
+use store::intake::IncomingFrame;
 use telemetry::Telemetry;
 use telemetry::source::Source;
 use tokio::sync::watch;
@@ -27,13 +27,13 @@ use wal::Frame;
 /// Nothing here takes this long; a test that waits for it has failed.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Certificates and folders of one scene.
-struct Scene {
+/// Certificates and folders of one scenario.
+struct TestSetup {
     dir: tempfile::TempDir,
     authority: Authority,
 }
 
-/// A gateway without doors and page.
+/// A gateway without listeners and page.
 struct Gateway {
     store: Store,
     telemetry: Telemetry,
@@ -41,11 +41,11 @@ struct Gateway {
     stop: watch::Sender<bool>,
 }
 
-impl Scene {
-    fn new() -> Scene {
+impl TestSetup {
+    fn new() -> TestSetup {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let authority = Authority::new(&dir.path().join("tls")).expect("an authority");
-        Scene { authority, dir }
+        TestSetup { authority, dir }
     }
 
     fn pair(&self, name: &str) -> Pair {
@@ -59,7 +59,7 @@ impl Scene {
         text.push_str(more);
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
-        let config = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}")).config;
+        let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let telemetry = Telemetry::new();
         let store = Store::open(&config, telemetry.clone()).expect("the folder opens");
         Gateway { store, telemetry, config, stop: watch::Sender::new(false) }
@@ -74,7 +74,7 @@ impl Scene {
         &self,
         port: u16,
         budget: u64,
-        change: impl FnOnce(&mut EdgeIn),
+        change: impl FnOnce(&mut EdgeReceiver),
     ) -> (Gateway, SocketAddr, tokio::task::JoinHandle<()>) {
         let Pair { cert, key } = self.pair("core");
         let ca = self.authority.ca();
@@ -120,10 +120,11 @@ impl Gateway {
             Signal::Metrics => Kind::Series,
             Signal::Profiles => Kind::Pprof,
         };
-        let sidecar = Sidecar { received_at: n.into(), ..Sidecar::default() };
+        let intake_meta = IntakeMetadata { received_at: n.into(), ..IntakeMetadata::default() };
         let body = vec![body.into()];
-        let offered = Offered { signal, kind, items: n, sidecar, body, source: Source::OtlpGrpc, origin: None };
-        self.store.offer(offered).await.unwrap_or_else(|e| panic!("{e}"));
+        let offered =
+            IncomingFrame { signal, kind, items: n, intake_meta, body, source: Source::OtlpGrpc, origin: None };
+        self.store.append_and_sync(offered).await.unwrap_or_else(|e| panic!("{e}"));
     }
 
     /// Everything that one signal's log holds.

@@ -37,20 +37,20 @@ fn der(path: &Path) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_nobody() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let edge = Arc::new(scene.edge("edge", address));
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let edge = Arc::new(scenario.edge("edge", address));
     let threads = edge.send();
     let (enough, offering) = flow(&edge);
     until("the edge is connected", || core.telemetry.edges().peers().len() == 1).await;
     let before = core.telemetry.edges().peers();
 
-    let old = der(&scene.dir.path().join("tls/core.pem"));
-    let new = der(&scene.pair("core").cert);
-    let visitor = scene.pair("visitor");
+    let old = der(&scenario.dir.path().join("tls/core.pem"));
+    let new = der(&scenario.pair("core").cert);
+    let visitor = scenario.pair("visitor");
     let begun = Instant::now();
     loop {
-        let shown = scene.certificate_of(&visitor, address).await;
+        let shown = scenario.certificate_of(&visitor, address).await;
         if shown == new {
             break;
         }
@@ -72,10 +72,10 @@ async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
-    let scene = Scene::new();
-    let young = |edge: &mut EdgeIn| edge.max_connection_age = Duration::from_millis(300);
-    let (core, address, _listening) = scene.core_with(0, 32 << 20, young);
-    let edge = Arc::new(scene.edge("edge", address));
+    let scenario = TestSetup::new();
+    let young = |edge: &mut EdgeReceiver| edge.max_connection_age = Duration::from_millis(300);
+    let (core, address, _listening) = scenario.core_with(0, 32 << 20, young);
+    let edge = Arc::new(scenario.edge("edge", address));
     let threads = edge.send();
     let (enough, offering) = flow(&edge);
     let peer = || core.telemetry.edges().peers().into_values().next();
@@ -86,7 +86,7 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     })
     .await;
     // The edge reads its own certificate for each connection.
-    scene.authority.issue("edge", &["edge.example", "renewed.example"]).expect("a certificate");
+    scenario.authority.issue("edge", &["edge.example", "renewed.example"]).expect("a certificate");
     until("the core sees the edge's new certificate", || {
         peer().is_some_and(|peer| peer.certificate == ["edge.example", "renewed.example"])
     })

@@ -1,7 +1,7 @@
-//! A road on which a window of bytes takes long: frames travel in bundles there, and lie at the core as they lay at the edge.
+//! A path on which a window of bytes takes long: frames travel in bundles there, and lie at the core as they lay at the edge.
 
-use super::super::message_reader::Inbox;
-use super::super::wire::{Bundle, Durable, Frame as Slip, Message, Reason, Refused};
+use super::super::message_reader::MessageReader;
+use super::super::wire::{Ack, Bundle, Frame as Slip, Message, Reason, Refused};
 use super::exactly_once::essence;
 use super::hostile::{answers, start, welcome};
 use super::*;
@@ -16,7 +16,7 @@ const LATE: Duration = Duration::from_millis(5);
 const LOST: usize = 25;
 
 /// Carries datagrams between whoever comes and `to`, in order, late, and not all of them. Gives the address to come to.
-async fn bad_road(to: SocketAddr) -> SocketAddr {
+async fn lossy_path(to: SocketAddr) -> SocketAddr {
     let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
     let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
     let address = near.local_addr().expect("it is bound");
@@ -63,10 +63,10 @@ fn noise() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_are_bundled_on_a_narrow_road_and_lie_there_as_they_lay_here() {
-    let scene = Scene::new();
-    let (core, address, listening) = scene.core(0);
-    let edge = scene.edge("edge", bad_road(address).await);
+async fn frames_are_bundled_on_a_narrow_path_and_lie_there_as_they_lay_here() {
+    let scenario = TestSetup::new();
+    let (core, address, listening) = scenario.core(0);
+    let edge = scenario.edge("edge", lossy_path(address).await);
     let noise = noise();
     for n in 1..=200 {
         let rest = if n % 3 == 0 { Vec::new() } else { vec![n as u8; 2_000] };
@@ -86,9 +86,9 @@ async fn frames_are_bundled_on_a_narrow_road_and_lie_there_as_they_lay_here() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
-    let scene = Scene::new();
-    let (core, address, _listening) = scene.core(0);
-    let stranger = scene.knock(&scene.pair("mine"), address, start(1)).await;
+    let scenario = TestSetup::new();
+    let (core, address, _listening) = scenario.core(0);
+    let stranger = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let frame = |seq: u64| {
         let payload = format!("letter {seq}").into_bytes();
         // It lay pressed there, and is not worth it here.
@@ -107,17 +107,15 @@ async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
         (10, bundle(&cut[..cut.len() - 1], cut.len() - 1), 10, Some(Reason::Malformed)),
     ];
     for (next, bytes, held, wrong) in cases {
-        let (mut out, inbox): (_, Inbox<_>) = stranger.stream(start(1), next).await;
+        let (mut out, inbox): (_, MessageReader<_>) = stranger.stream(start(1), next).await;
         out.write_all(&bytes).await.expect("room");
         out.finish().expect("it is open");
         let said = answers(inbox).await;
         let refused = said
             .iter()
             .find_map(|m| if let Message::Refused(Refused { reason, .. }) = m { Some(*reason) } else { None });
-        let durable = said
-            .iter()
-            .filter_map(|m| if let Message::Durable(Durable { upto }) = m { Some(*upto) } else { None })
-            .max();
+        let durable =
+            said.iter().filter_map(|m| if let Message::Durable(Ack { upto }) = m { Some(*upto) } else { None }).max();
         assert_eq!((durable.unwrap_or(next), refused), (held, wrong), "{said:?}");
     }
     let there: Vec<(Codec, Vec<u8>)> =
@@ -128,9 +126,9 @@ async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
-    let scene = Scene::new();
-    let played = scene.played("old");
-    let edge = scene.edge("edge", bad_road(played.local_addr().expect("it is bound")).await);
+    let scenario = TestSetup::new();
+    let played = scenario.played("old");
+    let edge = scenario.edge("edge", lossy_path(played.local_addr().expect("it is bound")).await);
     // Enough for many more bundles behind the first one.
     for _ in 0..400 {
         edge.offer(Signal::Logs, 1, noise()).await;
@@ -139,7 +137,7 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
         let connection = played.accept().await.expect("it is open").await.expect("an edge comes");
         let (_control, mut bundles) = (welcome(&connection, 1 << 20).await, 0);
         while let Ok((mut out, from)) = connection.accept_bi().await {
-            let mut inbox = Inbox::new(from, Some(Budget::new(4 << 20)));
+            let mut inbox = MessageReader::new(from, Some(Budget::new(4 << 20)));
             while let Ok(Some(arrived)) = inbox.next().await {
                 let Message::Frame(slip) = arrived.message else {
                     if !matches!(arrived.message, Message::Bundle(_)) {
@@ -150,7 +148,7 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
                     let _ = out.write_all(&Message::Refused(no).bytes(0)).await;
                     break;
                 };
-                let _ = out.write_all(&Message::Durable(Durable { upto: slip.seq + 1 }).bytes(0)).await;
+                let _ = out.write_all(&Message::Durable(Ack { upto: slip.seq + 1 }).bytes(0)).await;
             }
         }
         bundles

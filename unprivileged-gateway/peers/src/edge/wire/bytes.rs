@@ -1,11 +1,11 @@
 //! The codec of the edge protocol, as drawn in `docs/wire.md`.
 //!
-//! [`Head::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a field can be added at the
+//! [`MessageHeader::read`] checks every length before memory is allocated. Unknown trailing fields are skipped, so a field can be added at the
 //! end of a message and never removed.
 
 use super::message::{
-    BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Durable, Frame, Gap, Held, Hello, Leaving, Message, Pledge, Reason,
-    Refused, Remains, Waiting, Welcome,
+    Ack, BUNDLE_BYTES_MAX, Begin, Bundle, Cause, Frame, Gap, GoAway, Hello, KeyProof, Message, PendingDestination,
+    Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
 };
 use model::Malformed;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 512;
 
 /// The slip in front of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct MessageHeader {
     kind: u8,
     /// Bytes of the message, at most [`BODY_BYTES_MAX`].
     pub body: usize,
@@ -34,11 +34,15 @@ fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
     Err(Malformed { part: "message of the hop", what, at })
 }
 
-impl Head {
+impl MessageHeader {
     /// Errors: a kind nobody knows, or a length that may not be.
-    pub fn read(bytes: &[u8; HEAD_BYTES]) -> Result<Head, Malformed> {
+    pub fn read(bytes: &[u8; HEAD_BYTES]) -> Result<MessageHeader, Malformed> {
         let [kind, zero, low, high, bulk @ ..] = *bytes;
-        let head = Head { kind, body: u16::from_le_bytes([low, high]).into(), bulk: u32::from_le_bytes(bulk) as usize };
+        let head = MessageHeader {
+            kind,
+            body: u16::from_le_bytes([low, high]).into(),
+            bulk: u32::from_le_bytes(bulk) as usize,
+        };
         if !(1..=BUNDLE).contains(&kind) || zero != 0 {
             return bad("of a kind that this version does not know", 0);
         }
@@ -205,7 +209,7 @@ impl Fields<'_> {
         Some(text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
 
-    fn message(&mut self, head: &Head) -> Option<Message> {
+    fn message(&mut self, head: &MessageHeader) -> Option<Message> {
         Some(match head.kind {
             1 => Message::Hello(Hello {
                 version: self.version()?,
@@ -221,8 +225,8 @@ impl Fields<'_> {
                 bundles: if self.0.is_empty() { 0 } else { self.u32()? },
             }),
             3 => Message::Leaving(match self.u8()? {
-                0 => Leaving::Aged,
-                1 => Leaving::Draining,
+                0 => GoAway::Aged,
+                1 => GoAway::Draining,
                 _ => return None,
             }),
             4 => {
@@ -261,11 +265,11 @@ impl Fields<'_> {
                 let cause = Cause::ALL.into_iter().find(|c| *c as u8 == cause)?;
                 Message::Gap(Some(Gap { from, to, records, cause }).filter(|gap| gap.from < gap.to)?)
             }
-            8 => Message::Durable(Durable { upto: self.u64()? }),
-            9 => Message::Pledge(Pledge { proof: self.take()?, rules: self.u64()? }),
-            10 => Message::Waiting(Waiting { last: self.u8()? == 1, id: self.text()? }),
-            11 => Message::Held(Held { signal: self.u8()?, upto: self.u64()? }),
-            12 => Message::Remains(Remains { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
+            8 => Message::Durable(Ack { upto: self.u64()? }),
+            9 => Message::Pledge(KeyProof { proof: self.take()?, rules: self.u64()? }),
+            10 => Message::Waiting(PendingDestination { last: self.u8()? == 1, id: self.text()? }),
+            11 => Message::Held(StoredUpTo { signal: self.u8()?, upto: self.u64()? }),
+            12 => Message::Remains(UndeliveredRest { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
             BUNDLE => Message::Bundle(Some(Bundle { content: self.u32()? }).filter(|b| b.is_likely(head.bulk))?),
             _ => return None,
         })
@@ -282,24 +286,24 @@ mod tests {
         vec![
             Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into() }),
             Message::Welcome(Welcome { version: VERSION, node, name: String::new(), bundles: 9 }),
-            Message::Leaving(Leaving::Aged),
-            Message::Leaving(Leaving::Draining),
+            Message::Leaving(GoAway::Aged),
+            Message::Leaving(GoAway::Draining),
             Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
             Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 7 }),
             Message::Frame(Frame { seq: u64::MAX, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 }),
             Message::Gap(Gap { from: 1, to: 9, records: 100, cause: Cause::Damaged }),
-            Message::Durable(Durable { upto: 77 }),
-            Message::Pledge(Pledge { proof: [3; 32], rules: 8 }),
-            Message::Waiting(Waiting { id: "loki/logs".into(), last: true }),
-            Message::Held(Held { signal: 3, upto: 78 }),
-            Message::Remains(Remains { records: 5, bytes: 6, life: 7 }),
+            Message::Durable(Ack { upto: 77 }),
+            Message::Pledge(KeyProof { proof: [3; 32], rules: 8 }),
+            Message::Waiting(PendingDestination { id: "loki/logs".into(), last: true }),
+            Message::Held(StoredUpTo { signal: 3, upto: 78 }),
+            Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
             Message::Bundle(Bundle { content: 4 << 20 }),
         ]
     }
 
     fn read(bytes: &[u8]) -> Result<(Message, usize), Malformed> {
         let Some((head, rest)) = bytes.split_first_chunk() else { return bad("too short", 0) };
-        let head = Head::read(head)?;
+        let head = MessageHeader::read(head)?;
         let Some(body) = rest.get(..head.body) else { return bad("cut off", 0) };
         Ok((head.message(body)?, head.bulk))
     }
@@ -332,7 +336,7 @@ mod tests {
         let wanted =
             [6, 0, 26, 0, 0, 3, 0, 0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 3, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(frame.bytes(0x0300), wanted);
-        let durable = Message::Durable(Durable { upto: 0x0b });
+        let durable = Message::Durable(Ack { upto: 0x0b });
         assert_eq!(durable.bytes(0), [8, 0, 8, 0, 0, 0, 0, 0, 0x0b, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(Message::Bundle(Bundle { content: 0x0500 }).bytes(9), [13, 0, 4, 0, 9, 0, 0, 0, 0, 5, 0, 0]);
     }
@@ -343,7 +347,7 @@ mod tests {
             let mut bytes = [kind, 0, 0, 0, 0, 0, 0, 0];
             bytes[2..4].copy_from_slice(&body.to_le_bytes());
             bytes[4..].copy_from_slice(&bulk.to_le_bytes());
-            Head::read(&bytes)
+            MessageHeader::read(&bytes)
         };
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32).is_ok());
         assert!(head(FRAME, 18, PAYLOAD_BYTES_MAX as u32 + 1).is_err());

@@ -13,7 +13,7 @@ pub const BUNDLE_BYTES_MAX: usize = 4 << 20;
 /// The most that one byte of a bundle may become, as with an LZ4 block.
 pub const BUNDLE_RATIO_MAX: usize = 255;
 /// Destinations that a signal of a member that leaves may have: one bit each in [`Frame::done`].
-pub const WAITING_MAX: usize = wal::OWED_MAX;
+pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
 /// Stands for the quarantine where a signal is named: of a member whose disk ends with it.
 pub const QUARANTINE: u8 = 4;
 
@@ -22,18 +22,18 @@ pub const QUARANTINE: u8 = 4;
 pub enum Message {
     Hello(Hello),
     Welcome(Welcome),
-    Leaving(Leaving),
+    Leaving(GoAway),
     Refused(Refused),
     Begin(Begin),
     /// Its payload follows.
     Frame(Frame),
     Gap(Gap),
-    Durable(Durable),
+    Durable(Ack),
     /// The next ones belong to a cluster, where one member leaves and another takes what it still holds.
-    Pledge(Pledge),
-    Waiting(Waiting),
-    Held(Held),
-    Remains(Remains),
+    Pledge(KeyProof),
+    Waiting(PendingDestination),
+    Held(StoredUpTo),
+    Remains(UndeliveredRest),
     /// Frames that travel pressed together follow (`bundle.rs`).
     Bundle(Bundle),
 }
@@ -61,7 +61,7 @@ pub struct Welcome {
 
 /// The core is about to close: it reads no more, and acknowledges what it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leaving {
+pub enum GoAway {
     /// The connection is old: come back.
     Aged,
     /// The core ends: go to another one, if there is another.
@@ -73,7 +73,7 @@ pub enum Leaving {
 pub struct Refused {
     pub reason: Reason,
     pub after_ms: u32,
-    /// For [`Reason::Unfit`]: the frame that will never be taken.
+    /// For [`Reason::UnacceptableFrame`]: the frame that will never be taken.
     pub at: u64,
     pub why: String,
 }
@@ -95,17 +95,17 @@ pub enum Reason {
     /// Nothing here takes this signal.
     Unserved = 6,
     /// This one frame, for good.
-    Unfit = 7,
+    UnacceptableFrame = 7,
     /// A number is missing, or came twice.
     Order = 8,
     /// Not the protocol.
     Malformed = 9,
     /// As many connections as there may be.
-    Crowded = 10,
+    TooManyNodes = 10,
     /// The other side does not know the cluster's key.
     Key = 11,
     /// The other side sends elsewhere than we do.
-    Rules = 12,
+    ConfigMismatch = 12,
 }
 
 /// Opens a stream: one signal, one start of the edge.
@@ -164,13 +164,13 @@ pub enum Cause {
 
 /// Everything below this number is synced at the core, or declared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Durable {
+pub struct Ack {
     pub upto: u64,
 }
 
 /// Both sides, behind Hello and Welcome: we belong to the same cluster, and send to the same places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pledge {
+pub struct KeyProof {
     pub proof: [u8; 32],
     /// Of `send`.
     pub rules: u64,
@@ -178,7 +178,7 @@ pub struct Pledge {
 
 /// A destination for which frames may be waiting; one message each, in front of the first frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct PendingDestination {
     /// "kind/name".
     pub id: String,
     /// No other follows.
@@ -187,14 +187,14 @@ pub struct Waiting {
 
 /// What the other one has of a signal: everything below this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredUpTo {
     pub signal: u8,
     pub upto: u64,
 }
 
 /// What a member leaves on its volume because nobody could take it in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Remains {
+pub struct UndeliveredRest {
     pub records: u64,
     pub bytes: u64,
     /// Which life of the member this is: the `incarnation` of its card.
@@ -223,12 +223,12 @@ impl Reason {
         Reason::Full,
         Reason::Unavailable,
         Reason::Unserved,
-        Reason::Unfit,
+        Reason::UnacceptableFrame,
         Reason::Order,
         Reason::Malformed,
-        Reason::Crowded,
+        Reason::TooManyNodes,
         Reason::Key,
-        Reason::Rules,
+        Reason::ConfigMismatch,
     ];
 
     /// As a metric label.
@@ -240,12 +240,12 @@ impl Reason {
             Reason::Full => "full",
             Reason::Unavailable => "unavailable",
             Reason::Unserved => "unserved",
-            Reason::Unfit => "unfit",
+            Reason::UnacceptableFrame => "unfit",
             Reason::Order => "order",
             Reason::Malformed => "malformed",
-            Reason::Crowded => "crowded",
+            Reason::TooManyNodes => "crowded",
             Reason::Key => "key",
-            Reason::Rules => "rules",
+            Reason::ConfigMismatch => "rules",
         }
     }
 }

@@ -3,7 +3,7 @@
 pub mod bytes;
 mod message;
 
-pub use bytes::{BODY_BYTES_MAX, HEAD_BYTES, Head};
+pub use bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};
 pub use message::*;
 
 /// The protocol's name in the TLS handshake.

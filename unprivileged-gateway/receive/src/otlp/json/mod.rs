@@ -8,7 +8,7 @@
 mod characters;
 mod schema;
 
-use super::errors::Fault;
+use super::errors::RequestError;
 use model::base64;
 use model::otlp::Repair;
 use model::signal::Signal;
@@ -28,30 +28,37 @@ const RECORDS: [&str; 3] = ["logRecords", "spans", "dataPoints"];
 
 /// The protobuf form of `text`, at most `max` bytes. Text that cannot be read as it is gets a second, slower reading, in which invalid
 /// characters are replaced and unreadable records left out.
-pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), Fault> {
+pub(super) fn convert(signal: Signal, text: &[u8], max: usize) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     match read(signal, text, max, None) {
-        Err(Fault::Malformed(_)) => {
-            let too_large = || Fault::TooLarge(format!("the request is larger than {max} bytes as valid UTF-8"));
+        Err(RequestError::Malformed(_)) => {
+            let too_large = || RequestError::TooLarge(format!("the request is larger than {max} bytes as valid UTF-8"));
             read(signal, &characters::replace_invalid(text, max).ok_or_else(too_large)?, max, Some(Repair::default()))
         }
         read => read,
     }
 }
 
-fn read(signal: Signal, text: &[u8], max: usize, repair: Option<Repair>) -> Result<(Vec<u8>, Option<Repair>), Fault> {
+fn read(
+    signal: Signal,
+    text: &[u8],
+    max: usize,
+    repair: Option<Repair>,
+) -> Result<(Vec<u8>, Option<Repair>), RequestError> {
     let message = match signal {
         Signal::Logs => &schema::EXPORT_LOGS_SERVICE_REQUEST,
         Signal::Traces => &schema::EXPORT_TRACE_SERVICE_REQUEST,
         Signal::Metrics => &schema::EXPORT_METRICS_SERVICE_REQUEST,
-        Signal::Profiles => return Err(Fault::Unserved("profiles have no JSON form here".into())),
+        Signal::Profiles => return Err(RequestError::Unserved("profiles have no JSON form here".into())),
     };
     let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
     let mut json = serde_json::Deserializer::from_slice(text);
     let read = MessageSeed { message, out: &mut out, depth: 0 }.deserialize(&mut json).and_then(|()| json.end());
     match read {
         Ok(()) => Ok((out.bytes, out.repair)),
-        Err(_) if out.full => Err(Fault::TooLarge(format!("the request is larger than {max} bytes as protobuf"))),
-        Err(error) => Err(Fault::Malformed(format!("not OTLP/JSON: {error}"))),
+        Err(_) if out.full => {
+            Err(RequestError::TooLarge(format!("the request is larger than {max} bytes as protobuf")))
+        }
+        Err(error) => Err(RequestError::Malformed(format!("not OTLP/JSON: {error}"))),
     }
 }
 

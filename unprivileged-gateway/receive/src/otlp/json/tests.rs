@@ -1,4 +1,4 @@
-//! The interpreter against the published descriptors, against another decoder, and against nonsense.
+//! The interpreter against the published descriptors, against another decoder, and against invalid data.
 
 use super::schema::{ALL, Message as Table, Presence, Type};
 use super::*;
@@ -153,21 +153,21 @@ fn the_tables_are_the_published_ones() {
 }
 
 /// The first reading, which repairs nothing.
-fn to_protobuf(signal: Signal, text: &[u8], max: usize) -> Result<Vec<u8>, Fault> {
+fn to_protobuf(signal: Signal, text: &[u8], max: usize) -> Result<Vec<u8>, RequestError> {
     read(signal, text, max, None).map(|(bytes, _)| bytes)
 }
 
-fn logs_of(json: &str) -> Result<ExportLogsServiceRequest, Fault> {
+fn logs_of(json: &str) -> Result<ExportLogsServiceRequest, RequestError> {
     let bytes = to_protobuf(Signal::Logs, json.as_bytes(), MAX)?;
     Ok(ExportLogsServiceRequest::decode(&bytes[..]).unwrap())
 }
 
-fn record(json: &str) -> Result<opentelemetry_proto::tonic::logs::v1::LogRecord, Fault> {
+fn record(json: &str) -> Result<opentelemetry_proto::tonic::logs::v1::LogRecord, RequestError> {
     let logs = logs_of(&format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{json}]}}]}}]}}"#))?;
     Ok(logs.resource_logs[0].scope_logs[0].log_records[0].clone())
 }
 
-fn metrics_of(metric: &str) -> Result<ExportMetricsServiceRequest, Fault> {
+fn metrics_of(metric: &str) -> Result<ExportMetricsServiceRequest, RequestError> {
     let json = format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{metric}]}}]}}]}}"#);
     let bytes = to_protobuf(Signal::Metrics, json.as_bytes(), MAX)?;
     Ok(ExportMetricsServiceRequest::decode(&bytes[..]).unwrap())
@@ -262,7 +262,7 @@ fn a_value_that_would_be_lost_is_refused() {
         "3",
         "null",
     ] {
-        assert!(matches!(record(json), Err(Fault::Malformed(_))), "{json}");
+        assert!(matches!(record(json), Err(RequestError::Malformed(_))), "{json}");
     }
 }
 
@@ -273,8 +273,8 @@ fn nesting_and_growth_are_bounded() {
         record(&format!(r#"{{"body":{open}{close}}}"#))
     };
     assert!(nested(14).is_ok());
-    assert!(matches!(nested(15), Err(Fault::Malformed(text)) if text.contains("nested deeper than 32")));
-    assert!(matches!(nested(100_000), Err(Fault::Malformed(_))));
+    assert!(matches!(nested(15), Err(RequestError::Malformed(text)) if text.contains("nested deeper than 32")));
+    assert!(matches!(nested(100_000), Err(RequestError::Malformed(_))));
     let unknown = format!(r#"{{"x":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     let _ = record(&unknown); // either verdict is fine; the stack is not
     let zeros = format!(r#"{{"histogram":{{"dataPoints":[{{"bucketCounts":[{}]}}]}}}}"#, vec!["0"; 10_000].join(","));
@@ -285,7 +285,7 @@ fn nesting_and_growth_are_bounded() {
         format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{zeros}]}}]}}]}}"#).as_bytes(),
         1000,
     );
-    assert!(matches!(full, Err(Fault::TooLarge(_))));
+    assert!(matches!(full, Err(RequestError::TooLarge(_))));
 }
 
 /// Whatever is thrown at it, it answers; and what it takes is protobuf that another decoder reads.

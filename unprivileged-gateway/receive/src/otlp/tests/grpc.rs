@@ -1,4 +1,4 @@
-//! Every answer of the gRPC door, seen by tonic's client.
+//! Every answer of the gRPC listener, seen by tonic's client.
 
 use super::*;
 use crate::otlp::errors::{RETRY_INFO, RetryInfo, RpcStatus};
@@ -41,56 +41,56 @@ pub(super) async fn export_logs(
 
 #[tokio::test]
 async fn an_export_is_kept_as_it_came_and_answered_with_an_empty_partial_success() -> Outcome {
-    let doors = open_doors();
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_listeners();
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     let answer = export_logs(&mut grpc, logs(3, 20)).await?;
     assert_eq!(answer.partial_success, Some(Default::default()));
-    let got = doors.intake.got();
+    let got = listeners.intake.got();
     assert_eq!((got[0].signal, got[0].source, got[0].items), (Signal::Logs, Source::OtlpGrpc, 3));
     assert_eq!((got[0].peer.as_str(), &got[0].body[..]), ("127.0.0.1", &logs(3, 20).encode_to_vec()[..]));
     let _: ExportTraceServiceResponse = call(&mut grpc, TRACES, traces(2)).await?;
-    assert_eq!((doors.intake.got()[1].signal, doors.intake.got()[1].items), (Signal::Traces, 2));
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!((listeners.intake.got()[1].signal, listeners.intake.got()[1].items), (Signal::Traces, 2));
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn gzip_zstd_and_large_messages_are_taken() -> Outcome {
-    let doors = open_doors();
-    let mut plain = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_listeners();
+    let mut plain = Grpc::new(channel(listeners.grpc).await?);
     // 12 MiB: many frames, many steps of the budget.
     export_logs(&mut plain, logs(12_000, 1000)).await?;
     for packing in [CompressionEncoding::Gzip, CompressionEncoding::Zstd] {
-        let mut grpc = Grpc::new(channel(doors.grpc).await?).send_compressed(packing);
+        let mut grpc = Grpc::new(channel(listeners.grpc).await?).send_compressed(packing);
         export_logs(&mut grpc, logs(500, 20)).await?;
     }
-    let bodies: Vec<usize> = doors.intake.got().iter().map(|got| got.body.len()).collect();
+    let bodies: Vec<usize> = listeners.intake.got().iter().map(|got| got.body.len()).collect();
     assert_eq!(bodies[0], logs(12_000, 1000).encoded_len());
     assert_eq!(bodies[1..], [logs(500, 20).encoded_len(); 2]);
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_request_without_records_is_fine_and_goes_nowhere() -> Outcome {
-    let doors = open_doors();
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_listeners();
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     export_logs(&mut grpc, ExportLogsServiceRequest::default()).await?;
     export_logs(&mut grpc, ExportLogsServiceRequest { resource_logs: vec![ResourceLogs::default()] }).await?;
-    assert!(doors.intake.got().is_empty() && doors.tally.refused.lock().unwrap().is_empty());
+    assert!(listeners.intake.got().is_empty() && listeners.tally.refused.lock().unwrap().is_empty());
     Ok(())
 }
 
 #[tokio::test]
 async fn what_nobody_takes_is_unimplemented() -> Outcome {
-    let doors = open_doors();
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_listeners();
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     for path in [METRICS, "/grpc.health.v1.Health/Check", "/"] {
         let refused = call::<_, ExportLogsServiceResponse>(&mut grpc, path, logs(1, 1)).await;
         assert_eq!(refused.err().map(|status| status.code()), Some(Code::Unimplemented), "{path}");
     }
-    let doors = open_with(config(), &[], 64 << 20, Fake::serving(&[Signal::Metrics]));
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_with(config(), &[], 64 << 20, FakeIntake::serving(&[Signal::Metrics]));
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     let _: ExportLogsServiceResponse = call(&mut grpc, METRICS, ExportLogsServiceRequest::default()).await?;
     let refused = export_logs(&mut grpc, logs(1, 1)).await;
     assert_eq!(refused.err().map(|status| status.code()), Some(Code::Unimplemented));
@@ -108,9 +108,9 @@ async fn a_refusal_of_the_intake_carries_retry_info() -> Outcome {
         (RefusalClass::Unavailable, None, Code::Unavailable, Some((1, 0))),
         (RefusalClass::Invalid, wait, Code::InvalidArgument, None),
     ] {
-        let doors = open_doors();
-        doors.intake.refuse(refusal(class, retry));
-        let mut grpc = Grpc::new(channel(doors.grpc).await?);
+        let listeners = open_listeners();
+        listeners.intake.refuse(refusal(class, retry));
+        let mut grpc = Grpc::new(channel(listeners.grpc).await?);
         let Err(status) = export_logs(&mut grpc, logs(4, 5)).await else { return Err("accepted".into()) };
         assert_eq!((status.code(), status.message()), (code, "logs are full: 95 %"));
         match delay {
@@ -122,7 +122,7 @@ async fn a_refusal_of_the_intake_carries_retry_info() -> Outcome {
                 assert_eq!((info.seconds, info.nanos), delay);
             }
         }
-        assert_eq!(*doors.tally.refused.lock().unwrap(), [("full", 4)]);
+        assert_eq!(*listeners.tally.refused.lock().unwrap(), [("full", 4)]);
     }
     Ok(())
 }
@@ -131,8 +131,8 @@ async fn a_refusal_of_the_intake_carries_retry_info() -> Outcome {
 async fn a_wrong_credential_is_unauthenticated() -> Outcome {
     let password = config::SecretSource::Inline(config::Secret::new("sesame"));
     let auth = Auth::Basic(config::Basic { user: "ali".into(), password });
-    let doors = open_with(config::Otlp { auth, ..config() }, &[], 64 << 20, Fake::new());
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let listeners = open_with(config::Otlp { auth, ..config() }, &[], 64 << 20, FakeIntake::new());
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     for (shown, expected) in [(None, Err(Code::Unauthenticated)), (Some("Basic YWxpOnNlc2FtZQ=="), Ok(()))] {
         grpc.ready().await?;
         let mut request = tonic::Request::new(logs(1, 1));
@@ -184,7 +184,7 @@ pub(super) fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn broken_framing_is_a_status_and_not_a_closed_connection() -> Outcome {
-    let doors = open_doors();
+    let listeners = open_listeners();
     let whole = logs(2, 10).encode_to_vec();
     let gzip_named = [("grpc-encoding", "gzip")];
     /// Headers, body, gRPC status.
@@ -205,13 +205,13 @@ async fn broken_framing_is_a_status_and_not_a_closed_connection() -> Outcome {
         (&[("content-type", "application/grpc+proto")], framed(0, &whole), 0),
     ];
     for (n, (headers, body, expected)) in cases.into_iter().enumerate() {
-        assert_eq!(raw(doors.grpc, headers, body).await?.0, expected, "case {n}");
+        assert_eq!(raw(listeners.grpc, headers, body).await?.0, expected, "case {n}");
     }
-    let (code, headers) = raw(doors.grpc, &[("grpc-encoding", "br")], framed(1, &whole)).await?;
+    let (code, headers) = raw(listeners.grpc, &[("grpc-encoding", "br")], framed(1, &whole)).await?;
     assert_eq!((code, headers["grpc-accept-encoding"].as_bytes()), (12, &b"identity,gzip,zstd,snappy"[..]));
-    let (code, _) = raw(doors.grpc, &[("content-type", "application/grpcx")], framed(0, &whole)).await?;
+    let (code, _) = raw(listeners.grpc, &[("content-type", "application/grpcx")], framed(0, &whole)).await?;
     assert_eq!(code, 415);
-    assert_eq!(doors.intake.got().len(), 5);
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!(listeners.intake.got().len(), 5);
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Bombs, mutations and noise: a clean no, bounded memory, and the doors stay open.
+//! Bombs, mutations and noise: a clean no, bounded memory, and the listeners stay open.
 
 use super::grpc::{framed, raw};
 use super::*;
@@ -15,7 +15,7 @@ fn bomb(pack: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
 async fn bombs_are_defused_in_any_packing() -> Outcome {
     // A budget that could not hold what the bombs unpack to: they are stopped by their limits, not by the lack of memory.
     let config = config::Otlp { max_request: 3 << 20, ..config() };
-    let doors = open_with(config, &[], 16 << 20, Fake::new());
+    let listeners = open_with(config, &[], 16 << 20, FakeIntake::new());
     let mut lying_block = vec![0xff, 0xff, 0xff, 0xff, 0x0f];
     lying_block.extend_from_slice(&[0; 100]);
     // A zstd frame that asks for a window of 1 GiB: magic, descriptor (no size), window byte.
@@ -31,15 +31,15 @@ async fn bombs_are_defused_in_any_packing() -> Outcome {
         ("zstd", wide_window),
     ];
     for (n, (name, body)) in cases.into_iter().enumerate() {
-        let (status, _, answer) = send(doors.http, post("/v1/logs", &[("content-encoding", name)], body)).await?;
+        let (status, _, answer) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], body)).await?;
         let status_body = RpcStatus::decode(&answer[..])?;
         let is_refused = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE].contains(&status);
         assert!(is_refused && status_body.code == 3, "case {n}, {name}: {status}, {status_body:?}");
     }
-    let (code, headers) = raw(doors.grpc, &[("grpc-encoding", "gzip")], framed(1, &bomb(gzip))).await?;
+    let (code, headers) = raw(listeners.grpc, &[("grpc-encoding", "gzip")], framed(1, &bomb(gzip))).await?;
     assert_eq!((code, headers.get("grpc-status-details-bin")), (8, None));
-    assert!(doors.intake.got().is_empty());
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert!(listeners.intake.got().is_empty());
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
@@ -74,10 +74,10 @@ fn items_of(bytes: &[u8]) -> Option<u32> {
 
 #[tokio::test]
 async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Outcome {
-    let doors = open_doors();
+    let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(20);
     let (mut fine, mut kept) = (0, 0);
-    let socket = dial(doors.http).await?;
+    let socket = dial(listeners.http).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
     tokio::spawn(connection);
     for n in 0..2000 {
@@ -85,12 +85,12 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
         let bytes = mutate(&mut random, &whole);
         // What another decoder reads is kept as it came, but for ids of a wrong length; of the rest, what a repair makes readable.
         let mut repair = otlp::Repair::default();
-        let is_sound = otlp::check(otlp::Request::Logs, &bytes).is_ok_and(|counts| !counts.odd_ids);
-        let repaired = otlp::repaired(otlp::Request::Logs, &bytes, 1 << 20, &mut repair).filter(|_| !is_sound);
+        let is_sound = otlp::check(otlp::RequestKind::Logs, &bytes).is_ok_and(|counts| !counts.odd_ids);
+        let repaired = otlp::repaired(otlp::RequestKind::Logs, &bytes, 1 << 20, &mut repair).filter(|_| !is_sound);
         let stored = repaired.unwrap_or_else(|| bytes.clone());
         let expected = items_of(&bytes).or(items_of(&stored).filter(|items| *items > 0 || repair.malformed == 0));
         let accepted = if n % 4 == 0 {
-            let code = raw(doors.grpc, &[], framed(0, &bytes)).await?.0;
+            let code = raw(listeners.grpc, &[], framed(0, &bytes)).await?.0;
             assert!(code == 0 || code == 3, "gRPC status {code}");
             code == 0
         } else {
@@ -103,19 +103,19 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
         fine += usize::from(accepted);
         if let Some(items @ 1..) = expected {
             kept += 1;
-            let last = doors.intake.got().pop().ok_or("nothing kept")?;
+            let last = listeners.intake.got().pop().ok_or("nothing kept")?;
             assert_eq!((last.items, &last.body[..]), (items, &stored[..]), "case {n}");
         }
     }
-    assert_eq!(doors.intake.got().len(), kept);
+    assert_eq!(listeners.intake.got().len(), kept);
     assert!((200..1800).contains(&fine), "{fine} of 2000 accepted: the mutations say nothing");
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn mutated_compressed_bodies_are_taken_or_refused_cleanly() -> Outcome {
-    let doors = open_doors();
+    let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(21);
     let body = logs(20, 30).encode_to_vec();
     let packings: [(&str, Vec<u8>); 6] = [
@@ -129,20 +129,20 @@ async fn mutated_compressed_bodies_are_taken_or_refused_cleanly() -> Outcome {
     for n in 0..900 {
         let (name, whole) = &packings[n % packings.len()];
         let packed = mutate(&mut random, whole);
-        let (status, ..) = send(doors.http, post("/v1/logs", &[("content-encoding", name)], packed)).await?;
+        let (status, ..) = send(listeners.http, post("/v1/logs", &[("content-encoding", name)], packed)).await?;
         let codes = [StatusCode::OK, StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
         assert!(codes.contains(&status), "{name}: {status}");
     }
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn noise_on_the_line_closes_the_line_and_nothing_else() -> Outcome {
-    let doors = open_doors();
+    let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(22);
     for n in 0..60 {
-        let to = if n % 2 == 0 { doors.grpc } else { doors.http };
+        let to = if n % 2 == 0 { listeners.grpc } else { listeners.http };
         let mut socket = dial(to).await?;
         let mut noise = vec![0; random.usize(1..2000)];
         random.fill(&mut noise);
@@ -153,8 +153,8 @@ async fn noise_on_the_line_closes_the_line_and_nothing_else() -> Outcome {
         let _ = socket.shutdown().await;
         let _ = socket.read_to_end(&mut Vec::new()).await;
     }
-    doors.tally.open.subscribe().wait_for(|open| *open == 0).await?;
-    assert_eq!(send(doors.http, post("/v1/logs", &[], logs(1, 1).encode_to_vec())).await?.0, StatusCode::OK);
-    assert_eq!(raw(doors.grpc, &[], framed(0, &logs(1, 1).encode_to_vec())).await?.0, 0);
+    listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
+    assert_eq!(send(listeners.http, post("/v1/logs", &[], logs(1, 1).encode_to_vec())).await?.0, StatusCode::OK);
+    assert_eq!(raw(listeners.grpc, &[], framed(0, &logs(1, 1).encode_to_vec())).await?.0, 0);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The doors against real sockets on loopback, with a fake intake behind them.
+//! The listeners against real sockets on loopback, with a fake intake behind them.
 
 mod grpc;
 mod hostile;
@@ -8,7 +8,7 @@ mod pressure;
 mod senders;
 mod tls;
 
-use super::counters::{Answered, Counters};
+use super::counters::{Counters, FinishedCall};
 use super::*;
 use ::http::{HeaderMap, Request, Response, StatusCode, header};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
 use std::sync::Mutex;
-use store::intake::{Offered, Refusal};
+use store::intake::{IncomingFrame, Refusal};
 use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -43,7 +43,7 @@ pub(super) struct Got {
 
 /// An intake that keeps what it gets, can be told to refuse, and can be told to wait.
 #[derive(Clone)]
-pub(super) struct Fake(Arc<Inner>);
+pub(super) struct FakeIntake(Arc<Inner>);
 
 struct Inner {
     serves: Vec<Signal>,
@@ -54,9 +54,9 @@ struct Inner {
     open: watch::Sender<bool>,
 }
 
-impl Fake {
-    pub(super) fn serving(serves: &[Signal]) -> Fake {
-        Fake(Arc::new(Inner {
+impl FakeIntake {
+    pub(super) fn serving(serves: &[Signal]) -> FakeIntake {
+        FakeIntake(Arc::new(Inner {
             serves: serves.to_vec(),
             refusal: Mutex::default(),
             got: Mutex::default(),
@@ -65,8 +65,8 @@ impl Fake {
         }))
     }
 
-    pub(super) fn new() -> Fake {
-        Fake::serving(&[Signal::Logs, Signal::Traces])
+    pub(super) fn new() -> FakeIntake {
+        FakeIntake::serving(&[Signal::Logs, Signal::Traces])
     }
 
     pub(super) fn refuse(&self, refusal: Refusal) {
@@ -87,21 +87,21 @@ impl Fake {
     }
 }
 
-impl Intake for Fake {
+impl Intake for FakeIntake {
     fn serves(&self, signal: Signal) -> bool {
         self.0.serves.contains(&signal)
     }
 
-    async fn accept(&self, offered: Offered) -> Result<(), Refusal> {
+    async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {
         self.0.offers.send_modify(|offers| *offers += 1);
         let mut open = self.0.open.subscribe();
         let _ = open.wait_for(|open| *open).await;
         if let Some(refusal) = self.0.refusal.lock().unwrap().clone() {
             return Err(refusal);
         }
-        let Offered { signal, source, items, sidecar, body, .. } = offered;
+        let IncomingFrame { signal, source, items, intake_meta, body, .. } = offered;
         let body = Bytes::from(body.concat());
-        self.0.got.lock().unwrap().push(Got { signal, source, items, peer: sidecar.peer, body });
+        self.0.got.lock().unwrap().push(Got { signal, source, items, peer: intake_meta.peer, body });
         Ok(())
     }
 }
@@ -111,7 +111,7 @@ impl Intake for Fake {
 pub(super) struct Tally {
     pub(super) accepted: Mutex<u64>,
     pub(super) refused: Mutex<Vec<(&'static str, u32)>>,
-    pub(super) calls: Mutex<Vec<Answered>>,
+    pub(super) calls: Mutex<Vec<FinishedCall>>,
     pub(super) turned_away: Mutex<Vec<&'static str>>,
     pub(super) open: watch::Sender<i64>,
 }
@@ -130,14 +130,14 @@ impl Counters for Tally {
         self.refused.lock().unwrap().push((reason, records));
     }
     fn repaired(&self, _: Source) {}
-    fn answered(&self, call: Answered) {
+    fn answered(&self, call: FinishedCall) {
         self.calls.lock().unwrap().push(call);
     }
 }
 
-/// A running pair of doors.
-pub(super) struct Doors {
-    pub(super) intake: Fake,
+/// A running pair of listeners.
+pub(super) struct TestReceiver {
+    pub(super) intake: FakeIntake,
     pub(super) tally: Arc<Tally>,
     pub(super) budget: Budget,
     pub(super) grpc: SocketAddr,
@@ -151,21 +151,21 @@ pub(super) fn config() -> config::Otlp {
     config::Otlp { grpc: any, http: any, ..Default::default() }
 }
 
-pub(super) fn open_with(config: config::Otlp, hosts: &[&str], budget: u64, intake: Fake) -> Doors {
+pub(super) fn open_with(config: config::Otlp, hosts: &[&str], budget: u64, intake: FakeIntake) -> TestReceiver {
     let tally = Arc::new(Tally::default());
     let budget = Budget::new(budget);
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let bound = Otlp::bind(&config, &hosts, budget.clone(), tally.clone()).unwrap();
-    let LocalAddrs { grpc: Some(grpc), http: Some(http) } = bound.local_addrs() else { panic!("both doors") };
+    let LocalAddrs { grpc: Some(grpc), http: Some(http) } = bound.local_addrs() else { panic!("both listeners") };
     let (stop, stopped) = oneshot::channel();
     let served = tokio::spawn(bound.serve(intake.clone(), async move {
         let _ = stopped.await;
     }));
-    Doors { intake, tally, budget, grpc, http, stop: Some(stop), served }
+    TestReceiver { intake, tally, budget, grpc, http, stop: Some(stop), served }
 }
 
-pub(super) fn open_doors() -> Doors {
-    open_with(config(), &[], 64 << 20, Fake::new())
+pub(super) fn open_listeners() -> TestReceiver {
+    open_with(config(), &[], 64 << 20, FakeIntake::new())
 }
 
 /// Waits for a state that is told by no event of ours (a permit given back); fails rather than hangs.

@@ -4,7 +4,7 @@ use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
 use crate::otlp::errors::RpcStatus;
 use std::time::{Duration, Instant};
-use store::budget::Share;
+use store::budget::BudgetShare;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 use tonic::client::Grpc;
@@ -19,15 +19,15 @@ fn head(length: u64) -> String {
 
 #[tokio::test]
 async fn a_body_announced_as_too_large_is_refused_unread() -> Outcome {
-    let doors = open_doors();
-    let mut socket = dial(doors.http).await?;
+    let listeners = open_listeners();
+    let mut socket = dial(listeners.http).await?;
     socket.write_all(head(16 * MIB + 1).as_bytes()).await?;
     let mut answer = vec![0; 400];
     let read = socket.read(&mut answer).await?;
     assert!(answer[..read].starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
-    let calls = doors.tally.calls.lock().unwrap().clone();
+    let calls = listeners.tally.calls.lock().unwrap().clone();
     assert_eq!((calls[0].code, calls[0].wire_bytes), (413, 0));
-    assert_eq!(*doors.tally.refused.lock().unwrap(), [("too_large", 1)]);
+    assert_eq!(*listeners.tally.refused.lock().unwrap(), [("too_large", 1)]);
     Ok(())
 }
 
@@ -66,22 +66,22 @@ fn stalled(first: Vec<u8>) -> Request<Stalled> {
 
 #[tokio::test]
 async fn a_message_announced_as_too_large_is_refused_unread() -> Outcome {
-    let doors = open_doors();
-    let (mut sender, _driver) = http2(doors.grpc).await?;
+    let listeners = open_listeners();
+    let (mut sender, _driver) = http2(listeners.grpc).await?;
     let prefix = [&[0u8][..], &(16 * MIB as u32 + 1).to_be_bytes()].concat();
     let response = sender.send_request(stalled(prefix)).await?;
     let status = response.headers().get("grpc-status").unwrap();
     assert_eq!(status, "8");
     assert!(response.headers().get("grpc-status-details-bin").is_none(), "it must not be sent again");
-    assert_eq!(doors.tally.calls.lock().unwrap()[0].wire_bytes, 5);
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!(listeners.tally.calls.lock().unwrap()[0].wire_bytes, 5);
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
-    let doors = open_with(config::Otlp { max_request: 100_000, ..config() }, &[], 64 << 20, Fake::new());
-    let mut socket = dial(doors.http).await?;
+    let listeners = open_with(config::Otlp { max_request: 100_000, ..config() }, &[], 64 << 20, FakeIntake::new());
+    let mut socket = dial(listeners.http).await?;
     let head = "POST /v1/logs HTTP/1.1\r\nhost: a\r\ncontent-type: application/x-protobuf\r\n\
                 transfer-encoding: chunked\r\n\r\n";
     socket.write_all(head.as_bytes()).await?;
@@ -98,44 +98,45 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
     for packed in [false, true] {
         let (headers, body) =
             if packed { (&[("content-encoding", "gzip")][..], gzip(&exact)) } else { (&[][..], exact.clone()) };
-        assert_eq!(send(doors.http, post("/v1/logs", headers, body)).await?.0, StatusCode::OK);
+        assert_eq!(send(listeners.http, post("/v1/logs", headers, body)).await?.0, StatusCode::OK);
     }
     let over = logs(1, 99_001 + padding).encode_to_vec();
-    let (status, _, body) = send(doors.http, post("/v1/logs", &[("content-encoding", "gzip")], gzip(&over))).await?;
+    let (status, _, body) =
+        send(listeners.http, post("/v1/logs", &[("content-encoding", "gzip")], gzip(&over))).await?;
     assert_eq!((status, RpcStatus::decode(&body[..])?.code), (StatusCode::PAYLOAD_TOO_LARGE, 3));
     Ok(())
 }
 
 #[tokio::test]
 async fn without_memory_not_a_byte_is_taken_and_the_sender_is_told_within_a_second() -> Outcome {
-    let doors = open_doors();
-    let all = doors.budget.take(Share::ReadAhead, doors.budget.limit(), Duration::ZERO).await?;
+    let listeners = open_listeners();
+    let all = listeners.budget.take(BudgetShare::ReadAhead, listeners.budget.limit(), Duration::ZERO).await?;
     let start = Instant::now();
     let body = logs(100, 100).encode_to_vec();
-    let (status, headers, _) = send(doors.http, post("/v1/logs", &[], body.clone())).await?;
+    let (status, headers, _) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!((status, headers[header::RETRY_AFTER].as_bytes()), (StatusCode::SERVICE_UNAVAILABLE, &b"1"[..]));
-    let mut grpc = Grpc::new(channel(doors.grpc).await?);
+    let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     let Err(status) = export_logs(&mut grpc, logs(100, 100)).await else { return Err("accepted".into()) };
     assert_eq!(status.code(), Code::Unavailable);
     assert_eq!(RpcStatus::decode(status.details())?.details.len(), 1, "RetryInfo");
     assert!(start.elapsed() < Duration::from_secs(2), "two refusals took {:?}", start.elapsed());
-    assert!(doors.tally.calls.lock().unwrap().iter().all(|call| call.wire_bytes == 0));
-    assert_eq!(*doors.tally.refused.lock().unwrap(), [("budget", 1); 2]);
+    assert!(listeners.tally.calls.lock().unwrap().iter().all(|call| call.wire_bytes == 0));
+    assert_eq!(*listeners.tally.refused.lock().unwrap(), [("budget", 1); 2]);
     drop(all);
     export_logs(&mut grpc, logs(100, 100)).await?;
-    assert_eq!(send(doors.http, post("/v1/logs", &[], body)).await?.0, StatusCode::OK);
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!(send(listeners.http, post("/v1/logs", &[], body)).await?.0, StatusCode::OK);
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn an_intake_that_waits_is_felt_by_senders_and_not_by_memory() -> Outcome {
     let budget = 8 * MIB;
-    let doors = open_with(config::Otlp { max_request: MIB, ..config() }, &[], budget, Fake::new());
-    doors.intake.open(false);
+    let listeners = open_with(config::Otlp { max_request: MIB, ..config() }, &[], budget, FakeIntake::new());
+    listeners.intake.open(false);
     let mut calls = tokio::task::JoinSet::new();
     for n in 0..30 {
-        let (grpc, http) = (doors.grpc, doors.http);
+        let (grpc, http) = (listeners.grpc, listeners.http);
         calls.spawn(async move {
             let body = logs(500, 1000);
             if n % 2 == 0 {
@@ -156,71 +157,71 @@ async fn an_intake_that_waits_is_felt_by_senders_and_not_by_memory() -> Outcome 
     while let Ok(Some(call)) = tokio::time::timeout(Duration::from_millis(1500), calls.join_next()).await {
         assert!(call?.is_err(), "accepted by a shut intake");
         refused += 1;
-        most = most.max(doors.budget.used());
+        most = most.max(listeners.budget.used());
     }
     assert!(most <= budget, "{most} bytes held with a budget of {budget}");
-    let held = *doors.intake.offers().borrow();
+    let held = *listeners.intake.offers().borrow();
     assert_eq!(held + refused, 30);
     assert!((3..=16).contains(&held), "{held} requests of half a MiB in a budget of 8 MiB");
-    doors.intake.open(true);
+    listeners.intake.open(true);
     while let Some(call) = calls.join_next().await {
         accepted += usize::from(call?.is_ok());
     }
-    assert_eq!((accepted, doors.intake.got().len()), (held, held), "nothing is kept whose call was refused");
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!((accepted, listeners.intake.got().len()), (held, held), "nothing is kept whose call was refused");
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_client_that_leaves_midway_takes_its_permits_with_it() -> Outcome {
-    let doors = open_doors();
+    let listeners = open_listeners();
     // In the middle of a body.
-    let mut socket = dial(doors.http).await?;
+    let mut socket = dial(listeners.http).await?;
     socket.write_all(head(MIB).as_bytes()).await?;
     socket.write_all(&vec![0; 300_000]).await?;
-    let (mut sender, driver) = http2(doors.grpc).await?;
+    let (mut sender, driver) = http2(listeners.grpc).await?;
     let half = framed(0, &vec![0; 200_000])[..100_000].to_vec();
     let call = tokio::spawn(async move { sender.send_request(stalled(half)).await });
-    eventually("half-read bodies are charged", || doors.budget.used() > MIB).await;
+    eventually("half-read bodies are charged", || listeners.budget.used() > MIB).await;
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("permits of half-read bodies given back", || doors.budget.used() == 0).await;
+    eventually("permits of half-read bodies given back", || listeners.budget.used() == 0).await;
     // While the intake has not answered yet.
-    doors.intake.open(false);
+    listeners.intake.open(false);
     let body = logs(10, 1000).encode_to_vec();
-    let mut socket = dial(doors.http).await?;
+    let mut socket = dial(listeners.http).await?;
     socket.write_all(&[head(body.len() as u64).as_bytes(), &body].concat()).await?;
-    let (mut sender, driver) = http2(doors.grpc).await?;
+    let (mut sender, driver) = http2(listeners.grpc).await?;
     let whole = framed(0, &body);
     let request = Request::post(format!("http://a{LOGS}")).header(header::CONTENT_TYPE, "application/grpc");
     let request = request.header(header::CONTENT_LENGTH, whole.len()).body(Stalled(Some(whole.into())))?;
     let call = tokio::spawn(async move { sender.send_request(request).await });
-    doors.intake.offers().wait_for(|offers| *offers >= 1).await?;
-    eventually("both bodies are charged", || doors.budget.used() as usize >= 2 * body.len()).await;
+    listeners.intake.offers().wait_for(|offers| *offers >= 1).await?;
+    eventually("both bodies are charged", || listeners.budget.used() as usize >= 2 * body.len()).await;
     drop(socket);
     driver.abort();
     call.abort();
-    eventually("permits of unanswered calls given back", || doors.budget.used() == 0).await;
-    doors.tally.open.subscribe().wait_for(|open| *open == 0).await?;
+    eventually("permits of unanswered calls given back", || listeners.budget.used() == 0).await;
+    listeners.tally.open.subscribe().wait_for(|open| *open == 0).await?;
     Ok(())
 }
 
 #[tokio::test]
 async fn a_body_that_stops_coming_is_given_up() -> Outcome {
-    let doors = open_doors();
-    let mut socket = dial(doors.http).await?;
+    let listeners = open_listeners();
+    let mut socket = dial(listeners.http).await?;
     socket.write_all(head(MIB).as_bytes()).await?;
     socket.write_all(&vec![0; 300_000]).await?;
-    eventually("the body is being read", || doors.budget.used() > 0).await;
+    eventually("the body is being read", || listeners.budget.used() > 0).await;
     tokio::time::pause();
     tokio::time::advance(crate::otlp::body::BODY_IDLE + Duration::from_millis(1)).await;
     tokio::time::resume();
     let mut answer = vec![0; 400];
     let read = socket.read(&mut answer).await?;
     assert!(answer[..read].starts_with(b"HTTP/1.1 503 Service Unavailable\r\n"));
-    assert_eq!(*doors.tally.refused.lock().unwrap(), [("slow", 1)]);
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    assert_eq!(*listeners.tally.refused.lock().unwrap(), [("slow", 1)]);
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }
 
@@ -236,7 +237,7 @@ fn dense(bytes: usize) -> Vec<u8> {
 #[tokio::test]
 async fn unpacked_and_translated_bytes_are_paid_for_as_well() -> Outcome {
     let config = config::Otlp { max_request: 3 << 20, ..config() };
-    let doors = open_with(config, &[], 24 * MIB, Fake::new());
+    let listeners = open_with(config, &[], 24 * MIB, FakeIntake::new());
     let body = dense(3_000_000);
     let request: ExportLogsServiceRequest = Message::decode(&body[..])?;
     let json = serde_json::to_vec(&request)?;
@@ -248,26 +249,26 @@ async fn unpacked_and_translated_bytes_are_paid_for_as_well() -> Outcome {
         (text, "identity", json.clone()),
     ] {
         // Room for what comes over the wire, not for what comes out.
-        let others = doors.budget.limit() - packed.len() as u64 - MIB;
-        let others = doors.budget.take(Share::ReadAhead, others, Duration::ZERO).await?;
+        let others = listeners.budget.limit() - packed.len() as u64 - MIB;
+        let others = listeners.budget.take(BudgetShare::ReadAhead, others, Duration::ZERO).await?;
         let request = || post("/v1/logs", &[("content-type", kind), ("content-encoding", name)], packed.clone());
-        assert_eq!(send(doors.http, request()).await?.0, StatusCode::SERVICE_UNAVAILABLE, "{name}");
+        assert_eq!(send(listeners.http, request()).await?.0, StatusCode::SERVICE_UNAVAILABLE, "{name}");
         drop(others);
-        assert_eq!(send(doors.http, request()).await?.0, StatusCode::OK, "{name}");
+        assert_eq!(send(listeners.http, request()).await?.0, StatusCode::OK, "{name}");
     }
-    assert_eq!(*doors.tally.refused.lock().unwrap(), [("budget", 1); 4]);
+    assert_eq!(*listeners.tally.refused.lock().unwrap(), [("budget", 1); 4]);
     // What waits for the intake is charged at its full size.
     let kinds = [(protobuf, "gzip", gzip(&body)), (text, "gzip", gzip(&json))];
     for (kind, encoding, packed) in kinds {
-        doors.intake.open(false);
-        let before = *doors.intake.offers().borrow();
+        listeners.intake.open(false);
+        let before = *listeners.intake.offers().borrow();
         let request = post("/v1/logs", &[("content-type", kind), ("content-encoding", encoding)], packed);
-        let call = tokio::spawn(send(doors.http, request));
-        doors.intake.offers().wait_for(|offers| *offers > before).await?;
-        assert_eq!(doors.budget.used(), body.len() as u64, "{kind}");
-        doors.intake.open(true);
+        let call = tokio::spawn(send(listeners.http, request));
+        listeners.intake.offers().wait_for(|offers| *offers > before).await?;
+        assert_eq!(listeners.budget.used(), body.len() as u64, "{kind}");
+        listeners.intake.open(true);
         assert_eq!(call.await??.0, StatusCode::OK);
     }
-    eventually("permits given back", || doors.budget.used() == 0).await;
+    eventually("permits given back", || listeners.budget.used() == 0).await;
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! The doors behind TLS: certificates, clients' certificates, renewal.
+//! The listeners behind TLS: certificates, clients' certificates, renewal.
 
 use super::grpc::export_logs;
 use super::*;
-use net::tls::{Reload, Server, TlsError};
+use net::tls::{ReloadOutcome, Server, TlsError};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -50,24 +50,24 @@ async fn export(to: SocketAddr, tls: ClientTlsConfig) -> Outcome {
 }
 
 #[tokio::test]
-async fn both_doors_speak_tls() -> Outcome {
+async fn both_listeners_speak_tls() -> Outcome {
     let folder = tempfile::tempdir()?;
     let authority = authority();
     let tls = Some(write_pair(folder.path(), &leaf(&authority, &["localhost"])));
-    let doors = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, Fake::new());
-    export(doors.grpc, client(&authority, None)).await?;
+    let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
+    export(listeners.grpc, client(&authority, None)).await?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = builder.with_root_certificates(roots).with_no_client_auth();
-    let socket = dial(doors.http).await?;
+    let socket = dial(listeners.http).await?;
     let stream = tokio_rustls::TlsConnector::from(Arc::new(config)).connect("localhost".try_into()?, socket).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let response = sender.send_request(post("/v1/logs", &[], logs(1, 1).encode_to_vec())).await?;
     assert_eq!(read(response).await?.0, StatusCode::OK);
-    assert_eq!(doors.intake.got().len(), 2);
+    assert_eq!(listeners.intake.got().len(), 2);
     Ok(())
 }
 
@@ -80,12 +80,12 @@ async fn without_the_right_client_certificate_nobody_comes_in() -> Outcome {
     std::fs::write(&ca, authority.pem())?;
     files.client_ca_file = Some(ca);
     let config = config::Otlp { tls: Some(files), auth: Auth::Mtls, ..config() };
-    let doors = open_with(config, &[], 64 << 20, Fake::new());
-    assert!(export(doors.grpc, client(&authority, None)).await.is_err());
-    assert!(export(doors.grpc, client(&authority, Some(&leaf(&stranger, &["sender"])))).await.is_err());
-    assert!(doors.intake.got().is_empty());
-    export(doors.grpc, client(&authority, Some(&leaf(&authority, &["sender"])))).await?;
-    assert_eq!(doors.intake.got().len(), 1);
+    let listeners = open_with(config, &[], 64 << 20, FakeIntake::new());
+    assert!(export(listeners.grpc, client(&authority, None)).await.is_err());
+    assert!(export(listeners.grpc, client(&authority, Some(&leaf(&stranger, &["sender"])))).await.is_err());
+    assert!(listeners.intake.got().is_empty());
+    export(listeners.grpc, client(&authority, Some(&leaf(&authority, &["sender"])))).await?;
+    assert_eq!(listeners.intake.got().len(), 1);
     Ok(())
 }
 
@@ -96,41 +96,41 @@ async fn a_renewed_pair_is_served_and_a_broken_one_is_not() -> Outcome {
     let files = write_pair(folder.path(), &leaf(&old, &["localhost"]));
     let server = Server::load(&files, &[net::tls::ALPN_HTTP2])?;
     let first = server.current();
-    assert!(matches!(server.check(), Reload::Unchanged));
+    assert!(matches!(server.check(), ReloadOutcome::Unchanged));
     // The certificate of one pair with the key of another, as seen in the middle of a renewal.
     let pair = leaf(&new, &["localhost"]);
     std::fs::write(&files.cert_file, &pair.0)?;
     let kept = server.check();
-    let Reload::Kept(error @ TlsError::Pair { .. }) = kept else { return Err(format!("{kept:?}").into()) };
+    let ReloadOutcome::Kept(error @ TlsError::Pair { .. }) = kept else { return Err(format!("{kept:?}").into()) };
     assert!(error.to_string().contains("tls.key"), "{error}");
     assert!(Arc::ptr_eq(&first, &server.current()));
     std::fs::write(&files.cert_file, "no certificate")?;
-    assert!(matches!(server.check(), Reload::Kept(TlsError::Pem { .. })));
+    assert!(matches!(server.check(), ReloadOutcome::Kept(TlsError::Pem { .. })));
     std::fs::remove_file(&files.cert_file)?;
-    assert!(matches!(server.check(), Reload::Kept(TlsError::Read { .. })));
+    assert!(matches!(server.check(), ReloadOutcome::Kept(TlsError::Read { .. })));
     assert!(Arc::ptr_eq(&first, &server.current()));
     write_pair(folder.path(), &pair);
-    assert!(matches!(server.check(), Reload::Renewed));
+    assert!(matches!(server.check(), ReloadOutcome::Renewed));
     assert!(!Arc::ptr_eq(&first, &server.current()));
     PrivateKeyDer::from_pem_slice(pair.1.as_bytes())?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_renewed_pair_reaches_new_connections_of_a_running_door() -> Outcome {
+async fn a_renewed_pair_reaches_new_connections_of_a_running_listener() -> Outcome {
     let folder = tempfile::tempdir()?;
     let (old, new) = (authority(), authority());
     let tls = Some(write_pair(folder.path(), &leaf(&old, &["localhost"])));
-    let doors = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, Fake::new());
-    export(doors.grpc, client(&old, None)).await?;
-    assert!(export(doors.grpc, client(&new, None)).await.is_err());
+    let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
+    export(listeners.grpc, client(&old, None)).await?;
+    assert!(export(listeners.grpc, client(&new, None)).await.is_err());
     write_pair(folder.path(), &leaf(&new, &["localhost"]));
     tokio::time::pause();
     tokio::time::advance(net::tls::CHECK_EVERY + Duration::from_millis(1)).await;
     tokio::time::resume();
     tokio::task::yield_now().await;
-    export(doors.grpc, client(&new, None)).await?;
-    assert!(export(doors.grpc, client(&old, None)).await.is_err());
+    export(listeners.grpc, client(&new, None)).await?;
+    assert!(export(listeners.grpc, client(&old, None)).await.is_err());
     Ok(())
 }
 
@@ -139,14 +139,14 @@ async fn a_handshake_that_does_not_come_is_given_up() -> Outcome {
     use tokio::io::AsyncReadExt;
     let folder = tempfile::tempdir()?;
     let tls = Some(write_pair(folder.path(), &leaf(&authority(), &["localhost"])));
-    let doors = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, Fake::new());
-    let mut socket = dial(doors.grpc).await?;
-    doors.tally.open.subscribe().wait_for(|open| *open == 1).await?;
+    let listeners = open_with(config::Otlp { tls, ..config() }, &[], 64 << 20, FakeIntake::new());
+    let mut socket = dial(listeners.grpc).await?;
+    listeners.tally.open.subscribe().wait_for(|open| *open == 1).await?;
     tokio::time::pause();
     tokio::time::advance(crate::otlp::connection::HANDSHAKE + Duration::from_millis(1)).await;
     tokio::time::resume();
     assert_eq!(socket.read(&mut [0; 10]).await?, 0);
-    assert_eq!(*doors.tally.turned_away.lock().unwrap(), ["handshake"]);
+    assert_eq!(*listeners.tally.turned_away.lock().unwrap(), ["handshake"]);
     Ok(())
 }
 

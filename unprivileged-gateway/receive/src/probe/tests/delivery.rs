@@ -1,13 +1,13 @@
-//! The journey of frames through the door: order, repeats, overlaps, gaps, a log that is full.
+//! The journey of frames through the socket: order, repeats, overlaps, gaps, a log that is full.
 
 use super::*;
 use model::envelope::Kind as Envelope;
-use store::intake::{Intake, Offered};
+use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 
 #[test]
 fn frames_lie_in_the_log_in_their_order_and_are_acknowledged_once_they_are_synced() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     assert_eq!(line.holds, [0, 0]);
     line.open(3, 1, 0);
@@ -30,7 +30,7 @@ fn frames_lie_in_the_log_in_their_order_and_are_acknowledged_once_they_are_synce
     assert_eq!((file.root.as_str(), file.path.as_str()), ("pods", "ns_pod_uid/app/0.log"));
     assert_eq!((file.offset, file.end), (text[0].len() as u64, None));
     assert_eq!(held[1].0.enrichment, [("host.name".to_owned(), "machine".to_owned())]);
-    let last = held.last().and_then(|(sidecar, _)| sidecar.file.clone()).expect("a place in a file");
+    let last = held.last().and_then(|(intake_meta, _)| intake_meta.file.clone()).expect("a place in a file");
     assert_eq!((last.offset, last.end.as_deref()), (offset, Some("deleted")));
     assert_eq!(gateway.telemetry.accepted_items(Signal::Logs), 100);
 
@@ -44,31 +44,31 @@ fn frames_lie_in_the_log_in_their_order_and_are_acknowledged_once_they_are_synce
     flate2::read::GzDecoder::new(&profiles[0].1[..]).read_to_end(&mut pprof).expect("gzip");
     let profile = model::pprof::read(&pprof).expect("a profile");
     assert_eq!((profile.period_ns, profile.samples[0].pid, profile.samples[0].count), (10_309_278, 7, 97));
-    assert_eq!((profile.samples[0].end, profile.processes[0]), (End::Gap as u32, (7, "app")));
+    assert_eq!((profile.samples[0].end, profile.processes[0]), (UnwindEnd::Gap as u32, (7, "app")));
     gateway.end();
 }
 
 #[test]
 fn a_file_without_bytes_leaves_nothing_behind() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
     line.close(1, 0);
     line.open(2, 2, 0);
     line.bytes(1, 2, 0, "x\n");
-    line.until(Index::Logs, 1);
+    line.until(StreamId::Logs, 1);
     assert_eq!(gateway.held(Signal::Logs).len(), 1);
     gateway.end();
 }
 
 #[test]
 fn what_comes_again_on_a_new_connection_is_stored_once() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
     line.bytes(1, 1, 0, "one\n");
     line.bytes(2, 1, 4, "two\n");
-    line.until(Index::Logs, 2);
+    line.until(StreamId::Logs, 2);
     // As if neither number had arrived.
     drop(line);
     let mut line = probe.greet(1);
@@ -76,35 +76,38 @@ fn what_comes_again_on_a_new_connection_is_stored_once() {
     line.bytes(1, 9, 0, "one\n");
     line.bytes(2, 9, 4, "two\n");
     line.bytes(3, 9, 8, "three\n");
-    line.until(Index::Logs, 3);
+    line.until(StreamId::Logs, 3);
     assert_eq!(gateway.text(), "one\ntwo\nthree\n");
     gateway.end();
 }
 
 #[test]
 fn bytes_that_overlap_what_is_held_are_trimmed() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
     line.bytes(1, 1, 0, "one\ntwo\n");
-    line.until(Index::Logs, 1);
+    line.until(StreamId::Logs, 1);
     // A probe that has lost its positions begins at 0 again, and cuts elsewhere.
     drop(line);
     let mut line = probe.greet(2);
     line.open(1, 1, 0);
     line.bytes(1, 1, 0, "one\n");
     line.bytes(2, 1, 4, "two\nthree\nfour\n");
-    line.until(Index::Logs, 2);
+    line.until(StreamId::Logs, 2);
     assert_eq!(gateway.text(), "one\ntwo\nthree\nfour\n");
-    let offsets: Vec<u64> =
-        gateway.held(Signal::Logs).into_iter().filter_map(|(sidecar, _)| sidecar.file.map(|f| f.offset)).collect();
+    let offsets: Vec<u64> = gateway
+        .held(Signal::Logs)
+        .into_iter()
+        .filter_map(|(intake_meta, _)| intake_meta.file.map(|f| f.offset))
+        .collect();
     assert_eq!(offsets, [0, 8]);
     gateway.end();
 }
 
 #[test]
 fn a_gap_is_declared_counted_and_passed() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
     line.bytes(1, 1, 0, "one\n");
@@ -127,12 +130,12 @@ fn a_gap_is_declared_counted_and_passed() {
 
 #[test]
 fn a_window_that_cannot_be_read_is_left_out_and_does_not_block_the_next() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     let (head, table) = window(1, 5);
     line.say(1, &Message::Stacks(head), &table.encode()[1..]);
     line.stacks(2, 7);
-    line.until(Index::Profiles, 2);
+    line.until(StreamId::Profiles, 2);
     assert_eq!(gateway.held(Signal::Profiles).len(), 1);
     drop(line);
     assert_eq!(probe.greet(1).holds, [0, 2]);
@@ -143,11 +146,11 @@ fn a_window_that_cannot_be_read_is_left_out_and_does_not_block_the_next() {
 fn fill(gateway: &Gateway) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
     loop {
-        let offered = Offered {
+        let offered = IncomingFrame {
             signal: Signal::Logs,
             kind: Envelope::OtlpLogs,
             items: 1,
-            sidecar: Sidecar::default(),
+            intake_meta: IntakeMetadata::default(),
             body: vec![vec![0; 1 << 20].into()],
             source: Source::OtlpHttp,
             origin: None,
@@ -160,7 +163,7 @@ fn fill(gateway: &Gateway) {
 
 #[test]
 fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_goes_on() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     fill(&gateway);
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
@@ -168,7 +171,7 @@ fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_goes_on() {
         line.bytes(n + 1, 1, n * 4, &format!("{n:03}\n"));
     }
     line.stacks(1, 1);
-    assert_eq!(line.durable(), (Index::Profiles, 1), "stacks do not wait for the logs' room");
+    assert_eq!(line.durable(), (StreamId::Profiles, 1), "stacks do not wait for the logs' room");
     let refused = |g: &Gateway| g.telemetry.refused_by_reason(Signal::Logs)["full"];
     eventually("a refusal is counted", || refused(&gateway) > 0);
     assert_eq!(gateway.telemetry.sources().iter().map(|s| s.refused).max(), Some(1), "once a frame, not once a try");
@@ -177,12 +180,12 @@ fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_goes_on() {
     let loki = wal::DestinationId::new("loki", "logs");
     let upto = log.stats().synced_seq;
     log.advance(&loki, upto, 1, upto);
-    line.until(Index::Logs, 20);
+    line.until(StreamId::Logs, 20);
     let text: String = (0..20).map(|n| format!("{n:03}\n")).collect();
     let held: Vec<u8> = gateway
         .held(Signal::Logs)
         .into_iter()
-        .filter(|(sidecar, _)| sidecar.file.is_some())
+        .filter(|(intake_meta, _)| intake_meta.file.is_some())
         .flat_map(|(_, raw)| raw)
         .collect();
     assert_eq!(String::from_utf8(held).expect("text"), text);
@@ -191,7 +194,7 @@ fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_goes_on() {
 
 #[test]
 fn the_board_says_who_is_there_and_what_went_wrong() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(7);
     for n in 1..=3u64 {
         let cpus = vec![ipc::CpuCount { cpu: 0, samples: n * 97 }];

@@ -4,7 +4,7 @@ use super::*;
 use std::collections::BTreeSet;
 
 /// Times (unix seconds) of the windows in a log: the script numbers them.
-fn windows(held: &[(Sidecar, Vec<u8>)]) -> Vec<u64> {
+fn windows(held: &[(IntakeMetadata, Vec<u8>)]) -> Vec<u64> {
     let time = |raw: &Vec<u8>| {
         let mut pprof = Vec::new();
         flate2::read::GzDecoder::new(&raw[..]).read_to_end(&mut pprof).expect("gzip");
@@ -14,7 +14,7 @@ fn windows(held: &[(Sidecar, Vec<u8>)]) -> Vec<u64> {
 }
 
 /// A copy of the storage folder as it is now: what a kill at this moment leaves behind.
-fn photograph(from: &Path, to: &Path) {
+fn snapshot(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a temporary folder");
     for entry in std::fs::read_dir(from).expect("the folder") {
         let entry = entry.expect("an entry");
@@ -22,7 +22,7 @@ fn photograph(from: &Path, to: &Path) {
         match entry.file_type() {
             // The index is rebuilt; half of all crash tests go without it.
             Ok(kind) if kind.is_dir() && entry.file_name() == "index" => {}
-            Ok(kind) if kind.is_dir() => photograph(&from, &to),
+            Ok(kind) if kind.is_dir() => snapshot(&from, &to),
             _ => drop(std::fs::copy(from, to)),
         }
     }
@@ -30,13 +30,13 @@ fn photograph(from: &Path, to: &Path) {
 
 #[test]
 fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gateway() {
-    let house = House::new();
-    let mut probe = Probe::listen(&house);
+    let fixture = TestStorage::new();
+    let mut probe = FakeProbe::listen(&fixture);
     let mut sent = 0;
     for round in 0..4 {
-        let gateway = house.gateway(&house.storage);
+        let gateway = fixture.gateway(&fixture.storage);
         let mut line = probe.greet(1);
-        let holds = line.holds[Index::Profiles as usize];
+        let holds = line.holds[StreamId::Profiles as usize];
         assert!(round == 0 || holds >= sent - 3, "what was synced is remembered: {holds} of {sent}");
         for seq in holds + 1..=sent + 5 {
             line.stacks(seq, 1);
@@ -44,14 +44,14 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
         sent += 5;
         // Some rounds end in the middle, with frames on the way.
         if round % 2 == 0 {
-            line.until(Index::Profiles, sent);
+            line.until(StreamId::Profiles, sent);
         } else {
             eventually("something is laid", || line.durable().1 > 0);
         }
         drop(line);
         gateway.end();
     }
-    let (store, _) = house.store(&house.storage);
+    let (store, _) = fixture.store(&fixture.storage);
     let stored = windows(&held(&store, Signal::Profiles));
     let distinct: BTreeSet<u64> = stored.iter().copied().collect();
     assert_eq!(stored.len(), distinct.len(), "twice: {stored:?}");
@@ -61,29 +61,30 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
 
 #[test]
 fn another_probe_start_begins_its_own_numbers() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.stacks(1, 1);
-    line.until(Index::Profiles, 1);
+    line.until(StreamId::Profiles, 1);
     drop(line);
-    probe.judge = Judge::default();
+    probe.judge = AckValidator::default();
     let mut line = probe.greet(2);
     assert_eq!(line.holds, [0, 0]);
     line.stacks(1, 1);
-    line.until(Index::Profiles, 1);
+    line.until(StreamId::Profiles, 1);
     assert_eq!(gateway.held(Signal::Profiles).len(), 2);
     gateway.end();
 }
 
 #[test]
 fn a_gateway_that_dies_between_laying_and_acknowledging_loses_nothing_and_stores_nothing_twice() {
-    let house = House::new();
+    let fixture = TestStorage::new();
     let line_of = |n: u64| format!("line {n:06}\n");
     let bytes = line_of(0).len() as u64;
     for round in 0..6u64 {
-        let (before, after) = (house.dir.path().join(format!("a{round}")), house.dir.path().join(format!("b{round}")));
-        let mut probe = Probe::listen(&house);
-        let gateway = house.gateway(&before);
+        let (before, after) =
+            (fixture.dir.path().join(format!("a{round}")), fixture.dir.path().join(format!("b{round}")));
+        let mut probe = FakeProbe::listen(&fixture);
+        let gateway = fixture.gateway(&before);
         let mut line = probe.greet(1);
         line.open(1, 1, 0);
         let mut acked = [0, 0];
@@ -94,15 +95,15 @@ fn a_gateway_that_dies_between_laying_and_acknowledging_loses_nothing_and_stores
                 let (index, seq) = line.durable();
                 acked[index as usize] = seq;
                 // The probe has this number; the copy is of a later moment, with frames laid and not yet acknowledged.
-                photograph(&before, &after);
+                snapshot(&before, &after);
             }
         }
         drop(line);
         gateway.end();
 
-        let gateway = house.gateway(&after);
+        let gateway = fixture.gateway(&after);
         let mut line = probe.greet(1);
-        let held = line.holds[Index::Profiles as usize];
+        let held = line.holds[StreamId::Profiles as usize];
         assert!(held >= acked[1], "stacks that were acknowledged are there: {held} of {}", acked[1]);
         // The probe's positions: everything acknowledged, nothing more.
         line.open(8, 1, acked[0] * bytes);
@@ -139,25 +140,25 @@ fn a_window_too_large_for_one_profile_is_stored_in_pieces_and_each_piece_once() 
     let last = wal::Origin::Stack { start: [1; 16], seq: 3 };
     assert_eq!(origins.last(), Some(&last), "the window's own number comes with the last piece");
 
-    let house = House::new();
-    let (store, telemetry) = house.store(&house.storage);
+    let fixture = TestStorage::new();
+    let (store, telemetry) = fixture.store(&fixture.storage);
     let mut again = |store: &Store| {
-        let mut lane = super::super::stream_queue::Lane::new(Signal::Profiles);
+        let mut lane = super::super::stream_queue::StreamQueue::new(Signal::Profiles);
         let pieces = super::super::stacks::window(&head, &table.encode(), &from, limits).expect("a window").pieces;
-        let parcel = super::super::stream_queue::Parcel::Window {
+        let item = super::super::stream_queue::QueuedFrame::Window {
             seq: 3,
             start: [1; 16],
             pieces: pieces.into(),
             unreadable: false,
         };
-        lane.push(parcel, Budget::new(1 << 20).permit(store::budget::Share::Ingest));
-        assert!(matches!(lane.lay(store, &telemetry, &mut names, &mut |_| ()), Ok(None)));
+        lane.push(item, Budget::new(1 << 20).permit(store::budget::BudgetShare::Ingest));
+        assert!(matches!(lane.append(store, &telemetry, &mut names, &mut |_| ()), Ok(None)));
     };
     again(&store);
     again(&store);
     store.close();
     drop(store);
-    let (store, _) = house.store(&house.storage);
+    let (store, _) = fixture.store(&fixture.storage);
     assert_eq!(held(&store, Signal::Profiles).len(), 4);
     store.close();
 }

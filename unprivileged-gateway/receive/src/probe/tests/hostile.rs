@@ -1,22 +1,22 @@
 //! A probe that has been taken over, or never was one.
 
 use super::*;
-use crate::probe::inbox::Inbox;
-use crate::probe::session::{Desk, End as Over, run};
+use crate::probe::inbox::FrameReader;
+use crate::probe::session::{Disconnect as Over, ProbeContext, run};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 
-fn desk(store: &Store, telemetry: &Telemetry) -> Desk {
-    Desk {
+fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
+    ProbeContext {
         store: store.clone(),
         telemetry: telemetry.clone(),
-        board: Board::new(Path::new("/none"), telemetry.clone()),
+        board: ProbeState::new(Path::new("/none"), telemetry.clone()),
         node: "n".into(),
         sources: Default::default(),
         window: None,
         limits: Default::default(),
         lines: nameless(),
-        said: Default::default(),
+        warned: Default::default(),
     }
 }
 
@@ -29,8 +29,8 @@ fn answer(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -
         theirs.write_all(bytes).await.expect("a pipe in memory");
         theirs.shutdown().await.expect("a pipe in memory");
         let budget = budget.clone();
-        let mut desk = desk(store, telemetry);
-        let session = run(&mut desk, |from| Inbox::new(from, budget), ours, stopped);
+        let mut gateway = gateway(store, telemetry);
+        let session = run(&mut gateway, |from| FrameReader::new(from, budget), ours, stopped);
         tokio::time::timeout(PATIENCE, session).await.expect("the session ends")
     })
 }
@@ -55,8 +55,8 @@ fn script() -> Vec<u8> {
 
 #[test]
 fn bytes_that_are_not_the_protocol_end_the_connection_and_nothing_else() {
-    let house = House::new();
-    let (store, telemetry) = house.store(&house.storage);
+    let fixture = TestStorage::new();
+    let (store, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
     let honest = script();
     assert_eq!(
@@ -92,8 +92,8 @@ fn bytes_that_are_not_the_protocol_end_the_connection_and_nothing_else() {
 
 #[test]
 fn frames_out_of_order_and_files_never_announced_are_not_believed() {
-    let house = House::new();
-    let (store, telemetry) = house.store(&house.storage);
+    let fixture = TestStorage::new();
+    let (store, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
     let bytes = |frames: &[(u64, Message)]| {
         let mut out = Vec::new();
@@ -133,7 +133,7 @@ fn frames_out_of_order_and_files_never_announced_are_not_believed() {
 
 #[test]
 fn a_rude_probe_is_asked_again_after_pauses_that_grow() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let begun = Instant::now();
     for _ in 0..2 {
         let mut line = probe.accept();
@@ -145,6 +145,6 @@ fn a_rude_probe_is_asked_again_after_pauses_that_grow() {
     assert!(begun.elapsed() >= Duration::from_secs(3), "1 s and then 2 s: {:?}", begun.elapsed());
     line.open(1, 1, 0);
     line.bytes(1, 1, 0, "x\n");
-    line.until(Index::Logs, 1);
+    line.until(StreamId::Logs, 1);
     gateway.end();
 }

@@ -1,19 +1,19 @@
-//! The client of the door against a probe that follows a script: every frame, every number and every rudeness is the test's.
+//! The client of the socket against a probe that follows a script: every frame, every number and every rudeness is the test's.
 
 mod delivery;
 mod exactly_once;
 mod hostile;
 mod names;
 
-use super::{Board, Setup};
-use config::{Imagined, Request, load};
-use ipc::stacks::{End, Kind, Location, Stack, Strings, Table};
+use super::{ProbeState, Setup};
+use config::{FakeEnvironment, Request, load};
+use ipc::stacks::{Kind, Location, Stack, StringTable, Table, UnwindEnd};
 use ipc::{
-    Closed, DURABLE_BYTES, Durable, Hello, Index, Judge, LogBytes, Message, Opened, Process, Root, Stacks, VERSION,
+    ACK_BYTES, Ack, AckValidator, Closed, Hello, LogBytes, Message, Opened, Process, Root, Stacks, StreamId, VERSION,
 };
-use model::envelope::{self, Sidecar};
+use model::envelope::{self, IntakeMetadata};
 use model::signal::Signal;
-use pods::Pods;
+use pods::PodIndex;
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::budget::Budget;
-use store::enrich::lines::Lines;
+use store::enrich::lines::LogFileMetadata;
 use telemetry::Telemetry;
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A gateway without receivers, pages and destinations.
-pub(super) struct House {
+pub(super) struct TestStorage {
     pub(super) dir: tempfile::TempDir,
     pub(super) storage: PathBuf,
 }
@@ -38,17 +38,17 @@ pub(super) struct House {
 pub(super) struct Gateway {
     pub(super) store: Store,
     pub(super) telemetry: Telemetry,
-    pub(super) board: Board,
-    pub(super) pods: Pods,
+    pub(super) board: ProbeState,
+    pub(super) pods: PodIndex,
     stop: watch::Sender<bool>,
     thread: JoinHandle<()>,
 }
 
-impl House {
-    pub(super) fn new() -> House {
+impl TestStorage {
+    pub(super) fn new() -> TestStorage {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let storage = dir.path().join("storage");
-        House { dir, storage }
+        TestStorage { dir, storage }
     }
 
     pub(super) fn socket(&self) -> PathBuf {
@@ -63,7 +63,7 @@ impl House {
         );
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
-        let loaded = load(&request, &Imagined::default()).unwrap_or_else(|e| panic!("{e}"));
+        let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
         let telemetry = Telemetry::new();
         (Store::open(&loaded.config, telemetry.clone()).expect("the folder opens"), telemetry)
     }
@@ -71,7 +71,7 @@ impl House {
     pub(super) fn gateway(&self, storage: &Path) -> Gateway {
         let (store, telemetry) = self.store(storage);
         let (stop, stopped) = watch::channel(false);
-        let pods = Pods::default();
+        let pods = PodIndex::default();
         let setup = Setup {
             socket: self.socket(),
             node: "n1".into(),
@@ -80,7 +80,7 @@ impl House {
             store: store.clone(),
             budget: Budget::new(64 << 20),
             telemetry: telemetry.clone(),
-            lines: Lines::new(pods.clone(), PATIENCE),
+            lines: LogFileMetadata::new(pods.clone(), PATIENCE),
             stop: stopped,
         };
         let (board, thread) = setup.start().expect("a thread");
@@ -88,12 +88,12 @@ impl House {
     }
 }
 
-/// A house, a probe that listens in it, and a gateway that comes to it.
-pub(super) fn street() -> (House, Probe, Gateway) {
-    let house = House::new();
-    let probe = Probe::listen(&house);
-    let gateway = house.gateway(&house.storage);
-    (house, probe, gateway)
+/// A folder, a probe that listens in it, and a gateway that comes to it.
+pub(super) fn setup() -> (TestStorage, FakeProbe, Gateway) {
+    let fixture = TestStorage::new();
+    let probe = FakeProbe::listen(&fixture);
+    let gateway = fixture.gateway(&fixture.storage);
+    (fixture, probe, gateway)
 }
 
 impl Gateway {
@@ -103,8 +103,8 @@ impl Gateway {
         self.store.close();
     }
 
-    /// Everything in a signal's log: sidecar and raw bytes.
-    pub(super) fn held(&self, signal: Signal) -> Vec<(Sidecar, Vec<u8>)> {
+    /// Everything in a signal's log: intake metadata and raw bytes.
+    pub(super) fn held(&self, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
         held(&self.store, signal)
     }
 
@@ -115,7 +115,7 @@ impl Gateway {
     }
 }
 
-pub(super) fn held(store: &Store, signal: Signal) -> Vec<(Sidecar, Vec<u8>)> {
+pub(super) fn held(store: &Store, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8>)> {
     let mut reader = store.log(signal).expect("served").log.reader(0);
     let mut out = Vec::new();
     loop {
@@ -124,45 +124,45 @@ pub(super) fn held(store: &Store, signal: Signal) -> Vec<(Sidecar, Vec<u8>)> {
             return out;
         }
         for frame in batch.frames {
-            let (_, sidecar, raw) = envelope::open(&frame.payload).expect("an envelope");
-            out.push((sidecar, raw.to_vec()));
+            let (_, intake_meta, raw) = envelope::decode(&frame.payload).expect("an envelope");
+            out.push((intake_meta, raw.to_vec()));
         }
     }
 }
 
 /// The other end.
-pub(super) struct Probe {
+pub(super) struct FakeProbe {
     listener: UnixListener,
-    pub(super) judge: Judge,
+    pub(super) judge: AckValidator,
 }
 
 /// One connection of it.
-pub(super) struct Line<'a> {
+pub(super) struct FakeConnection<'a> {
     stream: UnixStream,
-    judge: &'a mut Judge,
+    judge: &'a mut AckValidator,
     /// What the gateway said it holds of each stream.
     pub(super) holds: [u64; 2],
 }
 
-impl Probe {
-    pub(super) fn listen(house: &House) -> Probe {
-        let _ = std::fs::remove_file(house.socket());
-        Probe { listener: UnixListener::bind(house.socket()).expect("a socket"), judge: Judge::default() }
+impl FakeProbe {
+    pub(super) fn listen(fixture: &TestStorage) -> FakeProbe {
+        let _ = std::fs::remove_file(fixture.socket());
+        FakeProbe { listener: UnixListener::bind(fixture.socket()).expect("a socket"), judge: AckValidator::default() }
     }
 
     /// The next connection, before a word is said.
-    pub(super) fn accept(&mut self) -> Line<'_> {
+    pub(super) fn accept(&mut self) -> FakeConnection<'_> {
         let (stream, _) = self.listener.accept().expect("the gateway comes");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
         self.judge.connected();
-        Line { stream, judge: &mut self.judge, holds: [0; 2] }
+        FakeConnection { stream, judge: &mut self.judge, holds: [0; 2] }
     }
 
     /// The next connection, greeted, with the gateway's first two numbers.
-    pub(super) fn greet(&mut self, start: u8) -> Line<'_> {
+    pub(super) fn greet(&mut self, start: u8) -> FakeConnection<'_> {
         let mut line = self.accept();
         line.say(0, &Message::Hello(hello(start)), b"");
-        for _ in Index::ALL {
+        for _ in StreamId::ALL {
             let (index, seq) = line.durable();
             line.holds[index as usize] = seq;
         }
@@ -170,10 +170,10 @@ impl Probe {
     }
 }
 
-impl Line<'_> {
+impl FakeConnection<'_> {
     pub(super) fn say(&mut self, seq: u64, message: &Message, bulk: &[u8]) {
         ipc::write_frame(&mut self.stream, seq, message, bulk).expect("the gateway reads");
-        if let Some(index) = message.index() {
+        if let Some(index) = message.stream() {
             self.judge.sent(index, seq);
         }
     }
@@ -184,14 +184,14 @@ impl Line<'_> {
     }
 
     /// The next number, if it is one to believe.
-    pub(super) fn durable(&mut self) -> (Index, u64) {
-        let mut record = [0; DURABLE_BYTES];
+    pub(super) fn durable(&mut self) -> (StreamId, u64) {
+        let mut record = [0; ACK_BYTES];
         self.stream.read_exact(&mut record).expect("a number comes");
-        self.judge.judge(Durable::from_bytes(record)).expect("a number to believe")
+        self.judge.validate(Ack::from_bytes(record)).expect("a number to believe")
     }
 
     /// Reads numbers until `index` has reached `seq`.
-    pub(super) fn until(&mut self, index: Index, seq: u64) {
+    pub(super) fn until(&mut self, index: StreamId, seq: u64) {
         while self.durable() != (index, seq) {}
     }
 
@@ -242,14 +242,14 @@ pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {
 
 /// A window of one stack, met `count` times, from the second `seq` on.
 pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
-    let mut strings = Strings::default();
+    let mut strings = StringTable::default();
     let function = strings.number("main");
     let location = Location { address: 4096, mapping: 0, function, file: 0, line: 0, kind: Kind::User };
     let table = Table {
         strings: strings.into_list(),
         mappings: vec![],
         locations: vec![location],
-        stacks: vec![Stack { process: 0, count, end: End::Gap, locations: vec![0] }],
+        stacks: vec![Stack { process: 0, count, end: UnwindEnd::Gap, locations: vec![0] }],
     };
     let second = 1_000_000_000;
     let head = Stacks {
@@ -265,8 +265,8 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
 }
 
 /// What a gateway without Kubernetes calls things.
-pub(super) fn nameless() -> Lines {
-    Lines::new(Pods::default(), PATIENCE)
+pub(super) fn nameless() -> LogFileMetadata {
+    LogFileMetadata::new(PodIndex::default(), PATIENCE)
 }
 
 /// Waits for something that happens on another thread.

@@ -1,4 +1,4 @@
-//! What the door's frames are called where a Kubernetes watch is at work.
+//! What the socket's frames are called where a Kubernetes watch is at work.
 
 use super::*;
 use pods::sample;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 const UID: &str = "0d1c2b3a-0000-4000-8000-00000000abcd";
 const CONTAINER: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-fn names(sidecar: &Sidecar) -> String {
-    sidecar.enrichment.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+fn names(intake_meta: &IntakeMetadata) -> String {
+    intake_meta.enrichment.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
 
-fn open(line: &mut Line<'_>, file: u32, uid: &str) {
+fn open(line: &mut FakeConnection<'_>, file: u32, uid: &str) {
     let path = format!("shop_cart_{uid}/web/0.log").into_bytes();
     line.say(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
 }
@@ -25,7 +25,7 @@ fn pod(uid: &str) -> Arc<pods::object::Pod> {
 
 #[test]
 fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     gateway.pods.replace_all(Vec::new());
     let mut line = probe.greet(1);
     open(&mut line, 1, UID);
@@ -33,10 +33,10 @@ fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place
     line.bytes(2, 1, 6, "second\n");
     // A window is taken while the line waits, so the gateway has seen both.
     line.stacks(1, 1);
-    assert_eq!(line.durable(), (Index::Profiles, 1));
+    assert_eq!(line.durable(), (StreamId::Profiles, 1));
     assert!(gateway.held(Signal::Logs).is_empty());
     gateway.pods.put(pod(UID));
-    line.until(Index::Logs, 2);
+    line.until(StreamId::Logs, 2);
     let held = gateway.held(Signal::Logs);
     assert_eq!(gateway.text(), "first\nsecond\n");
     let expected = "host.name=machine app=cart container_runtime=containerd k8s.node.name=n1";
@@ -46,12 +46,12 @@ fn lines_wait_for_a_pod_that_appears_late_and_those_behind_them_keep_their_place
 
 #[test]
 fn without_an_api_server_nothing_waits() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     open(&mut line, 1, UID);
     let begun = Instant::now();
     line.bytes(1, 1, 0, "x\n");
-    line.until(Index::Logs, 1);
+    line.until(StreamId::Logs, 1);
     assert!(begun.elapsed() < PATIENCE, "the line has waited for a pod that cannot come");
     assert_eq!(names(&gateway.held(Signal::Logs)[0].0), "host.name=machine");
     gateway.end();
@@ -59,7 +59,7 @@ fn without_an_api_server_nothing_waits() {
 
 #[test]
 fn stacks_are_called_by_their_container() {
-    let (_house, mut probe, gateway) = street();
+    let (_fixture, mut probe, gateway) = setup();
     gateway.pods.put(pod(UID));
     let mut annotated = sample("other", "10.0.0.2");
     annotated.meta.annotations.insert("profiles.grafana.com/service_name".into(), "checkout".into());
@@ -71,8 +71,8 @@ fn stacks_are_called_by_their_container() {
         let head = Stacks { container: container.into(), pod_uid: uid.into(), ..head };
         line.say(seq, &Message::Stacks(head), &table.encode());
     }
-    line.until(Index::Profiles, 3);
-    let held: Vec<String> = gateway.held(Signal::Profiles).iter().map(|(sidecar, _)| names(sidecar)).collect();
+    line.until(StreamId::Profiles, 3);
+    let held: Vec<String> = gateway.held(Signal::Profiles).iter().map(|(intake_meta, _)| names(intake_meta)).collect();
     let pod = format!("pod=cart-{UID}");
     assert_eq!(
         held,

@@ -1,7 +1,7 @@
 //! Quarantine sent again, in every form that a piece can have, to backends that refuse it at first.
 
 use super::*;
-use deliver::replay::retained::{self, Span};
+use deliver::replay::retained::{self, TimeRange};
 use loadgen::sink::fault::Fault;
 use loadgen::sink::series::identity;
 use loadgen::sink::{self, Sink};
@@ -9,8 +9,8 @@ use std::io::Write as _;
 use store::log_json::quarantined;
 use wal::inspect::LogView;
 
-fn replay(destination: Option<&str>, id: Option<u64>) -> WalVerb {
-    WalVerb::Quarantine(QuarantineVerb::Replay { destination: destination.map(str::to_owned), id })
+fn replay(destination: Option<&str>, id: Option<u64>) -> WalCommand {
+    WalCommand::Quarantine(QuarantineCommand::Replay { destination: destination.map(str::to_owned), id })
 }
 
 /// One series with one sample, as in a `WriteRequest`.
@@ -55,7 +55,7 @@ async fn backends() -> (Sink, String) {
         ..Default::default()
     };
     let sink = Sink::start(options).await.unwrap();
-    let at = |door: Option<std::net::SocketAddr>| format!("http://{}", door.unwrap());
+    let at = |listener: Option<std::net::SocketAddr>| format!("http://{}", listener.unwrap());
     let send = format!(
         "send:\n  loki: {{ logs: {{ url: '{}/loki/api/v1/push' }} }}\n  otlp: {{ tempo: {{ endpoint: '{}', protocol: http, signals: [ traces ] }} }}\n  \
          pyroscope: {{ p: {{ url: '{}' }} }}\n  remote_write: {{ prom: {{ url: '{}/api/v1/write' }} }}\n",
@@ -70,9 +70,10 @@ async fn backends() -> (Sink, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
     let (sink, send) = backends().await;
-    let mut house = House::new();
-    let (store, _, _open) = serving(&mut house, "", &send).await;
-    let lying = [&envelope::header(Kind::OtlpLogs, &Sidecar::default()), &request(2).encode_to_vec()[..]].concat();
+    let mut fixture = TestGateway::new();
+    let (store, _, _open) = serving(&mut fixture, "", &send).await;
+    let lying =
+        [&envelope::header(Kind::OtlpLogs, &IntakeMetadata::default()), &request(2).encode_to_vec()[..]].concat();
     let labels = "{__name__=\"process_cpu\", service_name=\"a \\\"b\\\"\"}";
     let pieces = [
         aside("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec()),
@@ -84,12 +85,12 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
         aside("pyroscope/p", Signal::Profiles, "pprof", labels, profile()),
     ];
     for piece in &pieces {
-        store.quarantine().keep(piece).await.unwrap();
+        store.quarantine().store(piece).await.unwrap();
     }
-    let total = |house: &House| house.say(&send, &list()).json()["total"].as_u64().unwrap();
+    let total = |fixture: &TestGateway| fixture.say(&send, &list()).json()["total"].as_u64().unwrap();
 
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| house.say(&send, &replay(None, None)));
+    let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(None, None)));
     assert_eq!((told.exit, told.err.as_str()), (Exit::Failed, ""), "{told:?}");
     assert!(
         told.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
@@ -97,22 +98,22 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
         told.out
     );
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| house.say(&send, &replay(Some("loki/logs"), None)));
+    let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(Some("loki/logs"), None)));
     assert!(
         told.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
         "{}",
         told.out
     );
-    assert_eq!(tokio::task::block_in_place(|| total(&house)), 7);
+    assert_eq!(tokio::task::block_in_place(|| total(&fixture)), 7);
 
     sink.fault(Fault::default());
     tokio::task::block_in_place(|| {
-        let second = house.say(&send, &list()).json()["items"][5]["id"].as_u64();
-        let told = house.say(&send, &replay(None, second));
-        assert_eq!((told.exit, told.out.as_str()), (Exit::Fine, "loki/logs: 1 piece sent, 1 record\n"));
-        assert_eq!(total(&house), 6);
-        assert_eq!(house.say(&send, &replay(None, second)).out, "there was nothing to send\n", "it is crossed off");
-        let told = house.say(&send, &replay(None, None));
+        let second = fixture.say(&send, &list()).json()["items"][5]["id"].as_u64();
+        let told = fixture.say(&send, &replay(None, second));
+        assert_eq!((told.exit, told.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
+        assert_eq!(total(&fixture), 6);
+        assert_eq!(fixture.say(&send, &replay(None, second)).out, "there was nothing to send\n", "it is crossed off");
+        let told = fixture.say(&send, &replay(None, None));
         assert_eq!(told.exit, Exit::Failed);
         assert!(
             told.out.contains("loki/gone: 0 refused again, 1 not tried")
@@ -120,8 +121,8 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
             "{}",
             told.out
         );
-        assert_eq!(total(&house), 1);
-        let left = house.say(&send, &export_quarantine()).lines();
+        assert_eq!(total(&fixture), 1);
+        let left = fixture.say(&send, &export_quarantine()).lines();
         assert_eq!((left.len(), &left[0]["destination"]), (1, &"loki/gone".into()));
     });
 
@@ -139,29 +140,29 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_crossed_off_is_seen_by_nobody_and_gives_its_room_back_with_the_older_ones() {
-    let house = House::new();
-    let store = house.fill().await;
+    let fixture = TestGateway::new();
+    let store = fixture.fill().await;
     let hashes = |store: &Store| -> Vec<u128> {
         let view = LogView::live(store.quarantine().log()).unwrap();
         quarantined(&view).map(|frame| frame.hash).collect()
     };
     let all = hashes(&store);
-    store.quarantine().cross_off(&all[1..2]).await.unwrap();
+    store.quarantine().mark_resolved(&all[1..2]).await.unwrap();
     assert_eq!(hashes(&store), [all[0], all[2]]);
     store.close();
     drop(store);
     tokio::task::block_in_place(|| {
-        let value = house.say(NEW, &list()).json();
+        let value = fixture.say(NEW, &list()).json();
         assert_eq!((&value["total"], &value["records"]), (&json!(2), &json!(2)));
-        assert_eq!(house.say(NEW, &show(2)).exit, Exit::Failed);
-        assert_eq!(house.say(NEW, &export_quarantine()).lines().len(), 2);
-        let told = house.say(NEW, &replay(None, None));
+        assert_eq!(fixture.say(NEW, &show(2)).exit, Exit::Failed);
+        assert_eq!(fixture.say(NEW, &export_quarantine()).lines().len(), 2);
+        let told = fixture.say(NEW, &replay(None, None));
         assert!(told.exit == Exit::Unavailable && told.err.contains("start it"), "{told:?}");
     });
-    let (store, _) = house.store(NEW);
-    store.quarantine().pass(2, 1);
+    let (store, _) = fixture.store(NEW);
+    store.quarantine().release_up_to(2, 1);
     assert_eq!((hashes(&store), store.quarantine().kept()), (vec![all[2]], 3), "a note holds no record");
-    store.quarantine().pass(4, 3);
+    store.quarantine().release_up_to(4, 3);
     assert_eq!(store.quarantine().kept(), 0);
     store.close();
 }
@@ -169,8 +170,8 @@ async fn what_is_crossed_off_is_seen_by_nobody_and_gives_its_room_back_with_the_
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     let (sink, send) = backends().await;
-    let mut house = House::new();
-    let (store, _, _open) = serving(&mut house, "", &send).await;
+    let mut fixture = TestGateway::new();
+    let (store, _, _open) = serving(&mut fixture, "", &send).await;
     for i in 0..10 {
         offer(&store, request(i).encode_to_vec().into(), 2).await;
     }
@@ -181,28 +182,28 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     // Everything was delivered; it is held all the same.
     let log = &store.log(Signal::Logs).unwrap().log;
     log.advance(&DestinationId::new("loki", "logs"), 21, 40, 21);
-    let again = |to: &str| WalVerb::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
-    let arrived = |sink: &Sink| sink.report(false).doors.get("loki").map_or(0, |door| door.records);
+    let again = |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
+    let arrived = |sink: &Sink| sink.report(false).listeners.get("loki").map_or(0, |listener| listener.records);
     tokio::task::block_in_place(|| {
-        let told = house.say(&send, &again("loki/logs"));
+        let told = fixture.say(&send, &again("loki/logs"));
         assert!(
-            told.exit == Exit::Fine && told.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
+            told.exit == Exit::Success && told.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
             "{told:?}"
         );
         assert_eq!(arrived(&sink), 40);
         for (to, why) in
             [("remote_write/prom", "in the order of their times"), ("loki/none", "not in the configuration")]
         {
-            let told = house.say(&send, &again(to));
+            let told = fixture.say(&send, &again(to));
             assert!(told.exit == Exit::Failed && told.err.contains(why), "{told:?}");
         }
     });
-    let config = house.loaded(&send).config;
-    let span = Span { from: middle, to: u64::MAX };
+    let config = fixture.loaded(&send).config;
+    let span = TimeRange { from: middle, to: u64::MAX };
     let row = retained::replay((&store, &config), &DestinationId::new("loki", "logs"), (Signal::Logs, log), span).await;
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| house.say(&send, &again("loki/logs")));
+    let told = tokio::task::block_in_place(|| fixture.say(&send, &again("loki/logs")));
     assert!(told.exit == Exit::Failed && told.out.contains("0 records of logs sent, 40 records refused"), "{told:?}");
     assert_eq!((arrived(&sink), store.quarantine().kept()), (60, 0), "the log has them; they need no second place");
     store.close();
@@ -211,38 +212,38 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
     let (_sink, send) = backends().await;
-    let mut house = House::new();
-    let (store, _, _open) = serving(&mut house, "", &send).await;
+    let mut fixture = TestGateway::new();
+    let (store, _, _open) = serving(&mut fixture, "", &send).await;
     for _ in 0..3 {
         let piece = aside("loki/logs", Signal::Logs, "loki", "{app=\"a\"}", push().to_vec());
-        store.quarantine().keep(&piece).await.unwrap();
+        store.quarantine().store(&piece).await.unwrap();
     }
     for (id, kept) in [(Some(3), 3), (Some(1), 2), (None, 0)] {
-        let told = tokio::task::block_in_place(|| house.say(&send, &replay(None, id)));
-        assert_eq!((told.exit, store.quarantine().kept()), (Exit::Fine, kept), "{id:?}: {told:?}");
+        let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(None, id)));
+        assert_eq!((told.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {told:?}");
     }
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_piece_that_was_sent_is_not_counted_as_dropped_when_room_is_needed() {
-    let house = House::new();
-    let (store, telemetry) = house.store(NEW);
+    let fixture = TestGateway::new();
+    let (store, telemetry) = fixture.store(NEW);
     let piece = |n: u64| {
         let id = DestinationId::new("loki", "logs");
         QuarantineItem::new(&id, Signal::Logs, n, "refused", "no", "line").with_payload(vec![7; 200 << 10].into(), 1)
     };
-    store.quarantine().keep(&piece(1)).await.unwrap();
-    store.quarantine().keep(&piece(2)).await.unwrap();
+    store.quarantine().store(&piece(1)).await.unwrap();
+    store.quarantine().store(&piece(2)).await.unwrap();
     let view = LogView::live(store.quarantine().log()).unwrap();
     let second = quarantined(&view).nth(1).unwrap().hash;
-    store.quarantine().cross_off(&[second]).await.unwrap();
+    store.quarantine().mark_resolved(&[second]).await.unwrap();
     let dropped = || telemetry.dropped_by_rule(Signal::Logs, &Default::default()).get("quarantine_full").copied();
     let mut laid = 2;
     while dropped().is_none() {
         laid += 1;
         assert!(laid < 1_000, "it is never full");
-        store.quarantine().keep(&piece(laid)).await.unwrap();
+        store.quarantine().store(&piece(laid)).await.unwrap();
     }
     let view = LogView::live(store.quarantine().log()).unwrap();
     assert_eq!(dropped().unwrap() + quarantined(&view).count() as u64 + 1, laid, "each is dropped, kept, or was sent");

@@ -5,12 +5,12 @@ use crate::commands::client::Client;
 use store::Ledger;
 use telemetry::Suspects;
 
-fn set_aside(to: &str) -> WalVerb {
-    WalVerb::SetAside { destination: to.to_owned() }
+fn set_aside(to: &str) -> WalCommand {
+    WalCommand::SetAside { destination: to.to_owned() }
 }
 
-fn status(house: &House) -> Value {
-    let client = Client::new(&house.loaded(NEW).config).unwrap();
+fn status(fixture: &TestGateway) -> Value {
+    let client = Client::new(&fixture.loaded(NEW).config).unwrap();
     client.api("status", SOON).unwrap()["destinations"][0].clone()
 }
 
@@ -27,24 +27,24 @@ fn fails_on_a_record(ledger: &Ledger) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
-    let mut house = House::new();
-    let (store, _, _open) = serving(&mut house, "", NEW).await;
+    let mut fixture = TestGateway::new();
+    let (store, _, _open) = serving(&mut fixture, "", NEW).await;
     let log = store.log(Signal::Logs).unwrap();
     let ledger = log.ledger(&DestinationId::new("loki", "logs")).unwrap();
     offer(&store, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
-        let told = house.say(NEW, &set_aside("loki/logs"));
+        let told = fixture.say(NEW, &set_aside("loki/logs"));
         assert!(told.exit == Exit::Failed && told.err.contains("nothing to set aside"), "{told:?}");
-        let told = house.say(NEW, &set_aside("loki/other"));
+        let told = fixture.say(NEW, &set_aside("loki/other"));
         assert!(told.exit == Exit::Failed && told.err.contains("registered are loki/logs"), "{told:?}");
         assert!(!ledger.takes_set_aside());
 
         fails_on_a_record(&ledger);
-        let told = house.say(NEW, &set_aside("loki/logs"));
-        assert!(told.exit == Exit::Fine && told.out.contains("1 record of shop/cart"), "{told:?}");
+        let told = fixture.say(NEW, &set_aside("loki/logs"));
+        assert!(told.exit == Exit::Success && told.out.contains("1 record of shop/cart"), "{told:?}");
         assert!(ledger.takes_set_aside() && !ledger.takes_set_aside());
 
-        house.say(NEW, &set_aside("loki/logs"));
+        fixture.say(NEW, &set_aside("loki/logs"));
         ledger.suspects(None);
         assert!(!ledger.takes_set_aside(), "the wish was for those records, not for the next ones");
     });
@@ -53,8 +53,8 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_names_the_trouble_and_is_idle_once_nothing_waits() {
-    let mut house = House::new();
-    let (store, _, _open) = serving(&mut house, "", NEW).await;
+    let mut fixture = TestGateway::new();
+    let (store, _, _open) = serving(&mut fixture, "", NEW).await;
     let log = store.log(Signal::Logs).unwrap();
     let id = DestinationId::new("loki", "logs");
     let ledger = log.ledger(&id).unwrap();
@@ -63,7 +63,7 @@ async fn the_status_names_the_trouble_and_is_idle_once_nothing_waits() {
         fails_on_a_record(&ledger);
         ledger.rejected("refused", 3, "HTTP 400: too old", "{app=\"a\"}");
         ledger.rejected("refused", 2, "HTTP 400: too far behind", "{app=\"b\"}");
-        let shown = status(&house);
+        let shown = status(&fixture);
         assert_eq!(shown["state"], "retrying");
         assert_eq!(shown["summary"], "waits for 1 record of shop/cart: HTTP 500: invalid name, others get through");
         assert_eq!(shown["suspects"]["from"], "shop/cart");
@@ -73,7 +73,7 @@ async fn the_status_names_the_trouble_and_is_idle_once_nothing_waits() {
         assert!(row["at_ms"].as_u64() > Some(0));
 
         log.log.advance(&id, 2, 2, 2);
-        let shown = status(&house);
+        let shown = status(&fixture);
         assert_eq!((&shown["state"], &shown["suspects"]), (&json!("idle"), &Value::Null));
         assert_eq!(shown["next_try_ms"], Value::Null);
         assert_eq!(shown["rejections"].as_array().unwrap().len(), 1, "they are not forgotten");
