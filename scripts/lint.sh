@@ -15,7 +15,9 @@ tools=$(target_dir)/tools/lint
 if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
     # OpenTelemetry's SDK is installed in another environment.
-    "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" unprivileged-gateway/tests/real
+    for folder in real contract; do
+        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "unprivileged-gateway/tests/$folder"
+    done
 else
     echo "SKIP lint of Python: ruff and mypy cannot be installed"
 fi

@@ -56,6 +56,15 @@ smoke() {
     [ "$code" -eq 0 ] || [ "$code" -eq 69 ]
 }
 
+# What users of earlier releases rely on: their commands, keys, routes and metrics, and the folders that they wrote.
+contract() {
+    local check
+    need zstd zstd "unpacking stored folders" && need openssl openssl "certificates of stored folders" || return 1
+    for check in compare open_storage; do
+        python3 -B "unprivileged-gateway/tests/contract/$check.py" "$BULKHEAD_BIN_DIR/gateway" "$BULKHEAD_BIN_DIR/probe" || return 1
+    done
+}
+
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "senders that are not ours" || true
 need strace strace "the order of fdatasync and answer" || true
@@ -80,6 +89,7 @@ step "lint of scripts" scripts/lint.sh
 step "binaries" cargo test --locked --workspace --profile ci --no-run
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 step "tests" cargo test --locked --workspace --profile ci --no-fail-fast
+step "compatibility" contract
 step "real backends" scripts/real.sh --short
 step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh
 step "nix" nix_files
