@@ -38,6 +38,8 @@ def main() -> list[str]:
     wrong += [f"{name} points to no page" for name in alerts if f"runbook: docs/runbook/{name}.md" not in rules]
     wrong += [f"docs/runbook/{name}.md is missing" for name in alerts if name not in pages]
     wrong += [f"docs/runbook/{name}.md is about no alert" for name in pages - alerts]
+    index = (ROOT / "docs/alerts.md").read_text()
+    wrong += [f"docs/alerts.md lacks {name}" for name in alerts if f"(runbook/{name}.md)" not in index]
     for page in (ROOT / "docs/runbook").glob("*.md"):
         wrong += [f"{page.name} points to {link}" for link in re.findall(r"\]\((\w+)\.md\)", page.read_text()) if link not in pages]
     fired = re.search(r"value: (\d+)", TESTS.read_text())
