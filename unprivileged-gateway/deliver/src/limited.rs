@@ -19,6 +19,8 @@ use store::reader::retry::Backoff;
 
 /// Log bytes that are read again at a time.
 const READ_BYTES: usize = 256 << 10;
+/// Refusals do not make pushes smaller than this.
+const PUSH_BYTES_MIN: usize = 32 << 10;
 /// Longest pause of a stream whose limit is not stated.
 const LONGEST: Duration = Duration::from_secs(10);
 /// Reason of records that were over the limit of their stream for too long.
@@ -48,6 +50,8 @@ pub(super) struct Limited {
     backoff: Backoff,
     /// Bytes a second that the destination allows each stream.
     rate: Option<u64>,
+    /// Halved by each refusal: a push above the burst, which the destination does not state, is never taken.
+    push_bytes: usize,
 }
 
 impl Limited {
@@ -123,6 +127,7 @@ impl DestinationLoop {
             due,
             backoff,
             rate,
+            push_bytes: usize::MAX,
         });
     }
 
@@ -139,7 +144,7 @@ impl DestinationLoop {
             let limited = &mut self.limited[at];
             let Some(mut cargo) = limited.queue.pop_front() else { continue };
             let most = limited.rate.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
-            while cargo.bytes() > most
+            while cargo.bytes() > most.min(limited.push_bytes)
                 && !cargo.is_single()
                 && let Some([first, second]) = cargo.halves()
             {
@@ -210,6 +215,7 @@ impl DestinationLoop {
                 self.reject(cargo, STREAM_LIMITED, &text);
             }
             SendResult::RetryStreams { after, ref text, .. } => {
+                limited.push_bytes = (cargo.bytes() / 2).max(PUSH_BYTES_MIN);
                 limited.due = now + limited.backoff.next(fastrand::f64(), after).min(LONGEST);
                 self.it.ledger.failed(text.clone(), limited.due.duration_since(now));
                 self.accepted(cargo, answer);
