@@ -52,6 +52,8 @@ const SET_ASIDE: &str = "set_aside";
 const UNSETTLED: &str = "unsettled";
 /// Label of entries that were too far behind the others of their stream; its value is the name of this gateway's node.
 const LATE: &str = "late";
+/// How long after the stop the remaining pushes of partly sent batches are still begun.
+const FINISH_FOR: Duration = Duration::from_millis(1_500);
 /// Pause after a failed read of the log.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 /// How often the process log tells that a destination fails.
@@ -114,6 +116,8 @@ pub struct DestinationLoop {
     caught_up: bool,
     look_at: Option<Instant>,
     last_batch: u64,
+    /// The newest batch of which a push was sent.
+    last_begun: u64,
     reported: Option<Instant>,
     warned: Option<Instant>,
 }
@@ -137,6 +141,7 @@ impl DestinationLoop {
             caught_up: false,
             look_at: None,
             last_batch: 0,
+            last_begun: 0,
             reported: None,
             warned: None,
         }
@@ -160,6 +165,7 @@ impl DestinationLoop {
             self.step();
             self.wait(&mut work).await;
         }
+        self.finish_batches(&mut work).await;
         // A record that fails alone would have the next start send again all that was sent after it.
         for cargo in self.dispatcher.remove(|cargo, failures| cargo.is_single() && failures.confirmed() > 0) {
             self.reject(cargo, UNSETTLED, "the destination failed on it and accepted others, until this gateway ended");
@@ -171,19 +177,47 @@ impl DestinationLoop {
             self.keep_aside(&mut work);
         }
         self.step();
+        if !self.dispatcher.is_empty() || self.open.is_some() {
+            let (destination, signal) = (&self.it.id, self.it.signal);
+            tracing::info!(%destination, %signal, "stopped within a batch; the next start sends it again");
+        }
+    }
+
+    /// Sends the rest of the batches that were begun, while the destination stores them: the next start would repeat a partly sent batch whole.
+    async fn finish_batches(&mut self, work: &mut Work) {
+        let (until, begun) = (Instant::now() + FINISH_FOR, self.last_begun);
+        // Later batches stay unfinished in the tracker, so the cursor stops before them.
+        self.dispatcher.remove(|cargo, _| cargo.batch > begun);
+        self.open.take_if(|open| open.batch > begun);
+        while Instant::now() < until && !self.dispatcher.is_paused() {
+            while self.dispatcher.has_room() && self.aside.0.is_empty() && self.encode_next() {}
+            self.send_queued(work);
+            let Some(done) = work.next().await else { return };
+            let is_stored = matches!(done, Done::Sent(_, Some(SendResult::Stored { .. })));
+            self.done(done);
+            if !is_stored {
+                return;
+            }
+        }
+    }
+
+    /// Encodes the next round of the open batch. False: no batch is open.
+    fn encode_next(&mut self) -> bool {
+        let Some(mut open) = self.open.take() else { return false };
+        match self.round(&open.frames, &mut open.walk, &open.held) {
+            Some(round) => {
+                self.take_round(&open, round);
+                self.open = Some(open);
+            }
+            None => self.close(open),
+        }
+        true
     }
 
     /// Reads and encodes as far as there is room. Errors: a sentence; the place in the log is unchanged.
     fn fill(&mut self, reader: &mut wal::Reader) -> Result<(), String> {
         while self.dispatcher.has_room() && self.aside.0.is_empty() {
-            if let Some(mut open) = self.open.take() {
-                match self.round(&open.frames, &mut open.walk, &open.held) {
-                    Some(round) => {
-                        self.take_round(&open, round);
-                        self.open = Some(open);
-                    }
-                    None => self.close(open),
-                }
+            if self.encode_next() {
                 continue;
             }
             if self.tracker.len() >= TRACKER_MAX || self.look_at.is_some_and(|at| at > Instant::now()) {
@@ -288,15 +322,20 @@ impl DestinationLoop {
         }
     }
 
-    /// Starts whatever can be started now.
-    fn send(&mut self, work: &mut Work) {
+    fn send_queued(&mut self, work: &mut Work) {
         while let Some(piece) = self.dispatcher.next(Instant::now()) {
+            self.last_begun = self.last_begun.max(piece.load.batch);
             let request = self.request(&piece.load);
             work.push(Box::pin(async move {
                 let answer = request.await;
                 Done::Sent(piece, answer)
             }));
         }
+    }
+
+    /// Starts whatever can be started now.
+    fn send(&mut self, work: &mut Work) {
+        self.send_queued(work);
         if !self.dispatcher.is_paused() {
             self.send_limited(work);
         }

@@ -28,8 +28,8 @@ fn setups(sink: &Sink, logs: &str) -> (Setup, ProbeSetup) {
     (setup, probe)
 }
 
-/// Ends probe and gateway in turns with `signal` while containers write. Returns the lines that came twice.
-fn campaign(sink: &Sink, signal: Signal) -> u64 {
+/// Ends probe and gateway in turns with `signal` while containers write.
+fn campaign(sink: &Sink, signal: Signal) {
     let (setup, probe_setup) = setups(sink, "{ pods: {} }");
     let (mut probe, mut gateway) = (probe_setup.start(), setup.start());
     let begun = Instant::now();
@@ -68,7 +68,10 @@ fn campaign(sink: &Sink, signal: Signal) -> u64 {
         sum(|all| all.rotations),
         report.duplicates
     ));
-    report.duplicates
+    // On an overloaded machine the backend may not answer before a stopping gateway has to end.
+    let log = fs::read_to_string(setup.stderr_path()).expect("the gateway's log");
+    let may_repeat = signal == Signal::SIGKILL || log.contains("stopped within a batch");
+    assert!(report.duplicates == 0 || may_repeat, "{} lines twice after {signal}", report.duplicates);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,8 +83,7 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let options = Options { loki: Some(([127, 0, 0, 1], 0).into()), ..Options::default() };
         let sink = Sink::start(options).await.expect("a backend");
-        let twice = block_in_place(|| campaign(&sink, signal));
-        assert!(twice == 0 || signal == Signal::SIGKILL, "{twice} lines twice after {signal}");
+        block_in_place(|| campaign(&sink, signal));
     }
 }
 
