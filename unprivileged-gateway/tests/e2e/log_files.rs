@@ -81,7 +81,11 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
     }
     let _stage = alone().await;
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-        let options = Options { loki: Some(([127, 0, 0, 1], 0).into()), ..Options::default() };
+        let mut options = Options { loki: Some(([127, 0, 0, 1], 0).into()), ..Options::default() };
+        // Loki's default limits allow a fifth of this rate.
+        let limits = &mut options.settings.loki;
+        (limits.ingestion_rate_mb, limits.ingestion_burst_size_mb) = (1_000.0, 1_000.0);
+        (limits.per_stream_rate_limit, limits.per_stream_rate_limit_burst) = (1 << 30, 1 << 30);
         let sink = Sink::start(options).await.expect("a backend");
         block_in_place(|| campaign(&sink, signal));
     }
