@@ -166,7 +166,7 @@ fn read(path: &Path) -> Result<File, ConfigError> {
 fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let group = flags.peer_group.as_ref().or(file.peer.group.as_ref()).map(|g| group_id(g)).transpose()?;
     let uid = flags.peer_uid.or(file.peer.uid);
-    // Without a rule, the socket is for whoever runs the probe by hand, as the same user.
+    // Without a rule, the socket accepts the probe's own user.
     let own = (uid.is_none() && group.is_none()).then(|| nix::unistd::geteuid().as_raw());
     let hz = flags.hz.unwrap_or(file.cpu.hz);
     if !(1..=1000).contains(&hz) {

@@ -31,7 +31,7 @@ pub(crate) struct OutgoingFrame {
     pub(crate) number: Option<(StreamId, u64)>,
 }
 
-/// Shared by whoever produces (pod logs, profiler) and the socket that sends. Cloning shares.
+/// Shared by the producers (pod logs, profiler) and the socket that sends. Cloning shares.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     shared: Arc<Shared>,

@@ -3,7 +3,7 @@
 //! This runs in a process of its own without a single right ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
 //! that comes back, and it is checked by the reader. Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from
 //! `.symtab` and `.dynsym`, else the start of the function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped:
-//! whoever owns a file may cut it short at any moment. Limitation: no DWARF line tables and no separate debug files.
+//! a file's owner may truncate it at any moment. Limitation: no DWARF line tables and no separate debug files.
 
 pub(crate) mod names;
 pub(crate) mod rows;

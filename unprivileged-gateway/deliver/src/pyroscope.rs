@@ -212,7 +212,7 @@ fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
         (Some("resource_exhausted"), _) if text.contains("larger than configured max") => SendResult::TooLarge { text },
         (Some("invalid_argument" | "failed_precondition" | "out_of_range" | "already_exists"), _) => refused(text),
         (None, 413) => SendResult::TooLarge { text },
-        // A wrong setting, not wrong data: it waits until somebody fixs the setting. So does what is down or busy.
+        // A wrong setting, not wrong data: it waits until the operator fixes the setting. So does what is down or busy.
         (Some(_), _) | (None, 401 | 403 | 404 | 405 | 408 | 415 | 429 | 300..=399 | 500..) => retry(text),
         (None, 400..=499) => refused(text),
         (None, _) => retry(text),

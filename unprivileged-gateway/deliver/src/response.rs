@@ -81,7 +81,7 @@ pub fn classify_otlp_http(status: u16, headers: &http::HeaderMap, body: &[u8]) -
         200..=299 => partial_success(body),
         400 | 422 => SendResult::Refused { status: status.into(), reason: "refused", text: text() },
         413 => SendResult::TooLarge { text: text() },
-        // 401, 403, 404 are a wrong setting, not wrong data: it waits until somebody fixs the setting.
+        // 401, 403, 404 are a wrong setting, not wrong data: it waits until the operator fixes the setting.
         _ => SendResult::Retry { status: status.into(), after: retry_after(headers), text: text() },
     }
 }

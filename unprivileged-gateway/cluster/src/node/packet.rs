@@ -36,7 +36,7 @@ impl Node {
             // A member that we have not heard of, or a copy of an old letter of one: only an exchange can tell.
             self.seal.open(&self.seal.session(head.from), head, to, bytes)?;
             if self.newcomers.take(now) {
-                // Over HTTP `from` is nobody's listener: then somebody we know can tell.
+                // Over HTTP `from` is no listener's address: then a known member is queried.
                 let known = self.knows(from) || self.seeds.contains(&from);
                 let whom = if known { Some(from) } else { self.random_alive_peer() };
                 whom.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));

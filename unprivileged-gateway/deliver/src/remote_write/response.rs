@@ -59,7 +59,7 @@ pub(super) fn classify(reply: Result<Reply, String>, protocol: Protocol, tally: 
         _ if about_sample.is_some() => rejected(about_sample.unwrap_or("refused"), text, written == Some(0)),
         429 => failed(Failure::Limited, retry_after(&headers), text),
         408 | 425 | 502..=504 => failed(Failure::Unavailable, retry_after(&headers), text),
-        // A wrong setting, not wrong data: it waits until somebody fixs the setting.
+        // A wrong setting, not wrong data: it waits until the operator fixes the setting.
         401 | 403..=407 | 415 | 421 => failed(Failure::Unclear, retry_after(&headers), text),
         400..=499 => rejected(reason(&text), text, written == Some(0)),
         _ => failed(Failure::Unclear, retry_after(&headers), text),

@@ -1,7 +1,7 @@
 //! The book in which everything stands: what senders were promised, and what has arrived where.
 //!
 //! A record that arrives twice breaks the promise, unless it is excused. There are two excuses, both written down when they arise and not when
-//! they are needed: a process ended before the cursor of what it had sent was on its disk; and somebody went on although whoever had got a part
+//! they are needed: a process ended before the cursor of what it had sent was on its disk; and a member continued although the successor that had got a part
 //! of his records could not be asked.
 
 use std::collections::{BTreeMap, BTreeSet};

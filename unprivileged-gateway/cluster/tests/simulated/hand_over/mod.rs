@@ -5,7 +5,7 @@
 //!
 //! - what a sender was promised reaches both places;
 //! - nothing arrives twice, but for the two excuses in [`delivery_log`];
-//! - who leaves is rid of everything if anybody could have taken it, and otherwise somebody knows what stays;
+//! - a leaving member hands everything over if another could take it, and otherwise a member knows what stays;
 //! - once all is well again everything is sent, and nobody is listed as gone.
 
 mod connection;
@@ -29,11 +29,11 @@ use member::{Phase, SimMember};
 /// As in the daemon.
 const GRACE: Duration = Duration::from_secs(25);
 const COME_BACK: Duration = Duration::from_secs(5);
-/// Between two looks while somebody leaves or comes back, and otherwise.
+/// Between two polls while a member leaves or comes back, and otherwise.
 const BUSY: Duration = Duration::from_millis(20);
 const QUIET: Duration = Duration::from_millis(200);
 
-/// A rule that is broken on purpose, to see that somebody notices.
+/// A rule that is broken on purpose, to see that a check fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InjectedBug {
     None,
@@ -45,7 +45,7 @@ pub(crate) enum InjectedBug {
     Kept,
     /// Records are crossed off when they are given, not when they are signed for.
     Unsigned,
-    /// Whoever cannot be reached is not tried again.
+    /// An unreachable member is not tried again.
     Patience,
     /// Nobody is told what stays.
     Word,
@@ -72,7 +72,7 @@ enum Operation {
 struct ReturnRun {
     plan: ReturnPlan,
     begun: Duration,
-    /// Whoever is asked now, and since when.
+    /// The member that is queried now, and since when.
     asks: Option<(Option<HandOverConnection>, usize, Duration)>,
     keeps: bool,
 }
@@ -257,7 +257,7 @@ impl SimCluster {
         lives
     }
 
-    /// `at` goes on without a word from somebody who may have a part.
+    /// `at` goes on without an answer from a member that may have a part.
     fn unanswered(&mut self, at: usize, successor: usize) {
         let member = &self.members[at];
         let from = [0, 1].map(|sink| member.log().cursor(&member::sink(sink)).map_or(0, |cursor| cursor.seq));
@@ -411,7 +411,7 @@ impl SimCluster {
         }
     }
 
-    /// The last words of somebody who leaves.
+    /// The last message of a leaving member.
     fn gone(&mut self, at: usize, going: LeaveRun, rest: bool) -> Result<(), String> {
         let (now, waits) = (self.world.now, self.members[at].waits());
         self.say(at, &format!("is gone, and leaves {waits} letters"));
