@@ -81,7 +81,7 @@ impl Stages {
         if stages.is_empty() {
             return Ok(None);
         }
-        // `check` has said all of it already, with lines and fixs.
+        // `check` has said all of it already, with lines and fixes.
         let say = |bad: Vec<model::process::StageError>| {
             bad.first().map_or_else(String::new, |bad| {
                 format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)

@@ -304,7 +304,7 @@ impl NetworkNamespaces {
         Ok(town)
     }
 
-    /// Cuts the cable between the houses, or fixs it.
+    /// Cuts the link between the two networks, or restores it.
     fn cable(&self, state: &str) {
         ip(&format!("-n {}x link set cable {state}", self.id)).expect("the cable is there");
     }
