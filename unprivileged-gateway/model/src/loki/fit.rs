@@ -41,7 +41,8 @@ pub(super) fn fitting<'a>(pairs: Vec<(&'a [u8], &'a [u8])>, limits: &Limits) -> 
     let mut by_worth: Vec<usize> = (0..pairs.len()).collect();
     by_worth.sort_by_key(|i| {
         let (name, value) = pairs[*i];
-        (Reverse(OWN.contains(&name)), name.len() + value.len(), name)
+        // A nested value is rendered only as far as the limit, so any length beyond it must not matter.
+        (Reverse(OWN.contains(&name)), name.len() + value.len().min(limits.metadata_bytes), name)
     });
     by_worth.truncate(limits.metadata_entries);
     // Without their values they must fit at least.
@@ -87,6 +88,13 @@ mod tests {
         let left = fitted(&pairs, 9, 100);
         assert_eq!(left[1..], [("user".into(), "ann".into()), ("trace_id".into(), "0123456789abcdef".into())]);
         assert!(left[0].1.ends_with("s...[cut]") && left[0].1.len() == 100 - 17 - 3 - 16, "{left:?}");
+    }
+
+    #[test]
+    fn length_beyond_the_limit_does_not_decide_which_pair_stays() {
+        for (a, b) in [(101, 500), (500, 101)] {
+            assert_eq!(fitted(&[("a", &"x".repeat(a)), ("b", &"x".repeat(b))], 1, 100)[0].0, "a");
+        }
     }
 
     #[test]

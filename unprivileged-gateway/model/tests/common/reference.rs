@@ -117,7 +117,7 @@ fn fit(metadata: &mut BTreeMap<String, String>, options: &Options) {
     }
     let own = ["trace_id", "span_id", "detected_level", "event_name", "severity_text", "severity_number"];
     let mut names: Vec<String> = metadata.keys().cloned().collect();
-    names.sort_by_key(|k| (!own.contains(&k.as_str()), k.len() + metadata[k].len(), k.clone()));
+    names.sort_by_key(|k| (!own.contains(&k.as_str()), k.len() + metadata[k].len().min(limits.metadata_bytes), k.clone()));
     names.truncate(limits.metadata_entries);
     let mut left = limits.metadata_bytes;
     names.retain(|name| {
