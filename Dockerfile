@@ -17,7 +17,7 @@ RUN cargo build --locked --release -p privileged-probe --bin probe
 # libc, libgcc and certificates of Debian 12, and no shell.
 FROM gcr.io/distroless/cc-debian12 AS probe
 COPY --from=build-probe /bulkhead/target/release/probe /usr/bin/probe
-# Containers have no ambient capabilities: the probe starts as user 0 and becomes somebody else before it does anything.
+# Containers have no ambient capabilities: the probe starts as user 0 and becomes an unprivileged user before it does anything.
 USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]
 

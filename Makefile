@@ -7,11 +7,11 @@ run:
 test:
 	@scripts/test.sh
 
-# Scenes with real backends, named by BULKHEAD_LOKI_BIN and others: docs/backends.md. `make real SCENE=tempo` plays some of them.
+# Scenarios with real backends, named by BULKHEAD_LOKI_BIN and others: docs/backends.md. `make real SCENARIO=tempo` runs some of them.
 real:
-	@scripts/real.sh $(SCENE)
+	@scripts/real.sh $(SCENARIO) $(SCENE)
 
-# The scenes of vm-tests in virtual machines; `make vm TEST=smoke` plays one, `make vm LIGHT=1` plays them in containers.
+# The scenarios of vm-tests in virtual machines; `make vm TEST=smoke` runs one, `make vm LIGHT=1` runs them in containers.
 vm:
 	@scripts/vm.sh $(if $(LIGHT),--light) $(TEST)
 
@@ -25,7 +25,7 @@ dist:
 dist-check:
 	@scripts/dist.sh check
 
-# What the Dockerfile says, done by buildah with stand-ins for its base images: proof, not for use.
+# The Dockerfile's steps, run by buildah with stand-ins for its base images: proof, not for use.
 images:
 	@packaging/images.sh
 

@@ -2,7 +2,7 @@
   description = "Bulkhead: a telemetry appliance";
   inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
 
-  # Wiring only: packages and checks are in ./nix, the services in ./nixos-modules, the scenes in ./vm-tests.
+  # Wiring only: packages and checks are in ./nix, the services in ./nixos-modules, the scenarios in ./vm-tests.
   outputs =
     { self, nixpkgs }:
     let

@@ -14,8 +14,8 @@ let
       dontFixup = true;
     });
 
-  # Every file NAME.nix beside the README is a scene.
-  scenes = lib.mapAttrs' (file: _: {
+  # Every file NAME.nix beside the README is a scenario.
+  scenarios = lib.mapAttrs' (file: _: {
     name = "vm-${lib.removeSuffix ".nix" file}";
     value = pkgs.testers.runNixOSTest (import (../vm-tests + "/${file}"));
   }) (lib.filterAttrs (file: _: lib.hasSuffix ".nix" file) (builtins.readDir ../vm-tests));
@@ -26,11 +26,11 @@ in
   inherit (pkgs) bulkhead-gateway bulkhead-probe bulkhead-loadgen;
   format = cargo "format" [ pkgs.rustfmt ] "cargo fmt --all --check";
   lint = cargo "lint" [ pkgs.clippy ] "cargo clippy --offline --workspace --all-targets --profile ci -- -D warnings";
-  # Unit tests: scenes with real processes want a network and other people's senders, and are `make test`'s.
+  # Unit tests: scenarios with real processes want a network and third-party senders, and are `make test`'s.
   tests = cargo "tests" [ ] "cargo test --offline --workspace --lib --profile ci";
   docs = cargo "docs" [ ] "RUSTDOCFLAGS='-D warnings' cargo doc --offline --workspace --no-deps --document-private-items";
 }
-// scenes
+// scenarios
 // {
   chart = pkgs.runCommand "bulkhead-chart" { nativeBuildInputs = [ pkgs.kubernetes-helm ]; } ''
     helm lint --strict ${chart}

@@ -1,4 +1,4 @@
-# One image a program: the one that runs with privileges holds as little as possible. Streamed, so no archive lies in the store.
+# One image a program: the one that runs with privileges holds as little as possible. Streamed, so no archive is in the store.
 {
   lib,
   dockerTools,
@@ -29,6 +29,6 @@ in
     dockerTools.caCertificates
     dockerTools.fakeNss
   ];
-  # Kubernetes has no ambient capabilities: the probe starts as user 0 and becomes somebody else before it does anything.
+  # Kubernetes has no ambient capabilities: the probe starts as user 0 and becomes an unprivileged user before it does anything.
   probe-image = image bulkhead-probe "0:0" [ ];
 }

@@ -7,7 +7,7 @@ let
   evaluated = lib.evalModules {
     modules = [
       ../nixos-modules
-      # Only what they declare is asked for, so nothing of NixOS is needed around them.
+      # Only what they declare is requested, so nothing of NixOS is needed around them.
       { _module = { args = { inherit pkgs; }; check = false; }; }
     ];
   };

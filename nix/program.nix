@@ -1,4 +1,4 @@
-# One program of the workspace. The three differ in their package, their name and what they say of themselves.
+# One program of the workspace. The three differ in their package, their name and their description.
 {
   lib,
   rustPlatform,
@@ -41,7 +41,7 @@ rustPlatform.buildRustPackage {
         installShellCompletion --cmd gateway --bash <($out/bin/gateway completions bash) \
           --fish <($out/bin/gateway completions fish) --zsh <($out/bin/gateway completions zsh)
       '';
-  # `checks.tests` runs them, for the whole workspace at once.
+  # `checks.tests` runs them, for the whole workspace in one run.
   doCheck = false;
   env = {
     # The wrapped clang adds flags that the bpf target refuses. The bare one knows no headers but its own; ours include libbpf's alone.

@@ -1,5 +1,5 @@
-# Exactly what cargo reads: editing a chart, a module or a picture builds nothing anew. A file that is missing here is missing in
-# the build, so `nix/tests` lets cargo build from this set alone.
+# Exactly what cargo reads: editing a chart, a module or a picture builds nothing again. A file that is missing here is missing in the build, so
+# `nix/tests` lets cargo build from this set alone.
 { lib }:
 lib.fileset.toSource {
   root = ../.;

@@ -1,4 +1,4 @@
-# A whole node with one switch: the probe beside a gateway that takes everything this machine says of itself.
+# A whole node with one switch: the probe beside a gateway that collects all telemetry of this machine.
 #
 # Every value is a default. A section is taken out by setting it to null: `settings.logs.journal = null`.
 { config, lib, ... }:

@@ -36,8 +36,8 @@ let
     lib.optional (lib.length parts > 1 && !inside) (lib.toInt (lib.last parts));
   edge = cfg.settings.receive.edge or null;
 
-  # What a running gateway keeps until it is started anew (docs/operating.md); everything else it takes over while it runs.
-  walls = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
+  # What a running gateway keeps until it is started again (docs/operating.md); everything else it takes over while it runs.
+  restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
     "node"
     "storage"
     "memory"
@@ -124,7 +124,7 @@ in
       type = types.bool;
       default = true;
       description = ''
-        Let `gateway check --offline` judge the settings when the system is built. Turn it off where they contain variables that
+        Let `gateway check --offline` validate the settings when the system is built. Turn it off where they contain variables that
         only `environmentFile` knows.
       '';
     };
@@ -162,7 +162,7 @@ in
     assertions =
       lib.mapAttrsToList (name: path: {
         assertion = !lib.hasPrefix builtins.storeDir path;
-        message = "services.bulkhead.gateway.credentials.${name} is ${path}: everybody can read the Nix store; name a file outside of it, as a string";
+        message = "services.bulkhead.gateway.credentials.${name} is ${path}: every user can read the Nix store; name a file outside of it, as a string";
       }) cfg.credentials
       ++ [
         {
@@ -194,7 +194,7 @@ in
 
     users.groups.bulkhead = { };
 
-    # A path that stays, so that another configuration is no other service: switching to it asks the running gateway to read it.
+    # A stable path, so that a changed configuration reloads the gateway and does not restart it.
     environment.etc."bulkhead/gateway.yaml".source = cfg.configFile;
 
     systemd.services.bulkhead-gateway = {
@@ -204,9 +204,9 @@ in
       unitConfig.StartLimitIntervalSec = 0;
       after = [ "network.target" ] ++ lib.optional probe "bulkhead-probe.socket";
       reloadTriggers = [ cfg.configFile ];
-      restartTriggers = [ (builtins.toJSON walls) ];
+      restartTriggers = [ (builtins.toJSON restartOnly) ];
       serviceConfig = import ./hardening.nix // {
-        # It says when it serves, and shows by a pulse that its store still answers (docs/operating.md).
+        # It notifies systemd of readiness, and feeds the watchdog while its store responds (docs/operating.md).
         Type = "notify";
         WatchdogSec = 30;
         ExecStart = "${lib.getExe cfg.package} run -c /etc/bulkhead/gateway.yaml";
@@ -217,7 +217,7 @@ in
         StateDirectoryMode = "0700";
         AmbientCapabilities = [ "" ];
         CapabilityBoundingSet = [ "" ];
-        # The door, and the journal.
+        # The probe socket, and the journal.
         SupplementaryGroups = [
           "bulkhead"
           "systemd-journal"

@@ -1,8 +1,8 @@
-# What both services give up. A module adds what it needs, and says why beside it.
+# What both services give up. A module adds what it needs, and gives the reason beside it.
 {
   DynamicUser = true;
   NoNewPrivileges = true;
-  # Not "always": a gateway that was told to leave stays away.
+  # Not "always": a gateway that ended by `gateway leave` must stay stopped.
   Restart = "on-failure";
   RestartSec = 1;
   UMask = "0077";

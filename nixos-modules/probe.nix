@@ -1,4 +1,4 @@
-# The privileged probe: samples stacks, reads log files, hands both through the door.
+# The privileged probe: samples stacks, reads log files, hands both through the probe socket.
 {
   config,
   lib,
@@ -65,7 +65,7 @@ in
     boot.kernel.sysctl."kernel.perf_event_paranoid" = lib.mkDefault 2;
 
     systemd.sockets.bulkhead-probe = {
-      description = "Door between the Bulkhead probe and its gateway";
+      description = "Socket between the Bulkhead probe and its gateway";
       wantedBy = [ "sockets.target" ];
       listenStreams = [ "/run/bulkhead/probe.sock" ];
       socketConfig = {
@@ -100,7 +100,7 @@ in
           "root"
           "adm"
         ];
-        # No network of its own; the door is a path.
+        # No network of its own; the probe socket is a path.
         PrivateNetwork = true;
         IPAddressDeny = "any";
         RestrictAddressFamilies = [ "AF_UNIX" ];

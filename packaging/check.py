@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""check.py BIN_DIR: the .deb made of the programs in BIN_DIR, and the Dockerfile, judged without installing or building anything.
+"""check.py BIN_DIR: the .deb made of the programs in BIN_DIR, and the Dockerfile, checked without installing or building anything.
 
-Like a customs officer who opens every parcel but drinks from no bottle: what is in the package, who may write it, whether each file that a
+Inspects without installing: what is in the package, who may write it, whether each file that a
 unit names is there, how tight the units are, whether the programs find their libraries in the image's base. `installed.py` lets a
 real systemd start them; `images.sh` does what the Dockerfile says.
 """
@@ -20,7 +20,7 @@ BIN = Path(sys.argv[1]).resolve()
 # Libraries of gcr.io/distroless/cc-debian12, and the newest glibc symbols that Debian 12 has.
 BASE = {"libc.so.6", "libm.so.6", "libgcc_s.so.1", "ld-linux-x86-64.so.2", "ld-linux-aarch64.so.1"}
 GLIBC = (2, 36)
-# What `systemd-analyze security` may say at most, in tenths.
+# What `systemd-analyze security` may report at most, in tenths.
 EXPOSURE = {"bulkhead-gateway.service": 13, "bulkhead-probe.service": 16}
 PACKAGED = """
 etc/bulkhead/gateway.yaml etc/bulkhead/probe.yaml usr/bin/gateway usr/bin/probe
@@ -43,7 +43,7 @@ def run(*command):
     return done.returncode == 0, done.stdout.strip()
 
 
-def said(*command):
+def output(*command):
     fine, text = run(*command)
     if not fine:
         raise SystemExit(f"error: {' '.join(map(str, command))} failed:\n{text}")
@@ -53,9 +53,9 @@ def said(*command):
 def dockerfile():
     text = re.sub(r"\\\n", " ", (ROOT / "Dockerfile").read_text())
     listed = re.findall(r"^\s+\.\./(\S+)$", (ROOT / "nix/source.nix").read_text(), re.M)
-    let_in = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
-    check(listed and sorted(let_in) == sorted(listed), f".dockerignore and nix/source.nix differ in {sorted(set(let_in) ^ set(listed))}")
-    for path in let_in:
+    admitted = [line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")]
+    check(listed and sorted(admitted) == sorted(listed), f".dockerignore and nix/source.nix differ in {sorted(set(admitted) ^ set(listed))}")
+    for path in admitted:
         check((ROOT / path).exists(), f".dockerignore lets in {path}, which does not exist")
     rust = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["rust-version"]
     check(f"FROM rust:{rust}-bookworm AS" in text, f"the Dockerfile does not build with Rust {rust} on Debian 12")
@@ -69,25 +69,25 @@ def dockerfile():
         check(f'ENTRYPOINT [ "{program}" ]' in body, f"the image {name} does not start {program}")
         copied = re.search(rf"^COPY --from=(\S+) /bulkhead/target/release/{name} {program}$", body, re.M)
         check(copied and f"--bin {name}" in stages.get(copied[1], ""), f"no stage builds what the image {name} copies to {program}")
-        needed = set(re.findall(r"NEEDED.*\[(.+)\]", said("readelf", "--dynamic", "--wide", BIN / name)))
+        needed = set(re.findall(r"NEEDED.*\[(.+)\]", output("readelf", "--dynamic", "--wide", BIN / name)))
         check(needed and needed <= BASE, f"{name} needs {sorted(needed - BASE)}, which the image's base has not")
-        versions = {tuple(map(int, v.split("."))) for v in re.findall(r"GLIBC_([\d.]+)", said("readelf", "--version-info", "--wide", BIN / name))}
+        versions = {tuple(map(int, v.split("."))) for v in re.findall(r"GLIBC_([\d.]+)", output("readelf", "--version-info", "--wide", BIN / name))}
         check(versions and max(versions) <= GLIBC, f"{name} needs glibc {max(versions)}, Debian 12 has {GLIBC}")
 
 
 def package(work):
-    said("packaging/deb.sh", BIN, work, "-Zgzip", "-z1")
+    output("packaging/deb.sh", BIN, work, "-Zgzip", "-z1")
     (deb,) = work.glob("*.deb")
     root, control = work / "root", work / "control"
-    said("dpkg-deb", "--extract", deb, root)
-    said("dpkg-deb", "--control", deb, control)
+    output("dpkg-deb", "--extract", deb, root)
+    output("dpkg-deb", "--control", deb, control)
 
     files = sorted(str(path.relative_to(root)) for path in root.rglob("*") if not path.is_dir())
     pages = [file for file in files if re.match("usr/share/man/(man1/gateway|man8/probe)", file)]
     check(len(pages) > 24, f"a page for each verb of gateway and probe is missing: {pages}")
     files = [file for file in files if file not in pages]
     check(files == sorted(PACKAGED), f"more or less than expected in the package: {sorted(set(files) ^ set(PACKAGED))}")
-    for line in said("dpkg-deb", "--contents", deb).splitlines():
+    for line in output("dpkg-deb", "--contents", deb).splitlines():
         mode, owner, *_, path = line.split()
         wanted = "-rwxr-xr-x" if "/bin/" in path else "-rw-r--r--"
         check(owner == "root/root" and (mode == wanted or mode == "drwxr-xr-x"), f"{path} in the package is {mode} {owner}")
@@ -110,7 +110,7 @@ def units(root):
     # The targets they hang on are systemd's own.
     shutil.copytree("/lib/systemd/system", root / "usr/lib/systemd/system", dirs_exist_ok=True, symlinks=True, ignore=shutil.ignore_patterns("bulkhead-*"))
     (root / "lib").symlink_to("usr/lib")
-    # From procps, which the package asks for.
+    # From procps, which the package requests.
     shutil.copy(shutil.which("kill"), root / "usr/bin/kill")
     for unit, most in EXPOSURE.items():
         _, text = run("systemd-analyze", "verify", "--man=no", f"--root={root}", unit)
@@ -135,7 +135,7 @@ def settings(root, work):
     module = json.loads("".join(node["files"]["/nix/store/gateway-checked.yaml"]))
     module.pop("send")
     (work / "module.yaml").write_text(json.dumps(module | {"local_view": {}}))
-    ours, theirs = (said(gateway, "config", "print", "-c", path) for path in [file, work / "module.yaml"])
+    ours, theirs = (output(gateway, "config", "print", "-c", path) for path in [file, work / "module.yaml"])
     check(ours == theirs, f"gateway.yaml of the package and the NixOS module's differ:\n{ours}\n---\n{theirs}")
 
 

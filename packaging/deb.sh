@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# deb.sh BIN_DIR OUT_DIR [OPTIONS OF dpkg-deb]: the Debian package of the gateway and the probe that lie in BIN_DIR, as they are.
+# deb.sh BIN_DIR OUT_DIR [OPTIONS OF dpkg-deb]: the Debian package of the gateway and the probe that are in BIN_DIR, as they are.
 #
-# By dpkg-deb, which every Debian has, so that `make test` can make and open the package in seconds; cargo-deb would have to be compiled first.
-# With SOURCE_DATE_EPOCH set, the same programs give the same package. Whoever publishes it sets DEBFULLNAME and DEBEMAIL.
+# By dpkg-deb, which every Debian has, so that `make test` can make and open the package in seconds; cargo-deb would have to be compiled first. With
+# SOURCE_DATE_EPOCH set, the same programs give the same package. The publisher sets DEBFULLNAME and DEBEMAIL.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -42,7 +42,7 @@ put 644 usr/share/fish/vendor_completions.d "$pages/probe.fish"
 put 644 usr/share/zsh/vendor-completions "$pages/_probe"
 gzip -9n <"$ROOT/CHANGELOG.md" >"$stage/usr/share/doc/bulkhead/changelog.gz"
 
-# The tool wants to stand in a source package.
+# The tool must run in a source package.
 touch "$work/debian/control"
 libraries=$(cd "$work" && dpkg-shlibdeps -O "$stage/usr/bin/gateway" "$stage/usr/bin/probe" | sed -n 's/^shlibs:Depends=//p')
 [ -n "$libraries" ] || fail "dpkg-shlibdeps does not say which libraries $programs/gateway needs"

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# `make images`: does what the Dockerfile says, without Docker and without a registry, and starts both images.
+# `make images`: runs the Dockerfile's steps, without Docker and without a registry, and starts both images.
 #
-# A dress rehearsal in borrowed costumes: every step is the Dockerfile's own; the two images that it starts from are stand-ins of the same name,
-# made of Debian 12 and this machine's Rust. It compiles without optimising, so what comes out is proof and not for use. Needs root.
-# Limitation: what the real base images hold besides is not known here; `check.py` says what the programs need of them.
+# A dress rehearsal in borrowed costumes: every step is the Dockerfile's own; the two images that it starts from are stand-ins of the same name, made
+# of Debian 12 and this machine's Rust. It compiles without optimising, so what comes out is proof and not for use. Needs root. Limitation: what the
+# real base images hold besides is not known here; `check.py` checks what the programs need of them.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -12,7 +12,7 @@ cd "$ROOT"
 need buildah buildah "making images" || fail "buildah is missing: apt-get install buildah"
 need debootstrap debootstrap "the images' Debian" || fail "debootstrap is missing: apt-get install debootstrap"
 need python3 python3 "making their Debian" || fail "python3 is missing: apt-get install python3"
-need curl curl "asking the gateway" || fail "curl is missing: apt-get install curl"
+need curl curl "querying the gateway" || fail "curl is missing: apt-get install curl"
 CARGO_TARGET_DIR=$(target_dir)
 base=$CARGO_TARGET_DIR/vm/base
 [ -d "$base" ] || PYTHONPATH=vm-tests/runner python3 -Bc "import image, pathlib; image.base(pathlib.Path('$CARGO_TARGET_DIR/vm'))"
@@ -28,7 +28,7 @@ stand_in() {
     container=$(images from scratch)
     images copy --quiet "$container" "$2" / >/dev/null
     images config --env PATH=/usr/local/rust/bin:/usr/sbin:/usr/bin:/sbin:/bin "$container"
-    # Half the time, and nothing that the Dockerfile says depends on it.
+    # Half the time, and nothing in the Dockerfile depends on it.
     images config --env CARGO_PROFILE_RELEASE_OPT_LEVEL=0 --env CARGO_PROFILE_RELEASE_LTO=off --env CARGO_PROFILE_RELEASE_DEBUG=0 "$container"
     [ -z "${3:-}" ] || images run --volume /etc/apt/apt.conf.d:/etc/apt/apt.conf.d:ro "$container" -- sh -c "$3"
     images commit --quiet --rm "$container" "$1" >/dev/null
@@ -62,7 +62,7 @@ for _ in $(seq 100); do
     curl -sf "http://127.0.0.1:$port/-/ready" >/dev/null && break
     sleep 0.3
 done
-pid=$(pgrep -f "^/usr/bin/gateway run --http 127.0.0.1:$port") || fail "the gateway does not start in its image; what it said stands above"
+pid=$(pgrep -f "^/usr/bin/gateway run --http 127.0.0.1:$port") || fail "the gateway does not start in its image; its output is above"
 user=$(stat -c %u "/proc/$pid")
 curl -sf "http://127.0.0.1:$port/-/ready" >/dev/null || fail "the gateway in its image is not ready after 30 s"
 kill "$pid"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The units of the .deb, which are those of the NixOS modules.
 
-Like a tailor who cuts one pattern for two houses: `vm-tests/runner/nodes/smoke.json` holds what the modules come to, and here only the
+`vm-tests/runner/nodes/smoke.json` holds what the modules come to, and here only the
 addresses change, from the Nix store to where Debian keeps things. Without arguments it compares, with `--write` it writes.
 Limitation: what a module does beyond units, groups and kernel settings (the firewall, say) has no counterpart here.
 """

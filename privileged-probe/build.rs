@@ -43,13 +43,13 @@ fn compile(source: &Path, object: &Path) {
         )),
         Ok(done) if done.status.success() => {}
         Ok(done) => {
-            let said = String::from_utf8_lossy(&done.stderr);
-            let fix = if said.contains("bpf/bpf_helpers.h") || said.contains("bpf/bpf_core_read.h") {
+            let reported = String::from_utf8_lossy(&done.stderr);
+            let fix = if reported.contains("bpf/bpf_helpers.h") || reported.contains("bpf/bpf_core_read.h") {
                 "libbpf's headers are missing. Debian: apt-get install libbpf-dev"
             } else {
                 "clang 14 or later with the bpf target is needed. Debian: apt-get install clang libbpf-dev"
             };
-            fail(&format!("{} does not compile: {fix}\n{said}", source.display()))
+            fail(&format!("{} does not compile: {fix}\n{reported}", source.display()))
         }
     }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make bench`: builds for people (release) and runs the lanes. Arguments go to bench.py; see docs/performance.md.
+# `make bench`: builds for users (release) and runs the lanes. Arguments go to bench.py; see docs/performance.md.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"

@@ -25,7 +25,7 @@ clean() {
         CARGO_HOME="$cargo_home" RUSTUP_HOME="${RUSTUP_HOME:-$HOME/.rustup}" ${RUSTUP_TOOLCHAIN:+RUSTUP_TOOLCHAIN="$RUSTUP_TOOLCHAIN"} "$@"
 }
 
-# The last rule that fits a path wins, so the target folder comes after the one it may lie in.
+# The last rule that fits a path wins, so the target folder comes after the one it may be in.
 build() {
     local sysroot flags program package
     sysroot=$(rustc --print sysroot)
@@ -59,7 +59,7 @@ make_all() {
     cat "$dist/SHA256SUMS"
 }
 
-# Files as they lie here, with new times; folders of different length; another home for cargo, with the same content.
+# Files as they are here, with new times; folders of different length; another home for cargo, with the same content.
 check() {
     local work place
     work=$(mktemp -d "${TMPDIR:-/tmp}/dist-check.XXXXXX")
@@ -79,7 +79,7 @@ check() {
         printf 'two builds, the same %s files\n' "$(wc -l <"$work/one/sources/target/dist/SHA256SUMS")"
     else
         trap - EXIT
-        fail "two builds of the same sources differ; they lie in $work"
+        fail "two builds of the same sources differ; they are in $work"
     fi
 }
 

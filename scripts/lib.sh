@@ -31,7 +31,7 @@ need_bpf_tools() {
     need clang clang "compiling the probe's BPF program" || return 1
     need llvm-strip llvm "making the BPF program small" || true
     [ -e /usr/include/bpf/bpf_helpers.h ] && return 0
-    # A header, not a command: asked for by a name that is never found, so that it is installed.
+    # A header, not a command: requested by a name that is never found, so that it is installed.
     need bpf_helpers.h libbpf-dev "compiling the probe's BPF program" || true
     [ -e /usr/include/bpf/bpf_helpers.h ]
 }
@@ -61,7 +61,16 @@ unpacked() {
 # python_tools FOLDER LIST: a virtual environment in FOLDER with the packages of the file LIST. Returns 1 when it cannot be had.
 python_tools() {
     cmp -s "$2" "$1/installed" && return 0
-    # A module and not a command: asked for by a name that is never found, so that it is installed.
+    # A module and not a command: requested by a name that is never found, so that it is installed.
     python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv "Python's virtual environments" || true
     python3 -m venv --clear "$1" && "$1/bin/pip" install -q --disable-pip-version-check -r "$2" && cp "$2" "$1/installed"
+}
+
+# need_conda COMMAND PACKAGE: for programs that Debian lacks. Installs conda-forge's PACKAGE under target/tools if there is a micromamba.
+need_conda() {
+    local folder
+    folder=$(target_dir)/tools/$2
+    PATH=$PATH:$folder/bin
+    command -v "$1" >/dev/null 2>&1 && return 0
+    command -v micromamba >/dev/null 2>&1 && micromamba create -y -q -p "$folder" -c conda-forge "$2" >/dev/null
 }

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# `make real`: scenes with the real Loki, Tempo, Pyroscope and Prometheus that the environment names; docs/backends.md says how.
-# Arguments go to unprivileged-gateway/tests/real: parts of scenes' names, `--short`, or a measurement (`work`, `standstill`).
+# `make real`: scenarios with the real Loki, Tempo, Pyroscope and Prometheus that the environment names; docs/backends.md explains how. Arguments go
+# to unprivileged-gateway/tests/real: parts of scenarios' names, `--short`, or a measurement (`work`, `standstill`).
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
-need python3 python3 "playing the scenes" || fail "python3 is missing: apt-get install python3"
+need python3 python3 "playing the scenarios" || fail "python3 is missing: apt-get install python3"
 
 if [ -z "${BULKHEAD_BIN_DIR:-}" ]; then
     need_build_tools
@@ -22,12 +22,12 @@ if [ -z "${BULKHEAD_PROMETHEUS:-}" ] && older=$(unpacked prometheus usr/bin/prom
 # The measurements write Loki's own format, which is packed with snappy.
 if snappy=$(unpacked libsnappy1v5 "usr/lib/$(uname -m)-linux-gnu/libsnappy.so.1"); then export BULKHEAD_LIBSNAPPY=$snappy; fi
 
-# OpenTelemetry's SDK in an environment that the scenes of `make test` use too.
+# OpenTelemetry's SDK in an environment that the scenarios of `make test` use too.
 venv=$ROOT/target/tools/venv
 if python_tools "$venv" unprivileged-gateway/tests/senders/python/requirements.txt; then
     export BULKHEAD_SDK_PYTHON=$venv/bin/python
 else
-    echo "OpenTelemetry's SDK cannot be installed; scenes with it are skipped"
+    echo "OpenTelemetry's SDK cannot be installed; scenarios with it are skipped"
 fi
 
 exec python3 -B unprivileged-gateway/tests/real --gateway "$BULKHEAD_BIN_DIR/gateway" "$@"

@@ -8,27 +8,29 @@ cd "$ROOT"
 need_build_tools
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
+profile=${PROFILE:-quick}
 
 build() { # build PROGRAM...
     say "building $* (the first time takes some minutes)"
     # shellcheck disable=SC2046 # one --bin each
-    cargo build --locked --release $(printf -- '--bin %s ' "$@")
+    cargo build --locked --profile "$profile" $(printf -- '--bin %s ' "$@")
+    [ "$profile" != quick ] || echo "this build is only partly optimised; for load and measurements: make run PROFILE=release"
 }
 
 if [ "$(id -u)" -ne 0 ]; then
     build gateway
     printf 'not root: the gateway runs alone, as you. Profiles and the log files of others need the probe: sudo make run\n'
-    exec "$CARGO_TARGET_DIR/release/gateway" "$@"
+    exec "$CARGO_TARGET_DIR/$profile/gateway" "$@"
 fi
 
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need setpriv util-linux "giving each process its own identity" || fail "setpriv is missing: apt-get install util-linux"
 build gateway probe
 
-# A clone below /root is closed to others and /run is often mounted noexec, hence a copy that everybody can read and run.
+# A clone below /root is closed to others and /run is often mounted noexec, hence a copy that all users can read and run.
 bin=/var/cache/bulkhead/bin
 install -d -m 0755 /var/cache/bulkhead "$bin"
-install -m 0755 "$CARGO_TARGET_DIR/release/gateway" "$CARGO_TARGET_DIR/release/probe" "$bin/"
+install -m 0755 "$CARGO_TARGET_DIR/$profile/gateway" "$CARGO_TARGET_DIR/$profile/probe" "$bin/"
 
 # The gateway: the person who called sudo, else an identity of its own; no capability. It reads the journal as that group.
 uid=${SUDO_UID:-62473}
@@ -41,13 +43,13 @@ journal=$(getent group systemd-journal | cut -d: -f3 || true)
 # The probe: its own identity; group 0 and adm for log files; the socket's folder is open to the gateway's group only.
 probe_uid=62474
 probe_state=/var/lib/bulkhead-probe
-door=/run/bulkhead
+socket_dir=/run/bulkhead
 adm=$(getent group adm | cut -d: -f3 || true)
 install -d -m 0700 -o "$probe_uid" -g "$probe_uid" "$probe_state"
 chown -R "$probe_uid:$probe_uid" "$probe_state"
-install -d -m 0750 -o "$probe_uid" -g "$gid" "$door"
+install -d -m 0750 -o "$probe_uid" -g "$gid" "$socket_dir"
 
-# Kernels of Debian and Ubuntu refuse perf events to everybody but SYS_ADMIN above 2; the old value comes back at the end.
+# Kernels of Debian and Ubuntu refuse perf events without SYS_ADMIN above 2; the old value comes back at the end.
 paranoid=/proc/sys/kernel/perf_event_paranoid
 paranoid_was=$(cat "$paranoid" 2>/dev/null || echo 2)
 if [ "$paranoid_was" -gt 2 ] && echo 2 >"$paranoid" 2>/dev/null; then
@@ -64,7 +66,7 @@ start_probe() {
     setpriv --reuid="$probe_uid" --regid="$probe_uid" --groups="0${adm:+,$adm}" --no-new-privs \
         --bounding-set=-all,+bpf,+perfmon,+sys_ptrace --inh-caps=-all,+bpf,+perfmon,+sys_ptrace \
         --ambient-caps=-all,+bpf,+perfmon,+sys_ptrace \
-        "$bin/probe" --socket "$door/probe.sock" --state "$probe_state" --peer-uid "$uid" "${files[@]}" &
+        "$bin/probe" --socket "$socket_dir/probe.sock" --state "$probe_state" --peer-uid "$uid" "${files[@]}" &
     probe=$!
 }
 
@@ -80,12 +82,12 @@ finish() {
 trap finish TERM INT
 
 start_probe
-export STATE_DIRECTORY=$state HOME=$state BULKHEAD_PROBE_SOCKET=$door/probe.sock
+export STATE_DIRECTORY=$state HOME=$state BULKHEAD_PROBE_SOCKET=$socket_dir/probe.sock
 if [ -n "$journal" ]; then groups=(--groups="$journal"); else groups=(--clear-groups); fi
 setpriv --reuid="$uid" --regid="$gid" "${groups[@]}" --bounding-set=-all --inh-caps=-all --no-new-privs "$bin/gateway" "$@" &
 gateway=$!
 
-# Until the gateway has ended. The probe asks with 75 to be started again (a processor came, its parser sandbox went).
+# Until the gateway has ended. The probe exits with 75 to be started again (a processor came, its parser sandbox went).
 code=0
 while kill -0 "$gateway" 2>/dev/null; do
     ended=
@@ -98,7 +100,7 @@ while kill -0 "$gateway" 2>/dev/null; do
         if [ "$status" -eq 75 ]; then
             start_probe
         else
-            printf 'the probe ended with %s (%s doctor says why); the gateway goes on without it\n' "$status" "$bin/probe" >&2
+            printf 'the probe ended with %s (%s doctor says why); the gateway continues without it\n' "$status" "$bin/probe" >&2
         fi
         ;;
     esac

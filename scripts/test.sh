@@ -36,7 +36,7 @@ page() {
     (cd unprivileged-gateway/ui && npm ci --no-audit --no-fund --loglevel=error && npm run check && npm test)
 }
 
-# The flake, the modules, the units. NIXPKGS_LIB names a copy of nixpkgs or of its lib; without it less is evaluated, and that is said.
+# The flake, the modules, the units. NIXPKGS_LIB names a copy of nixpkgs or of its lib; without it less is evaluated, and that is reported.
 nix_files() {
     need nix nix-bin "evaluating the flake" || true
     need systemd-analyze systemd "judging the units" || true
@@ -48,11 +48,11 @@ packages() {
     python3 packaging/check.py "$BULKHEAD_BIN_DIR" && echo "SKIP images: the Dockerfile was read and not built; \`make images\` does that, in a quarter of an hour"
 }
 
-# The modules' units on a whole Debian, in a container, and on the same Debian the package; `make vm` plays every scene, in virtual machines.
+# The modules' units on a whole Debian, in a container, and on the same Debian the package; `make vm` runs every scenario, in virtual machines.
 smoke() {
     local code=0
     scripts/vm.sh --light smoke && python3 -B packaging/installed.py "$CARGO_TARGET_DIR/vm" || code=$?
-    [ "$code" -ne 69 ] || echo "SKIP whole machine: it cannot be had here (the reason stands above)"
+    [ "$code" -ne 69 ] || echo "SKIP whole machine: it cannot be had here (the reason is above)"
     [ "$code" -eq 0 ] || [ "$code" -eq 69 ]
 }
 
@@ -78,13 +78,14 @@ journal_remote=$(unpacked systemd-journal-remote lib/systemd/systemd-journal-rem
     export BULKHEAD_JOURNAL_REMOTE=$journal_remote
 journal_library=$(unpacked libmicrohttpd12 "usr/lib/$(uname -m)-linux-gnu/libmicrohttpd.so.12") && export BULKHEAD_JOURNAL_REMOTE_LIBS=${journal_library%/*}
 
-# A test binary that hangs is ended and counted as failed; the others go on. The slowest takes 3 minutes on 2 cores.
+# A test binary that hangs is ended and counted as failed; the others continue. The slowest takes 3 minutes on 2 cores.
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
 export "CARGO_TARGET_${host}_RUNNER=timeout --kill-after=10 900"
 
 step "format" cargo fmt --all --check
 step "lint" cargo clippy --locked --workspace --all-targets --profile ci -- -D warnings
 step "lint of scripts" scripts/lint.sh
+step "advisories" scripts/advisories.sh
 # With the tests: `cargo build --bins` would choose other features for a third of all dependencies and compile those twice.
 step "binaries" cargo test --locked --workspace --profile ci --no-run
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
@@ -97,7 +98,7 @@ step "packages" packages
 step "whole machine" smoke
 step "chart" helm/tests/run.sh
 step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
-# After the scenes, which unpack other people's SDKs under target/tools.
+# After the scenarios, which unpack third-party SDKs under target/tools.
 step "page" page
 
 say "skipped here"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# `make vm [TEST=NAME]`: the scenes of vm-tests on Debian guests under qemu; with --light, in containers, in a tenth of the time.
-# What is installed is said; what cannot be had ends it with 69.
+# `make vm [TEST=NAME]`: the scenarios of vm-tests on Debian guests under qemu; with --light, in containers, in a tenth of the time. What is installed
+# is reported; what cannot be had ends it with 69.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -10,14 +10,14 @@ lacks() { printf 'virtual machines: %s\n' "$*" >&2; exit 69; }
 [ "$(uname -m)" = x86_64 ] || lacks "only x86-64 guests are described"
 if [ "${1:-}" = --light ]; then
     need systemd-nspawn systemd-container "guests in containers" || lacks "systemd-container cannot be installed"
-    unshare --mount --pid --fork true 2>/dev/null || lacks "this machine lets nobody start a container"
+    unshare --mount --pid --fork true 2>/dev/null || lacks "this machine lets no process start a container"
 else
     need qemu-system-x86_64 qemu-system-x86 "virtual machines" || lacks "qemu-system-x86 cannot be installed"
 fi
 need debootstrap debootstrap "the guests' Debian" || lacks "debootstrap cannot be installed"
 need mkfs.ext4 e2fsprogs "the guests' disks" || lacks "e2fsprogs cannot be installed"
 need strip binutils "small programs" || lacks "binutils cannot be installed"
-need python3 python3 "playing the scenes" || lacks "python3 cannot be installed"
+need python3 python3 "running the scenarios" || lacks "python3 cannot be installed"
 need_build_tools
 need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 CARGO_TARGET_DIR=$(target_dir)

@@ -10,12 +10,12 @@ with subtest("without a backend, records are accepted and wait on the disk"):
     assert accepted > 100
     machine.succeed(f"test $({waiting} | cut -d. -f1) -ge {accepted}")
 
-with subtest("a backend that answers nonsense changes nothing"):
+with subtest("a backend that answers invalid data changes nothing"):
     machine.succeed("systemctl start backends")
     machine.wait_until_succeeds("curl -sf -X POST http://127.0.0.1:9999/fault -d '{\"status\":500}'", timeout=30)
     machine.succeed(f"test $({waiting} | cut -d. -f1) -ge {accepted}")
 
 with subtest("when it works again, it gets all of them"):
     machine.succeed("curl -sf -X POST http://127.0.0.1:9999/fault -d '{}'")
-    said = machine.succeed("loadgen judge --ledger /root/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked, .lost]'")
-    assert said.strip() == f"[{accepted},0]", said
+    output = machine.succeed("loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked, .lost]'")
+    assert output.strip() == f"[{accepted},0]", output

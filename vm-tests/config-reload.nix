@@ -1,4 +1,4 @@
-# Another configuration while records come in: the same process goes on, and a file with mistakes changes nothing.
+# Another configuration while records come in: the same process continues, and a file with mistakes changes nothing.
 {
   name = "config-reload";
   nodes.machine = {

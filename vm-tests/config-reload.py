@@ -23,10 +23,10 @@ with subtest("a changed file is noticed"):
 with subtest("one with a mistake is refused in the words of the check, and nothing changes"):
     timeout("32s", "32")
     machine.wait_until_succeeds(f"{metric('alloy_config_last_load_successful')} | grep ' 0'", timeout=60)
-    said = machine.succeed("curl -s -X POST http://127.0.0.1:12345/-/reload")
-    assert "send.loki.logs.timeout" in said and "gateway.yaml:" in said, said
+    output = machine.succeed("curl -s -X POST http://127.0.0.1:12345/-/reload")
+    assert "send.loki.logs.timeout" in output and "gateway.yaml:" in output, output
 
-with subtest("systemctl reload takes the mended one"):
+with subtest("systemctl reload takes the corrected one"):
     timeout("32", "33s")
     machine.succeed("systemctl reload bulkhead-gateway")
     machine.wait_until_succeeds(f"{metric('alloy_config_last_load_successful')} | grep ' 1'", timeout=60)
@@ -34,5 +34,5 @@ with subtest("systemctl reload takes the mended one"):
 with subtest("the same process all along, and every record arrived once"):
     assert machine.succeed("systemctl show -P MainPID bulkhead-gateway") == process
     machine.succeed("systemctl stop load")
-    said = machine.succeed("loadgen judge --ledger /run/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'")
-    assert said.strip() == "[true,0]", said
+    output = machine.succeed("loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'")
+    assert output.strip() == "[true,0]", output

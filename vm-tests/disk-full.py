@@ -13,8 +13,8 @@ def send(name, sender, options):
 with subtest("with no room left, senders are refused"):
     machine.succeed("fallocate -l $(($(stat -f -c '%a * %S' /) - 4 * 1024 * 1024)) /full")
     send("full", 1, "--duration 10")
-    said = machine.succeed("jq -c '[.refused > 0, .broken, .]' /run/full.json")
-    assert said.startswith("[true,0,"), said
+    output = machine.succeed("jq -c '[.refused > 0, .broken, .]' /run/full.json")
+    assert output.startswith("[true,0,"), output
 
 with subtest("with room again, they are taken"):
     machine.succeed("rm /full")
@@ -25,5 +25,5 @@ with subtest("with room again, they are taken"):
 with subtest("what was acknowledged arrives, what was refused does not"):
     machine.succeed("systemctl start backends")
     for name in ("full", "after"):
-        said = machine.succeed(f"loadgen judge --ledger /run/{name} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.lost, .stored_though_refused]'")
-        assert said.strip() == "[0,0]", said
+        output = machine.succeed(f"loadgen verify --ledger /run/{name} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.lost, .stored_though_refused]'")
+        assert output.strip() == "[0,0]", output

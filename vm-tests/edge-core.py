@@ -14,20 +14,20 @@ def send(signal, port):
     edge.succeed(f"loadgen run --endpoint {port} --signal {signal} --saturate --records 2000 --timeout 60 --out /root/{signal}")
 
 
-def judge(signal):
+def verify(signal):
     """The edge knows what was promised, the core's backends what came."""
     text = base64.b64encode(edge.succeed(f"cat /root/{signal}").encode()).decode()
     core.succeed(f"echo {text} | base64 -d >/root/{signal}")
-    said = core.succeed(f"loadgen judge --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'")
-    assert said.strip() == "[true,0,0]", said
+    output = core.succeed(f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'")
+    assert output.strip() == "[true,0,0]", output
 
 
 with subtest("what the edge accepts is at the core's backends, once"):
     send("logs", "grpc://127.0.0.1:4317")
-    judge("logs")
+    verify("logs")
 
 with subtest("also what it accepts while the cable is out"):
     edge.block()
     send("traces", "http://127.0.0.1:4318")
     edge.unblock()
-    judge("traces")
+    verify("traces")

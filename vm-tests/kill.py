@@ -23,5 +23,5 @@ with subtest("also one that hangs: its pulse stops"):
 
 with subtest("every record that was acknowledged is at the backend"):
     machine.wait_until_fails("systemctl is-active load", timeout=180)
-    said = machine.succeed("loadgen judge --ledger /root/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 1000, .lost]'")
-    assert said.strip() == "[true,0]", said
+    output = machine.succeed("loadgen verify --ledger /root/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 1000, .lost]'")
+    assert output.strip() == "[true,0]", output

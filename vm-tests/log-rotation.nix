@@ -1,4 +1,4 @@
-# A log file that is renamed while it is read loses no line, whoever dies meanwhile.
+# A log file that is renamed while it is read loses no line, whichever process dies meanwhile.
 {
   name = "log-rotation";
   nodes.machine = {

@@ -14,5 +14,5 @@ with subtest("after the power cut the gateway is ready, and all of them arrive")
     machine.start()
     machine.wait_until_succeeds("curl -sf http://127.0.0.1:12345/-/ready", timeout=120)
     machine.succeed(f"echo {ledger} | base64 -d >/run/ledger")
-    said = machine.succeed("loadgen judge --ledger /run/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 100, .lost]'")
-    assert said.strip() == "[true,0]", said
+    output = machine.succeed("loadgen verify --ledger /run/ledger --report http://127.0.0.1:9999 --wait 30 | jq -c '[.acked > 100, .lost]'")
+    assert output.strip() == "[true,0]", output

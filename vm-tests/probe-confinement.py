@@ -18,7 +18,7 @@ with subtest("they write to their own folders only"):
     for pid in (probe, gateway):
         machine.succeed(f"grep -qE '^[^ ]+ / ro,' <(awk '{{print $1, $2, $4}}' /proc/{pid}/mounts)")
 
-with subtest("the door opens for the gateway's group only"):
+with subtest("the probe socket opens for the gateway's group only"):
     machine.succeed("test $(stat -c %a:%G /run/bulkhead/probe.sock) = 660:bulkhead")
 
 with subtest("the gateway's state is closed to others"):

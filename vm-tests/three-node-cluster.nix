@@ -29,7 +29,7 @@ let
           node.name = name;
           cluster = {
             join = names;
-            # A machine of a test has a second card, which is the same on all of them.
+            # A machine of a test has a second interface, which is the same on all of them.
             advertise = "192.168.1.${toString number}";
             key_file = "/run/credentials/bulkhead-gateway.service/cluster";
           };

@@ -11,7 +11,7 @@ for version in machine.succeed("ls /etc/golden").split():
             "systemctl restart backends; systemctl start bulkhead-gateway",
         )
         for signal in ("logs", "traces"):
-            said = machine.succeed(
-                f"loadgen judge --ledger /root/golden/{signal}.ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'"
+            output = machine.succeed(
+                f"loadgen verify --ledger /root/golden/{signal}.ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'"
             )
-            assert said.strip() == "[true,0]", said
+            assert output.strip() == "[true,0]", output

@@ -3,7 +3,7 @@ tests:
   - name: a health check is dropped
     log: { line: "GET /healthz 200" }
     expect: { dropped: no-health }
-  - name: the number of a card is blacked out
+  - name: the number of a card is redacted
     log: { line: "paid with 4111111111111111", level: info, resource: { service.name: shop } }
     expect: { line: "paid with ***", attributes: { service.name: shop } }
   - name: lines of the shop carry its team
@@ -13,8 +13,8 @@ tests:
     log: { pod: bank/vault-0/door, line: "closed" }
     expect: { attributes: { team: "" } }
 
-  # Spans. `a-tenth` keeps what it meets unless a test says otherwise.
-  - name: nobody's address leaves with a span
+  # Spans. `a-tenth` keeps what it meets unless a test specifies otherwise.
+  - name: no user's address leaves with a span
     span: { name: checkout, attributes: { user.email: ann@example.com, http.route: /checkout } }
     expect: { name: checkout, attributes: { http.route: /checkout }, exact: true }
   - name: nine of ten traces are dropped
@@ -27,7 +27,7 @@ tests:
     target: { __address__: "10.0.0.1:9100" }
     scrape: static/node
     expect: { labels: { instance: "10.0.0.1:9100", job: node, env: prod, host: 10.0.0.1 } }
-  - name: the old network is not asked
+  - name: the old network is not scraped
     target: { __address__: "10.9.0.1:9100" }
     scrape: static/node
     expect: { dropped: relabel }
@@ -47,6 +47,6 @@ tests:
         job: node
         host: 10.0.0.1
         cluster: c1
-  - name: no bucket is written down
+  - name: no bucket is stored
     series: { __name__: http_request_duration_seconds_bucket, le: "0.5" }
     expect: { dropped: no-buckets }

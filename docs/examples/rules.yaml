@@ -1,4 +1,4 @@
-# A configuration with a rule of every kind; rules.test.yaml says what they are to do:
+# A configuration with a rule of every kind; rules.test.yaml states what they are to do:
 #     gateway test -c rules.yaml rules.test.yaml
 storage: { path: /var/lib/bulkhead }
 receive: { otlp: { } }

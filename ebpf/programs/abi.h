@@ -21,7 +21,7 @@ struct row {
 	__u32 pc;    /* virtual address as in the ELF file */
 	__s16 cfa;   /* offset of the canonical frame address, in units of 8 bytes (ROW_PLT: the threshold within the slot) */
 	__u8 kind;   /* enum row_kind */
-	__u8 rbp;    /* the caller's rbp lies at CFA - 8 * rbp; 0: rbp is unchanged; RBP_* below */
+	__u8 rbp;    /* the caller's rbp is at CFA - 8 * rbp; 0: rbp is unchanged; RBP_* below */
 };
 
 enum row_kind {
@@ -30,7 +30,7 @@ enum row_kind {
 	ROW_RBP = 2,          /* CFA = rbp + 8 * cfa */
 	ROW_PLT = 3,          /* CFA = rsp + 8, or rsp + 16 when (rip & 15) >= cfa: a procedure linkage slot has pushed its index */
 	ROW_UNSUPPORTED = 4,  /* there is a rule, and it is beyond this table */
-	ROW_SIGNAL = 5,       /* the kernel's signal frame: every register lies at a known place above rsp */
+	ROW_SIGNAL = 5,       /* the kernel's signal frame: every register is at a known place above rsp */
 	ROW_RBP_DEREF = 6,    /* CFA = *(rbp + 8 * cfa): a function that realigned its stack */
 	ROW_RSP_DEREF = 8,    /* CFA = *(rsp + 8 * cfa) + 8: cipher and hash loops that keep the old rsp in their frame */
 	ROW_RSP_FAR = 16,     /* and the 15 after it: CFA = rsp + 8 * ((kind - ROW_RSP_FAR) * FAR_STEP + cfa): frames beyond 256 KiB */
@@ -41,7 +41,7 @@ enum row_kind {
 #define FAR_STEPS 16
 
 enum {
-	RBP_AT_RBP = 254,     /* the caller's rbp lies where rbp points */
+	RBP_AT_RBP = 254,     /* the caller's rbp is where rbp points */
 	RBP_LOST = 255,       /* the caller's rbp cannot be found by this table */
 };
 
@@ -99,7 +99,7 @@ struct kernel_name {
 enum counter {
 	COUNT_RUNS = 0,      /* times the clock fired on this CPU, idle included: rate times seconds when all is well */
 	COUNT_IDLE = 1,      /* of those, in the idle task */
-	COUNT_THINNED = 2,   /* of those, skipped on purpose because the reader asked for fewer */
+	COUNT_THINNED = 2,   /* of those, skipped on purpose because the reader requested fewer */
 	COUNT_SENT = 3,      /* of those, put into the ring */
 	COUNT_LOST = 4,      /* of those, refused by a full ring */
 	COUNTERS = 5,

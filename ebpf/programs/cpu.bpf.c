@@ -1,10 +1,7 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * The CPU profiler's kernel side: at every tick of a CPU's software clock, who runs, and through which calls did they get there?
- *
- * Image: a photograph of whoever stands at the counter, and then the trail of receipts in their pocket read backwards. Each
- * receipt says where the previous one lies; a table that user space prepared from the program's own `.eh_frame` says how to
- * read the receipts of each shop.
+ * The CPU profiler's kernel side: at every tick of a CPU's software clock, records the running process and its call stack. User space
+ * prepares the unwind table from each program's `.eh_frame`.
  *
  * Algorithm: kernel frames come from the kernel. User frames: find the mapping of the program counter (binary search among at
  * most 256), the row of the address (binary search among at most 2^22), compute the caller's frame, read the return address,
@@ -147,7 +144,7 @@ static __always_inline void name_kernel_frames(__u32 frames)
 /* ---- user stack by table ---- */
 
 struct search {
-	__u32 low, high;  /* the answer lies in low..=high */
+	__u32 low, high;  /* the answer is in low..=high */
 	__u32 tgid;
 	__u32 relative;   /* ELF virtual address looked for */
 	__u64 address;    /* run-time address looked for */
@@ -196,7 +193,7 @@ struct walk {
 	__u32 frames;
 	__u32 end;
 	__u32 done;
-	__u32 exact;         /* ip is where execution stands, not a return address: look up ip itself, not the call before it */
+	__u32 exact;         /* ip is where execution is, not a return address: look up ip itself, not the call before it */
 	__u32 gaps;
 	__u32 table;         /* the mapping of this frame has rows */
 };

@@ -2,7 +2,7 @@
  *
  * The few kernel types and constants our programs touch, written by hand.
  *
- * Image: a hand-drawn map of the three streets we walk, not the atlas. Each struct names only the fields that are read;
+ * Each struct names only the fields that are read;
  * `preserve_access_index` makes clang record which field is meant, and the loader patches in the running kernel's offset
  * (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from the kernel's own headers (include/linux/sched.h,
  * include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).

@@ -7,7 +7,7 @@ nameOverride: ""
 fullnameOverride: ""
 
 global:
-  # -- Registry of both images, such as `example.azurecr.io`. Nobody publishes images of Bulkhead yet: build and push your own.
+  # -- Registry of both images, such as `example.azurecr.io`. There are no published images of Bulkhead: build and push your own.
   imageRegistry: ""
   # -- Secrets with the registry's credentials, as a pod lists them.
   # @schema { items: { type: object, required: [ name ], properties: { name: { type: string } }, additionalProperties: false } }
@@ -74,7 +74,7 @@ gateway:
   # @schema { $ref: "#/definitions/Config" }
   config:
     http: { listen: "0.0.0.0:12345" }
-    # Whoever reaches the ports may send; a NetworkPolicy narrows that.
+    # Any client that reaches the ports may send; a NetworkPolicy narrows that.
     receive: { otlp: { grpc: "0.0.0.0:4317", http: "0.0.0.0:4318", auth: none } }
     kubernetes: {}
     scrape: { self: {} }
@@ -99,7 +99,7 @@ gateway:
     size: 10Gi
     # -- Storage class; empty: the cluster's default.
     className: ""
-    # -- Say yes to losing what an `emptyDir` holds when its pod ends and no other replica could take it.
+    # -- Accept losing what an `emptyDir` holds when its pod ends and no other replica could take it.
     acceptLoss: false
   service:
     # -- Name of the Service, such as `alloy` where producers know that one; empty: that of the release.
@@ -124,9 +124,9 @@ gateway:
   networkPolicy:
     # -- Let only replicas reach the cluster's ports.
     enabled: true
-    # -- Who may send OTLP, as `from` of a NetworkPolicy; empty: everybody.
+    # -- Who may send OTLP, as `from` of a NetworkPolicy; empty: all clients.
     producers: []
-    # -- Who may reach the page and `/metrics`; empty: everybody.
+    # -- Who may reach the page and `/metrics`; empty: all clients.
     viewers: []
   podDisruptionBudget:
     # -- Let a drain of nodes take one replica at a time.
@@ -153,7 +153,7 @@ gateway:
   podAnnotations: {}
   # -- Further labels of the pods, such as `azure.workload.identity/use`.
   podLabels: {}
-  # -- Seconds from SIGTERM to SIGKILL; a replica that leaves for good hands over within 25.
+  # -- Seconds from SIGTERM to SIGKILL; a replica that leaves permanently hands over within 25.
   # @schema { minimum: 5 }
   terminationGracePeriodSeconds: 30
   # -- Further variables, for `${NAME}` in the configuration.
@@ -232,7 +232,7 @@ collector:
   networkPolicy:
     # -- Let others reach the page and `/metrics` only.
     enabled: true
-    # -- Who may; empty: everybody.
+    # -- Who may; empty: all clients.
     viewers: []
   # -- Annotations of the pods.
   podAnnotations: {}
@@ -241,7 +241,7 @@ collector:
   # -- Further variables of the gateway, for `${NAME}` in its configuration.
   # @schema { items: { type: object, required: [ name ] } }
   extraEnv: []
-  # -- How many nodes an upgrade takes at once.
+  # -- How many nodes an upgrade takes at a time.
   # @schema { type: [ integer, string ] }
   maxUnavailable: 10%
   # -- Labels of the nodes that are collected from.

@@ -1,6 +1,6 @@
 """Grafana dashboards from a list of panels.
 
-A panel is a title, a unit and its questions; where it stands, how it looks and the drop-down lists above follow from here. `--check` says whether
+A panel is a title, a unit and its questions; where it is, how it looks and the drop-down lists above follow from here. `--check` says whether
 the JSON files in the chart are what this file makes.
 """
 
@@ -15,7 +15,7 @@ CHOSEN = 'cluster=~"$cluster", namespace=~"$namespace", job=~"$job", instance=~"
 WIDTH, HEIGHT, COLUMNS = 8, 8, 3
 
 
-def ask(text: str) -> str:
+def fetch(text: str) -> str:
     """`[...]` behind a metric's name becomes the chosen instances and what else is in it; `$r` the interval of a rate."""
     text = text.replace("[]", "{" + CHOSEN + "}").replace("[", "{" + CHOSEN + ", ").replace("]", "}")
     return text.replace("$r", "[$__rate_interval]")
@@ -44,7 +44,7 @@ BOARDS = {
                 (rate("bulkhead_dropped_records_total", "signal, rule"), "{{signal}}: {{rule}}"),
                 (rate("bulkhead_destination_dropped_records_total", "destination, rule"), "{{destination}}: {{rule}}"),
                 (rate("bulkhead_destination_damaged_records_total", "destination"), "{{destination}}: damaged"),
-             ], "Nobody holds them any more."),
+             ], "They are lost."),
             ("Waiting", "short", [("sum by (destination, signal) (bulkhead_waiting_records[])", "{{destination}} {{signal}}")],
              "On the disk, and not yet with the destination."),
             ("Room taken in the log", "percentunit", [("max by (signal) (bulkhead_wal_fill_ratio[])", "{{signal}}")],
@@ -59,7 +59,7 @@ BOARDS = {
             ("Replicas and members", "short", [
                 ("count(alloy_build_info[])", "scraped"),
                 ("max(sum without (state) (cluster_node_peers[]))", "members, as the best informed one sees it"),
-             ], "Two lines that stay apart: gateways that do not find each other, or that nobody scrapes."),
+             ], "Two lines that stay apart: gateways that do not find each other, or that nothing scrapes."),
             ("Configuration", "short", [("min by (instance) (alloy_config_last_load_successful[])", "{{instance}}")],
              "0: the newest file was refused, and the one before it is in force."),
         ],
@@ -81,17 +81,17 @@ BOARDS = {
                 (rate("cluster_transport_stream_tx_bytes_total", "instance"), "{{instance}} streams"),
              ], "Sent."),
             ("Refused messages", "cps", [(rate("bulkhead_cluster_refused_total", "instance, reason"), "{{instance}}: {{reason}}")],
-             "Strangers, another key, another cluster's name."),
+             "Unknown peers, another key, another cluster's name."),
             ("Handed over by members that left", "cps", [(rate("bulkhead_accepted_records_total", "instance, signal", 'source="leaver"'), "{{instance}} took {{signal}}")],
              "What a replica held when it was taken away."),
             ("Left behind", "short", [("max by (node) (bulkhead_orphaned_wal_records[])", "{{node}}")],
-             "Records on volumes of members that were taken away before anybody could take them over."),
+             "Records on volumes of members that were taken away before another member could take them over."),
         ],
     ),
     "scrape": (
         "Bulkhead / Scrape",
         [
-            ("Targets", "short", [("sum by (instance) (prometheus_scrape_targets_gauge[])", "{{instance}}")], "Asked by each gateway."),
+            ("Targets", "short", [("sum by (instance) (prometheus_scrape_targets_gauge[])", "{{instance}}")], "Scraped by each gateway."),
             ("Failed scrapes", "cps", [(rate("bulkhead_scrape_failures_total", "reason"), "{{reason}}")], "The target was down, or its answer was no good."),
             ("Scrapes left out", "cps", [(rate("bulkhead_scrapes_missed_total", "instance, reason"), "{{instance}}: {{reason}}")],
              "The gateway's own fault: no target is called down for it."),
@@ -118,10 +118,10 @@ BOARDS = {
             ("Waiting", "bytes", [("sum by (destination, signal) (bulkhead_waiting_bytes[])", "{{destination}} {{signal}}")], "In the log."),
             ("Sent again", "cps", [(rate("bulkhead_retries_total", "destination, signal"), "{{destination}} {{signal}}")], "Requests."),
             ("Quarantined", "cps", [(rate("bulkhead_quarantined_records_total", "destination, reason"), "{{destination}}: {{reason}}")],
-             "Refused for good, and kept: gateway wal quarantine list."),
+             "Rejected permanently, and kept: gateway wal quarantine list."),
             ("Loki: duration, 99th percentile", "s", [(quantile("loki_write_request_duration_seconds", "host, status_code"), "{{host}} {{status_code}}")], "Of one push."),
             ("Remote write: duration, 99th percentile", "s", [(quantile("prometheus_remote_storage_sent_batch_duration_seconds", "remote_name"), "{{remote_name}}")], "Of one request."),
-            ("Remote write: requests at once", "short", [
+            ("Remote write: concurrent requests", "short", [
                 ("max by (remote_name) (prometheus_remote_storage_shards[])", "{{remote_name}}"),
                 ("max by (remote_name) (prometheus_remote_storage_shards_max[])", "{{remote_name}} at most"),
              ], "Follows from what the receiver can take."),
@@ -136,13 +136,13 @@ BOARDS = {
     "probe": (
         "Bulkhead / Probe",
         [
-            ("Connected", "short", [("min by (instance) (bulkhead_probe_connected[])", "{{instance}}")], "1 while the door is open."),
+            ("Connected", "short", [("min by (instance) (bulkhead_probe_connected[])", "{{instance}}")], "1 while the probe socket is open."),
             ("Stacks", "cps", [(rate("bulkhead_probe_samples_total", "instance"), "{{instance}}")], "97 a second and busy processor."),
-            ("Lost stacks", "cps", [(rate("bulkhead_probe_samples_lost_total", "instance, cause"), "{{instance}}: {{cause}}")], "Nobody has them."),
+            ("Lost stacks", "cps", [(rate("bulkhead_probe_samples_lost_total", "instance, cause"), "{{instance}}: {{cause}}")], "They are lost."),
             ("How stacks end", "cps", [(rate("bulkhead_probe_stack_end_total", "reason"), "{{reason}}")], "All but `complete` broke off."),
             ("Log bytes", "Bps", [(rate("bulkhead_probe_log_bytes_total", "instance, state"), "{{instance}} {{state}}")],
              "Read, sent, and known to be on the gateway's disk."),
-            ("Log bytes that nobody will read", "Bps", [(rate("bulkhead_probe_log_bytes_dropped_total", "instance, reason"), "{{instance}}: {{reason}}")],
+            ("Log bytes that will not be read", "Bps", [(rate("bulkhead_probe_log_bytes_dropped_total", "instance, reason"), "{{instance}}: {{reason}}")],
              "Files that were deleted or cut short before they were read."),
             ("Processor time", "short", [(rate("bulkhead_probe_cpu_seconds_total", "instance, part"), "{{instance}} {{part}}")], "Cores in use."),
             ("Memory", "bytes", [("max by (instance) (bulkhead_probe_resident_bytes[])", "{{instance}}")], "Resident."),
@@ -152,10 +152,10 @@ BOARDS = {
     "load-test": (
         "Bulkhead / Load test",
         [
-            ("Accepted", "cps", [(rate("bulkhead_accepted_records_total", "instance, source"), "{{instance}} {{source}}")], "By door."),
+            ("Accepted", "cps", [(rate("bulkhead_accepted_records_total", "instance, source"), "{{instance}} {{source}}")], "By source."),
             ("Processor time a million records", "s", [
                 ("1e6 * sum by (instance) (rate(alloy_resources_process_cpu_seconds_total[]$r)) / sum by (instance) (rate(bulkhead_accepted_records_total[]$r))", "{{instance}}"),
-             ], "What a record costs from door to backend, while the load is steady."),
+             ], "What a record costs from listener to backend, while the load is steady."),
             ("Memory", "bytes", [("max by (instance) (alloy_resources_process_resident_memory_bytes[])", "{{instance}}")], "Resident."),
             ("Answer over gRPC, 99th percentile", "ms", [(quantile("rpc_server_duration_milliseconds", "instance"), "{{instance}}")], "The sync included."),
             ("Answer over HTTP, 99th percentile", "ms", [(quantile("http_server_duration_milliseconds", "instance"), "{{instance}}")], "The sync included."),
@@ -185,7 +185,7 @@ def board(key: str, title: str, panels: list) -> dict:
     def panel(n: int, name: str, unit: str, questions: list, about: str) -> dict:
         place = {"x": n % COLUMNS * WIDTH, "y": n // COLUMNS * HEIGHT, "w": WIDTH, "h": HEIGHT}
         targets = [
-            {"refId": chr(ord("A") + i), "datasource": source, "expr": ask(text), "legendFormat": legend} for i, (text, legend) in enumerate(questions)
+            {"refId": chr(ord("A") + i), "datasource": source, "expr": fetch(text), "legendFormat": legend} for i, (text, legend) in enumerate(questions)
         ]
         return {
             "id": n + 1, "type": "timeseries", "title": name, "description": about, "datasource": source, "gridPos": place, "targets": targets,

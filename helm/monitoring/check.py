@@ -25,14 +25,14 @@ def main() -> list[str]:
     listed = set(re.findall(r"^\| `([a-z0-9_]+)`", (ROOT / "docs/metrics.md").read_text(), re.M))
     wrong = []
 
-    def judge(where: str, text: str) -> None:
+    def verify(where: str, text: str) -> None:
         for name in set(METRIC.findall(text)) - NOT_METRICS:
             if name not in listed and re.sub(r"_(bucket|sum|count)$", "", name) not in listed:
                 wrong.append(f"{where}: docs/metrics.md has no metric {name}")
 
     rules = RULES.read_text()
-    judge(RULES.name, "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))))
-    # One may stand there twice, with another severity.
+    verify(RULES.name, "\n".join(line for line in rules.splitlines() if not line.lstrip().startswith(("#", "- name:", "summary:"))))
+    # One may occur twice, with another severity.
     alerts = set(re.findall(r"- alert: (\w+)", rules))
     pages = {page.stem for page in (ROOT / "docs/runbook").glob("*.md")}
     wrong += [f"{name} points to no page" for name in alerts if f"runbook: docs/runbook/{name}.md" not in rules]
@@ -53,7 +53,7 @@ def main() -> list[str]:
         for panel in json.loads(text)["panels"]:
             panels += 1
             for target in panel["targets"]:
-                judge(f"{path.stem}, {panel['title']}", target["expr"])
+                verify(f"{path.stem}, {panel['title']}", target["expr"])
     if not documented():
         wrong.append("docs/ has no question in PromQL any more: is the block's language gone?")
     print(f"{len(alerts)} alerts, each with a page; {len(boards.BOARDS)} dashboards with {panels} panels; {len(listed)} metrics are known")
@@ -61,14 +61,14 @@ def main() -> list[str]:
 
 
 def documented() -> list[str]:
-    """Questions in PromQL that the documents tell people to ask, one a line."""
+    """PromQL queries of the documents, one a line."""
     blocks = [block for page in sorted((ROOT / "docs").rglob("*.md")) for block in re.findall(r"^```promql\n(.*?)^```$", page.read_text(), re.M | re.S)]
     return [line for block in blocks for line in block.splitlines() if line.strip()]
 
 
 def as_rules() -> dict:
-    """The dashboards' and documents' questions as recording rules, which promtool can read: what Grafana puts in stands there already."""
-    texts = {boards.ask(text) for _, panels in boards.BOARDS.values() for _, _, questions, _ in panels for text, _ in questions}
+    """The dashboards' and documents' questions as recording rules, which promtool can read: what Grafana puts in is there already."""
+    texts = {boards.fetch(text) for _, panels in boards.BOARDS.values() for _, _, questions, _ in panels for text, _ in questions}
     filled = sorted(re.sub(r"\$(cluster|namespace|job|instance)\b", ".*", text.replace("$__rate_interval", "5m")) for text in texts)
     groups = {"boards": filled, "documents": documented()}
     return {"groups": [{"name": name, "rules": [{"record": f"{name}:{n}", "expr": text} for n, text in enumerate(texts)]} for name, texts in groups.items()]}

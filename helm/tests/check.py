@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The chart, rendered by Helm's own library and looked at from every side that needs no cluster.
 
-usage: check.py GATEWAY [--update]      GATEWAY: the program whose `check` judges every rendered configuration, or an empty word
-                                        --update: write the golden files anew
+usage: check.py GATEWAY [--update]      GATEWAY: the program whose `check` checks every rendered configuration, or an empty word
+                                        --update: write the golden files again
 
 For each file in ci/ and for the defaults: strict lint, schema, rendering, Kubernetes' own schemas (oldest and newest version), the rules of rules.py,
 the golden file, and `gateway check --offline`; the same, without a golden file, for values that `gateway convert` made of Alloy's, and for what
@@ -55,10 +55,10 @@ class Score:
     def __init__(self):
         self.passed, self.failed = 0, []
 
-    def asked(self):
+    def requested(self):
         return self.passed + len(self.failed)
 
-    def say(self, what, complaints):
+    def report(self, what, complaints):
         complaints = [str(c) for c in complaints]
         self.passed += not complaints
         if complaints:
@@ -95,7 +95,7 @@ def against_golden(case, files, update):
     return list(difflib.unified_diff(old.splitlines(), now.splitlines(), f"golden/{case}.yaml", "rendered", lineterm="", n=1))[:40]
 
 
-def judged(gateway, objects):
+def verified(gateway, objects):
     """What `gateway check` says against the configurations."""
     for workload, files in rules.folders(objects):
         with tempfile.TemporaryDirectory() as folder:
@@ -164,44 +164,44 @@ def main():
     print(f"Helm {helm.helm_sdk_version()}, Kubernetes {' and '.join(KUBERNETES)}\n{'case':18}{'objects':>9}{'assertions':>12}")
     rendered = {}
 
-    def judge(case, objects, before):
+    def verify(case, objects, before):
         """What must hold of any rendering, and its line of the matrix."""
         rendered[case] = objects
-        score.say(f"{case}: valid", invalid(objects))
+        score.report(f"{case}: valid", invalid(objects))
         if gateway:
-            score.say(f"{case}: gateway check", judged(gateway, objects))
+            score.report(f"{case}: gateway check", verified(gateway, objects))
         for what, check, _ in rules.RULES:
-            score.say(f"{case}: {what}", check(objects))
-        print(f"{case:18}{len(objects):9}{score.asked() - before:12}")
+            score.report(f"{case}: {what}", check(objects))
+        print(f"{case:18}{len(objects):9}{score.requested() - before:12}")
 
     with helm.Chart.load(str(CHART)) as chart:
         for case, values in cases.items():
-            before = score.asked()
+            before = score.requested()
             lint = helm.lint(str(CHART), values, strict=True, namespace=NAMESPACE)
-            score.say(f"{case}: lint", lint.get("errors") or [m for m in lint["messages"] if m["severity"] > 1])
+            score.report(f"{case}: lint", lint.get("errors") or [m for m in lint["messages"] if m["severity"] > 1])
             try:
                 files, objects = render(chart, values)
             except (helm.HelmError, yaml.YAMLError) as e:
-                score.say(f"{case}: renders", [e])
+                score.report(f"{case}: renders", [e])
                 continue
             if case not in converted:
-                score.say(f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update))
-            judge(case, objects, before)
-        judge("helm install", cluster.install(chart, RELEASE, NAMESPACE), score.asked())
+                score.report(f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update))
+            verify(case, objects, before)
+        verify("helm install", cluster.install(chart, RELEASE, NAMESPACE), score.requested())
         wrongs = yaml.safe_load((HERE / "refused.yaml").read_text())
         for wrong in wrongs:
-            score.say(f"refused: {wrong['says']}", refused(chart, wrong))
+            score.report(f"refused: {wrong['says']}", refused(chart, wrong))
         print(f"{'refused':18}{'':9}{len(wrongs):12}")
-        score.say("every rule sees the damage it is for", awake(rendered.values()))
-        score.say("rules and dashboards are picked up", picked_up())
+        score.report("every rule sees the damage it is for", awake(rendered.values()))
+        score.report("rules and dashboards are picked up", picked_up())
         made = list(cluster.complaints(chart, RELEASE, NAMESPACE))
-        score.say("the key is made once, where Helm can look into a cluster", made)
+        score.report("the key is made once, where Helm can look into a cluster", made)
     programs = {program: pathlib.Path(gateway or "gateway").with_name(program) for program in ("gateway", "probe")}
     if why := pod.missing(programs):
         print(f"SKIP helm: rendered pods are not started here: {why}")
     else:
-        for case, kind, scene in (("alloy-gateway", "StatefulSet", "gateway"), ("collector", "DaemonSet", "collector")):
-            score.say(f"{case}: its pod runs on this machine", pod.complaints(rendered[case], kind, scene, programs))
+        for case, kind, scenario in (("alloy-gateway", "StatefulSet", "gateway"), ("collector", "DaemonSet", "collector")):
+            score.report(f"{case}: its pod runs on this machine", pod.complaints(rendered[case], kind, scenario, programs))
             print(f"{case:18}{'its pod was started here':>34}")
     print(f"{score.passed} passed, {len(score.failed)} failed")
     sys.exit(bool(score.failed))

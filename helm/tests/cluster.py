@@ -1,7 +1,7 @@
 """A cluster of three objects, for the chart's `lookup`.
 
-Like a telephone with one number in it: enough of the API to answer what Helm asks when a template looks something up. The first rendering finds no
-Secret and must make one, the second finds it and must not touch it. Limitation: it says yes to everybody.
+Implements enough of the API to answer what Helm requests when a template looks something up. The first rendering finds no
+Secret and must make one, the second finds it and must not touch it. Limitation: it authorizes every request.
 """
 import base64
 import http.server

@@ -3,8 +3,8 @@
 
 usage: generate.py [--check]
 
-Like a cast: what values.yaml says is the mould, and whatever is hand-made beside it would drift. A comment `# -- text` documents the key below it,
-`# @schema {...}` narrows the type that follows from its default. Limitation: values.yaml is read line by line for its comments, so keys must stand in
+A comment `# -- text` documents the key below it,
+`# @schema {...}` narrows the type that follows from its default. Limitation: values.yaml is read line by line for its comments, so keys must be in
 block style above the documented ones.
 """
 import difflib

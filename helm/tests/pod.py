@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Rendered pods, started on this machine the way a container runtime starts them.
 
-A dress rehearsal in the yard: the real programs with the real arguments, users, capabilities, read-only roots and mounts of the rendered objects, in a
+The real programs with the real arguments, users, capabilities, read-only roots and mounts of the rendered objects, in a
 network of their own. What a schema cannot say shows here: who may write into which folder, and whether the probe gets by with its capabilities.
 Needs root. Limitation: no seccomp and AppArmor profile of a runtime, and volumes are folders of this machine.
 """
@@ -18,7 +18,7 @@ import urllib.error
 import urllib.request
 
 ADDRESS = "10.0.0.5"
-TOKEN = "page-token-of-the-rehearsal"
+TOKEN = "page-token-of-the-test"
 LINE = "a line of a container"
 SECRET = {"cluster-key": "k" * 32, "page-token": TOKEN}
 # The kubelet's own: POD_NAME and its like come from the pod, the rest from what it runs on.
@@ -115,7 +115,7 @@ class Pod:
             assert code == 0, f"{container['name']} ended with {code}"
 
     def until(self, what, true):
-        """Asks again until it is so; a clock ends only what has failed, and so does a container that has."""
+        """Polls until it is so; a clock ends only what has failed, and so does a container that has."""
         last = time.monotonic() + START_WITHIN_S
         while not true():
             ended = {name: child.returncode for name, child in self.alive.items() if child.poll() is not None}
@@ -133,8 +133,8 @@ class Pod:
                 child.kill()
 
 
-def ask(path, token=None, port=12345, body=None):
-    """Status and text of an answer, asked at the pod's address as the kubelet does."""
+def query(path, token=None, port=12345, body=None):
+    """Status and text of an answer, requested at the pod's address as the kubelet does."""
     headers = {"Authorization": f"Bearer {token}"} if token else {}
     headers |= {"Content-Type": "application/json"} if body else {}
     request = urllib.request.Request(f"http://{ADDRESS}:{port}{path}", headers=headers, data=body)
@@ -149,13 +149,13 @@ def ask(path, token=None, port=12345, body=None):
 
 def gateway(pod):
     pod.start(pod.spec["containers"][0])
-    pod.until("the gateway is ready", lambda: ask("/-/ready")[0] == 200)
-    assert ask("/metrics")[0] == 200 and ask("/api/v1/status")[0] == 401, "metrics are open, the rest asks for a token"
-    status, text = ask("/api/v0/web/cluster", TOKEN)
+    pod.until("the gateway is ready", lambda: query("/-/ready")[0] == 200)
+    assert query("/metrics")[0] == 200 and query("/api/v1/status")[0] == 401, "metrics are open, the rest requires a token"
+    status, text = query("/api/v0/web/cluster", TOKEN)
     assert status == 200 and "bulkhead-0" in text, f"it is a member under the pod's name: {status} {text}"
     logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": LINE}}]}]}]}
-    status, text = ask("/v1/logs", port=4318, body=json.dumps(logs).encode())
-    assert status == 200, f"whoever reaches the port may send: {status} {text}"
+    status, text = query("/v1/logs", port=4318, body=json.dumps(logs).encode())
+    assert status == 200, f"any client that reaches the port may send: {status} {text}"
 
 
 def collector(pod):
@@ -170,31 +170,31 @@ def collector(pod):
     assert setting.read_text() == "2", "the node's setting is lowered"
     for container in pod.spec["containers"]:
         pod.start(container)
-    pod.until("the gateway is ready", lambda: ask("/-/ready")[0] == 200)
-    pod.until("the container's line is on the page", lambda: LINE in ask("/api/v1/logs", TOKEN)[1])
-    features = json.loads(ask("/api/v1/probe", TOKEN)[1])["hello"]["features"]
+    pod.until("the gateway is ready", lambda: query("/-/ready")[0] == 200)
+    pod.until("the container's line is on the page", lambda: LINE in query("/api/v1/logs", TOKEN)[1])
+    features = json.loads(query("/api/v1/probe", TOKEN)[1])["hello"]["features"]
     for off in (f for f in features if not f["on"]):
-        print(f"SKIP helm: in the rehearsal the probe is without {off['name']}: {off['reason']}")
+        print(f"SKIP helm: in the pod the probe is without {off['name']}: {off['reason']}")
     held = [line.split()[1] for line in pathlib.Path(f"/proc/{pod.alive['probe'].pid}/status").read_text().splitlines() if line.startswith(("CapPrm", "Uid"))]
     assert held == ["62474", f"{1 << 19:016x}"], f"the probe is an ordinary user with SYS_PTRACE alone: {held}"
 
 
 def inside(folder, programs):
-    """In the namespaces: the pod, its scene, its end."""
+    """In the namespaces: the pod, its scenario, its end."""
     run("ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
     run("ip", "link", "set", "lo", "up")
     case = json.loads((folder / "case.json").read_text())
     pod = Pod(folder, case["objects"], case["template"], programs)
     try:
-        {"gateway": gateway, "collector": collector}[case["scene"]](pod)
+        {"gateway": gateway, "collector": collector}[case["scenario"]](pod)
         codes = pod.end()
-        assert set(codes.values()) == {0}, f"asked to end, they answered {codes}"
+        assert set(codes.values()) == {0}, f"at SIGTERM, they answered {codes}"
     finally:
         pod.end()
 
 
 def missing(programs):
-    """Why nothing can be played here, or nothing."""
+    """Why nothing can be run here, or nothing."""
     if os.geteuid() != 0:
         return "only root can start pods"
     absent = [str(p) for p in programs.values() if not p.exists()] + [w for w in ("unshare", "setpriv", "ip") if not shutil.which(w)]
@@ -204,20 +204,20 @@ def missing(programs):
     return refused.stderr.strip()
 
 
-def complaints(objects, kind, scene, programs):
-    """Plays the pod of the first `kind`; what went wrong, with the end of each container's log."""
+def complaints(objects, kind, scenario, programs):
+    """Runs the pod of the first `kind`; what went wrong, with the end of each container's log."""
     template = next(o for o in objects if o["kind"] == kind)["spec"]["template"]
     for claim in next(o for o in objects if o["kind"] == kind)["spec"].get("volumeClaimTemplates", []):
         template["spec"]["volumes"].append({"name": claim["metadata"]["name"], "claim": {}})
     folder = pathlib.Path(tempfile.mkdtemp(prefix="pod-"))
     folder.chmod(0o755)
     try:
-        (folder / "case.json").write_text(json.dumps({"objects": objects, "template": template, "scene": scene}))
+        (folder / "case.json").write_text(json.dumps({"objects": objects, "template": template, "scenario": scenario}))
         words = ["unshare", "--mount", "--net", sys.executable, "-B", __file__, str(folder), *map(str, programs.values())]
-        played = subprocess.run(words, capture_output=True, text=True, timeout=4 * START_WITHIN_S)
-        print(played.stdout, end="")
-        if played.returncode:
-            yield played.stderr.strip().splitlines()[-1]
+        executed = subprocess.run(words, capture_output=True, text=True, timeout=4 * START_WITHIN_S)
+        print(executed.stdout, end="")
+        if executed.returncode:
+            yield executed.stderr.strip().splitlines()[-1]
             yield from (f"{log.stem}: {line}" for log in sorted(folder.glob("*.log")) for line in log.read_text().splitlines()[-12:])
     finally:
         # The mounts were in a namespace that is gone: these are folders only.

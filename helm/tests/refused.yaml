@@ -12,15 +12,15 @@
 - { says: "Set gateway.storage.acceptLoss=true", values: { gateway: { storage: { type: emptyDir } } } }
 - { says: "set gateway.storage.type=ephemeral, or kind=StatefulSet", values: { gateway: { kind: Deployment } } }
 - { says: "a key made here would be another one at every rendering", values: { gateway: { cluster: { enabled: true } } } }
-- { says: "would all ask the same targets (scrape.servicemonitors, scrape.static.shop, profiles.pull)",
+- { says: "would all scrape the same targets (scrape.servicemonitors, scrape.static.shop, profiles.pull)",
     values: { gateway: { config: { scrape: { servicemonitors: {}, static: { shop: { targets: [ "a:1" ] } } }, profiles: { pull: {} } } } } }
 - { says: "name a port, since the NetworkPolicy must open it", values: { existingSecret: a, gateway: { config: { cluster: { hand_over_port: 0 } } } } }
 - { says: "say it in gateway.cluster.enabled", values: { gateway: { config: { cluster: { enabled: false } } } } }
-- { says: "where no kubelet can ask", values: { gateway: { config: { http: { listen: "127.0.0.1:12345" } } } } }
+- { says: "where no kubelet can check", values: { gateway: { config: { http: { listen: "127.0.0.1:12345" } } } } }
 - { says: "write the port as a number", values: { collector: { config: { http: { listen: "${ADDRESS}" } } } } }
 - { says: "would shut out the kubelet", values: { gateway: { config: { http: { tls: { cert_file: a, key_file: b, client_ca_file: c } } } } } }
 - { says: "it mounts the volume at /var/lib/bulkhead", values: { gateway: { config: { storage: { path: /data } } } } }
-- { says: "everybody outside of the cluster could send", values: { gateway: { service: { type: LoadBalancer } } } }
+- { says: "every client outside of the cluster could send", values: { gateway: { service: { type: LoadBalancer } } } }
 - { says: "needs gateway.ingress.host", values: { gateway: { ingress: { enabled: true } } } }
-- { says: "would show the page to everybody", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
+- { says: "would show the page to every client", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
 - { says: "nothing is enabled", values: { gateway: { enabled: false }, collector: { enabled: false } } }

@@ -1,8 +1,8 @@
 """What Kubernetes checks only when it is too late, as rules over rendered objects.
 
-Like a driving test after the papers were found in order: the schemas say that every object is well formed, these say that they fit each other. A rule
-is a generator of complaints over all objects of one rendering. Beside it stands the damage that it must see; `check.py` does that damage to a copy
-and insists on a complaint, so no rule can sleep. Limitation: nothing here has seen a cluster.
+The schemas check that every object is well formed, these check that they fit each other. A rule
+is a generator of complaints over all objects of one rendering. Beside it is the damage that it must see; `check.py` does that damage to a copy
+and insists on a complaint.
 """
 import re
 
@@ -92,7 +92,7 @@ def listeners(config):
     otlp = config.get("receive", {}).get("otlp", {})
     cluster = config.get("cluster")
     yield config["http"]["listen"], "TCP"
-    yield from ((otlp[door], "TCP") for door in ("grpc", "http") if otlp.get(door, "off") != "off")
+    yield from ((otlp[listener], "TCP") for listener in ("grpc", "http") if otlp.get(listener, "off") != "off")
     if "edge" in config.get("receive", {}):
         yield config["receive"]["edge"].get("listen", ":4319"), "UDP"
     if cluster:
@@ -225,7 +225,7 @@ def every_mount_has_a_volume_and_every_volume_a_mount(objects):
 
 
 @rule(lambda all: first(all, "ClusterRole")["rules"][0].update(resources=["*"]))
-def rights_are_few_and_belong_to_somebody(objects):
+def rights_are_few_and_bound_to_an_account(objects):
     accounts = {o["metadata"]["name"] for o in of(objects, "ServiceAccount")}
     for o in of(objects, "ClusterRole", "Role"):
         for right in o["rules"]:
@@ -250,7 +250,7 @@ def members_find_each_other_and_see_when_they_are_one_too_many(objects):
         host = config["cluster"]["join"][0].removeprefix("dns+").split(".")[0]
         spec = services.get(host, {"spec": {}})["spec"]
         if spec.get("clusterIP") != "None" or not spec.get("publishNotReadyAddresses"):
-            yield f"{host}, where members look for each other, is no Service that shows each of them at once"
+            yield f"{host}, where members look for each other, is no Service that shows each of them immediately"
         if config["node"]["name"] != "${POD_NAME}":
             yield "members share a name"
         own = {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [o["metadata"]["name"]], "verbs": ["get"]}
@@ -280,9 +280,9 @@ def objects_of_the_prometheus_operator_hold_together(objects):
         ends = o["spec"].get("endpoints" if o["kind"] == "ServiceMonitor" else "podMetricsEndpoints", [])
         labels = o["spec"].get("selector", {}).get("matchLabels", {})
         found = [s for s in of(objects, "Service") if labels.items() <= s["metadata"]["labels"].items()] if o["kind"] == "ServiceMonitor" else []
-        asked = [p for s in found for p in s["spec"].get("ports", []) if ends and p["name"] == ends[0]["port"]]
-        if not ends or o["kind"] == "ServiceMonitor" and len(asked) != 1:
-            yield f"{name(o)} asks {len(asked)} ports"
+        requested = [p for s in found for p in s["spec"].get("ports", []) if ends and p["name"] == ends[0]["port"]]
+        if not ends or o["kind"] == "ServiceMonitor" and len(requested) != 1:
+            yield f"{name(o)} scrapes {len(requested)} ports"
     for o in of(objects, "PrometheusRule"):
         rules = [r for g in o["spec"].get("groups", []) for r in g["rules"]]
         if not rules or any("expr" not in r or not {"alert", "record"} & r.keys() for r in rules):

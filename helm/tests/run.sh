@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The chart's tests, with Helm's own library from PyPI in a virtual environment below target/. `--update` (make chart) first writes anew what
-# follows from other files: values.schema.json, the table of the chart's README, the golden files.
+# The chart's tests, with Helm's own library from PyPI in a virtual environment below target/. `--update` (make chart) first writes again what follows
+# from other files: values.schema.json, the table of the chart's README, the golden files.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/../.." && pwd)
 . "$ROOT/scripts/lib.sh"
@@ -16,5 +16,5 @@ if [ "${1:-}" = --update ]; then
 else
     "$tools/bin/python" "$ROOT/helm/tests/generate.py" --check
 fi
-[ -x "$gateway" ] || { printf 'SKIP helm: rendered configurations are not judged, %s is not built\n' "$gateway" && gateway=; }
+[ -x "$gateway" ] || { printf 'SKIP helm: rendered configurations are not checked, %s is not built\n' "$gateway" && gateway=; }
 exec "$tools/bin/python" -B "$ROOT/helm/tests/check.py" "$gateway" "$@"

@@ -35,7 +35,7 @@ impl Ack {
         out
     }
 
-    /// Reads the wire form; any sixteen bytes are a record, [`AckValidator`] says whether it is one to believe.
+    /// Reads the wire form; any sixteen bytes are a record, [`AckValidator`] validates it.
     pub fn from_bytes(bytes: [u8; ACK_BYTES]) -> Ack {
         let [i0, i1, i2, i3, z0, z1, z2, z3, seq @ ..] = bytes;
         Ack {
@@ -53,7 +53,7 @@ pub enum InvalidAck {
     Index(u32),
     /// The zero is not zero.
     Zero(u32),
-    /// Below what was said before on this connection.
+    /// Below what was reported before on this connection.
     Backwards { last: u64, seq: u64 },
     /// Beyond what was sent.
     Ahead { sent: u64, seq: u64 },
@@ -80,17 +80,17 @@ struct Window {
     sent: u64,
 }
 
-/// Judges the records of one client after another. Pure: no socket, no clock.
+/// Checks the records of one client after another. Pure: no socket, no clock.
 #[derive(Clone, Debug, Default)]
 pub struct AckValidator {
     /// Highest number ever sent in this probe start, per stream.
     highest_sent: [u64; 2],
-    /// What this connection has said and been sent; `None` until its first record for the stream.
+    /// What this connection has acknowledged and been sent; `None` until its first record for the stream.
     windows: [Option<Window>; 2],
 }
 
 impl AckValidator {
-    /// A new connection: its first record per stream says what it holds of this probe start.
+    /// A new connection: its first record per stream reports what it holds of this probe start.
     pub fn connected(&mut self) {
         self.windows = [None; 2];
     }
@@ -109,7 +109,7 @@ impl AckValidator {
         }
     }
 
-    /// Judges a record: the stream and number to discard up to, or why not to believe it.
+    /// Checks a record: the stream and number to discard up to, or why not to believe it.
     ///
     /// The first record of a stream may name anything that was ever sent in this probe start; later ones only what was
     /// sent on this connection, and never less than before.
@@ -135,11 +135,11 @@ mod tests {
     use super::*;
 
     fn is_synchronised() -> AckValidator {
-        let mut judge = AckValidator::default();
-        judge.connected();
-        judge.validate(Ack::new(StreamId::Logs, 0)).expect("zero is always true");
-        judge.validate(Ack::new(StreamId::Profiles, 0)).expect("zero is always true");
-        judge
+        let mut validator = AckValidator::default();
+        validator.connected();
+        validator.validate(Ack::new(StreamId::Logs, 0)).expect("zero is always true");
+        validator.validate(Ack::new(StreamId::Profiles, 0)).expect("zero is always true");
+        validator
     }
 
     #[test]
@@ -151,38 +151,38 @@ mod tests {
 
     #[test]
     fn numbers_move_forward_and_never_past_what_was_sent() {
-        let mut judge = is_synchronised();
-        assert!(judge.is_synchronised());
-        judge.sent(StreamId::Logs, 1);
-        judge.sent(StreamId::Logs, 2);
-        assert_eq!(judge.validate(Ack::new(StreamId::Logs, 2)), Ok((StreamId::Logs, 2)));
-        assert_eq!(judge.validate(Ack::new(StreamId::Logs, 1)), Err(InvalidAck::Backwards { last: 2, seq: 1 }));
-        assert_eq!(judge.validate(Ack::new(StreamId::Logs, 3)), Err(InvalidAck::Ahead { sent: 2, seq: 3 }));
-        assert_eq!(judge.validate(Ack::new(StreamId::Profiles, 1)), Err(InvalidAck::Ahead { sent: 0, seq: 1 }));
-        assert_eq!(judge.validate(Ack { index: 2, zero: 0, seq: 0 }), Err(InvalidAck::Index(2)));
-        assert_eq!(judge.validate(Ack { index: 0, zero: 9, seq: 2 }), Err(InvalidAck::Zero(9)));
+        let mut validator = is_synchronised();
+        assert!(validator.is_synchronised());
+        validator.sent(StreamId::Logs, 1);
+        validator.sent(StreamId::Logs, 2);
+        assert_eq!(validator.validate(Ack::new(StreamId::Logs, 2)), Ok((StreamId::Logs, 2)));
+        assert_eq!(validator.validate(Ack::new(StreamId::Logs, 1)), Err(InvalidAck::Backwards { last: 2, seq: 1 }));
+        assert_eq!(validator.validate(Ack::new(StreamId::Logs, 3)), Err(InvalidAck::Ahead { sent: 2, seq: 3 }));
+        assert_eq!(validator.validate(Ack::new(StreamId::Profiles, 1)), Err(InvalidAck::Ahead { sent: 0, seq: 1 }));
+        assert_eq!(validator.validate(Ack { index: 2, zero: 0, seq: 0 }), Err(InvalidAck::Index(2)));
+        assert_eq!(validator.validate(Ack { index: 0, zero: 9, seq: 2 }), Err(InvalidAck::Zero(9)));
     }
 
     #[test]
     fn a_new_connection_may_hold_what_an_earlier_one_got_but_nothing_later_until_it_is_sent_again() {
-        let mut judge = is_synchronised();
+        let mut validator = is_synchronised();
         for seq in 1..=5 {
-            judge.sent(StreamId::Profiles, seq);
+            validator.sent(StreamId::Profiles, seq);
         }
-        judge.connected();
-        assert!(!judge.is_synchronised());
-        assert_eq!(judge.validate(Ack::new(StreamId::Profiles, 6)), Err(InvalidAck::Ahead { sent: 5, seq: 6 }));
-        assert_eq!(judge.validate(Ack::new(StreamId::Profiles, 3)), Ok((StreamId::Profiles, 3)));
-        assert_eq!(judge.validate(Ack::new(StreamId::Profiles, 4)), Err(InvalidAck::Ahead { sent: 3, seq: 4 }));
-        judge.sent(StreamId::Profiles, 4);
-        assert_eq!(judge.validate(Ack::new(StreamId::Profiles, 4)), Ok((StreamId::Profiles, 4)));
+        validator.connected();
+        assert!(!validator.is_synchronised());
+        assert_eq!(validator.validate(Ack::new(StreamId::Profiles, 6)), Err(InvalidAck::Ahead { sent: 5, seq: 6 }));
+        assert_eq!(validator.validate(Ack::new(StreamId::Profiles, 3)), Ok((StreamId::Profiles, 3)));
+        assert_eq!(validator.validate(Ack::new(StreamId::Profiles, 4)), Err(InvalidAck::Ahead { sent: 3, seq: 4 }));
+        validator.sent(StreamId::Profiles, 4);
+        assert_eq!(validator.validate(Ack::new(StreamId::Profiles, 4)), Ok((StreamId::Profiles, 4)));
     }
 
     #[test]
     fn no_sixteen_bytes_make_the_judge_believe_more_than_was_sent() {
         // A splitmix of seeds: a million records against one connection, no clock, no socket.
-        let mut judge = is_synchronised();
-        judge.sent(StreamId::Logs, 40);
+        let mut validator = is_synchronised();
+        validator.sent(StreamId::Logs, 40);
         let mut state = 7u64;
         let mut believed = 0;
         for _ in 0..1_000_000 {
@@ -192,7 +192,7 @@ mod tests {
             z ^= z >> 27;
             // Mostly near the truth: wild numbers are all refused alike and teach nothing.
             let record = Ack { index: (z >> 60) as u32 & 3, zero: (z >> 56) as u32 & 1, seq: z & 63 };
-            if let Ok((index, seq)) = judge.validate(record) {
+            if let Ok((index, seq)) = validator.validate(record) {
                 assert!(seq <= if index == StreamId::Logs { 40 } else { 0 });
                 believed += 1;
             }

@@ -21,7 +21,7 @@ pub use message::{
     ParserSandboxStatus, Process, Root, Stacks, Status, UNREADABLE,
 };
 
-pub use text::{ByteOrder, Mark, Text, whole_lines};
+pub use text::{ByteOrder, Mark, Text, container_log_base, whole_lines};
 
 /// Version of the socket, in every frame header and in Hello.
 pub const VERSION: u8 = 1;

@@ -60,7 +60,7 @@ pub struct Hello {
     pub kernel: String,
     /// Online CPUs.
     pub cpus: u32,
-    /// Samples a second and CPU that were asked for.
+    /// Samples a second and CPU that were requested.
     pub hz: u32,
     /// What is on, what is off, and why.
     pub features: Vec<Feature>,
@@ -110,7 +110,7 @@ pub struct Opened {
     pub length: u64,
     /// Offset of the first byte that will follow.
     pub position: u64,
-    /// The name says that the file was rotated away already.
+    /// The name shows that the file was rotated away already.
     pub rotated: bool,
     /// What is needed to make lines of bytes from the middle of the file.
     #[serde(default, skip_serializing_if = "Text::is_plain")]
@@ -255,7 +255,7 @@ pub struct Status {
     pub log: LogCounts,
     /// Files not opened, by reason.
     pub files_refused: Vec<Count>,
-    /// Log bytes nobody will read, by reason.
+    /// Log bytes that will not be read, by reason.
     pub log_dropped: Vec<Count>,
     /// Capabilities, read back.
     pub caps: CapabilitySets,

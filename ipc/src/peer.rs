@@ -25,7 +25,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Asks the kernel about a connected Unix socket.
+    /// Queries the kernel about a connected Unix socket.
     pub fn of(socket: &impl AsFd) -> io::Result<Peer> {
         let c = getsockopt(socket, sockopt::PeerCredentials)?;
         let groups = sys::peer_groups(socket.as_fd(), GROUPS_MAX)?;
@@ -33,7 +33,7 @@ impl Peer {
     }
 }
 
-/// Who may come in: any of the two is enough; a rule without either lets nobody in.
+/// Accepted peers: either match is enough; a policy with neither accepts none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerPolicy {
     /// This user.
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_wants_the_uid_or_a_membership_and_an_empty_rule_nobody() {
+    fn a_rule_wants_the_uid_or_a_membership_and_an_empty_rule_admits_none() {
         let peer = Peer { pid: 1, uid: 1000, gid: 1000, groups: vec![4, 27] };
         assert!(PeerPolicy { uid: Some(1000), group: None }.allows(&peer));
         assert!(PeerPolicy { uid: None, group: Some(27) }.allows(&peer));

@@ -31,9 +31,9 @@ const STACK_BYTES_MIN: usize = 11;
 pub enum UnwindEnd {
     /// Walked to the thread's first frame.
     Complete = 0,
-    /// The address lies in no known mapping.
+    /// The address is in no known mapping.
     NoMapping = 1,
-    /// The address lies in a mapping but in no row.
+    /// The address is in a mapping but in no row.
     Gap = 2,
     /// A row this walker cannot follow (an expression).
     Unsupported = 3,

@@ -1,7 +1,7 @@
 //! The one call of this crate that no crate wraps: `getsockopt(SO_PEERGROUPS)`, whose answer has no fixed length.
 //!
-//! Why unsafe: nix offers `PeerCredentials` (a fixed struct) but nothing for a list of groups. The kernel is told how many
-//! bytes the buffer holds and says how many it needs; the buffer is plain `u32`s, owned here, alive over the call.
+//! Why unsafe: nix offers `PeerCredentials` (a fixed struct) but nothing for a list of groups. The kernel is given how many bytes the buffer holds
+//! and returns how many it needs; the buffer is plain `u32`s, owned here, alive over the call.
 
 #![allow(unsafe_code)]
 
@@ -9,7 +9,7 @@ use nix::libc;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Groups asked for at first; one retry with the size the kernel names.
+/// Groups requested at first; one retry with the size the kernel names.
 const GROUPS_FIRST: usize = 64;
 
 /// Supplementary groups of the peer of a connected Unix socket; at most `max`.

@@ -1,4 +1,4 @@
-//! Where the lines of a log file end. Both sides cut bytes by this rule, so that each piece can be decoded by itself.
+//! Where the lines of a log file end. Both sides cut bytes by this rule, so that each piece can be decoded alone.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub struct Text {
 }
 
 impl Text {
-    /// Whether there is nothing to say.
+    /// Whether all fields have their defaults.
     pub fn is_plain(&self) -> bool {
         *self == Text::default()
     }
@@ -65,4 +65,13 @@ pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Optio
     let odd = (offset % 2) as usize;
     let units = bytes.get(odd..)?.as_chunks::<2>().0;
     units.iter().rposition(|unit| *unit == order.newline()).map(|at| odd + 2 * at + 2)
+}
+
+/// `7.log` of `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`; `None` for a file that is no container log.
+///
+/// The probe selects files by this rule and the gateway labels them by it. The number is a restart count of at most ten digits.
+pub fn container_log_base(name: &[u8]) -> Option<&[u8]> {
+    let digits = name.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let rest = name[digits..].strip_prefix(b".log")?;
+    ((1..=10).contains(&digits) && matches!(rest, [] | [b'.', ..])).then(|| &name[..name.len() - rest.len()])
 }

@@ -181,7 +181,7 @@ fn a_control_part_is_one_map_of_small_depth_and_nothing_behind_it() {
     assert!(status(&nested(CONTROL_DEPTH_MAX - 2)).is_ok());
     assert!(why(&nested(CONTROL_DEPTH_MAX)).contains("depth"), "{}", why(&nested(CONTROL_DEPTH_MAX)));
     assert!(why(&nested(60_000)).contains("depth"));
-    // A list that says it has four thousand million entries.
+    // A list that claims it has four thousand million entries.
     assert!(status(b"\x81\xa4lost\xdd\xff\xff\xff\xff").is_err());
 }
 

@@ -1,6 +1,6 @@
 """Evaluates the flake and its modules without a network, against the real `lib` of nixpkgs and a stub of everything else.
 
-Like trying a play on an empty stage: the words, the entrances and the exits are real, the castle is painted. Store and state lie in a
+Evaluation is real; packages are stubs. Store and state are in a
 folder of their own, so that no root and no daemon are needed and /nix stays as it is. Limitation: what only nixpkgs' own packages can
 show (that they build) is not seen here.
 """
@@ -13,12 +13,12 @@ import subprocess
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-# Nix 2.8, Debian's, lacks one builtin that today's lib asks for; the folder above a file knows the same, if it may be read.
+# Nix 2.8, Debian's, lacks one builtin that today's lib requests; the folder above a file knows the same, if it may be read.
 READ_FILE_TYPE = '(path: if toString (dirOf path) == builtins.storeDir then "directory" else (builtins.readDir (dirOf path)).${baseNameOf path})'
 
 
 class Refused(Exception):
-    """Nix said no; the text is its own."""
+    """Nix failed; the text is its own."""
 
 
 class Evaluator:
@@ -31,7 +31,7 @@ class Evaluator:
         folders = {"NIX_STORE_DIR": "store", "NIX_STATE_DIR": "state", "NIX_LOG_DIR": "log", "NIX_CONF_DIR": "config", "HOME": "home"}
         self.env = os.environ | {key: str(self.work / name) for key, name in folders.items()}
         self.env |= {"NIX_CONFIG": "\n".join(config) + "\n", "NIX_REMOTE": "", "BULKHEAD_BIN_DIR": str(binaries or "")}
-        # What was judged by an older program is judged again.
+        # What was checked by an older program is checked again.
         self.env["BULKHEAD_BIN_AGE"] = str(max((p.stat().st_mtime_ns for p in pathlib.Path(binaries or "/none").glob("gateway")), default=0))
         (self.work / "home").mkdir(exist_ok=True)
         self.nixpkgs = self._nixpkgs(pathlib.Path(lib)) if lib else None

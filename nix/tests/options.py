@@ -1,6 +1,6 @@
 """docs/nixos.md: every option of the modules, from their own descriptions.
 
-Like a menu that the kitchen writes: nobody has to remember to change it. `nix build .#options` makes the same list with NixOS's own tool.
+`nix build .#options` makes the same list with NixOS's own tool.
 """
 import re
 

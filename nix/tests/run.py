@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Everything about the Nix files that can be known without a Nix cache: `make test` runs it, `make nodes` lets it write what it generates.
 
-With NIXPKGS_LIB (a copy of nixpkgs, or of its lib) the flake, the modules and the scenes are evaluated; without it the files are parsed, the
-committed units are judged, and the rest is said to be skipped.
+With NIXPKGS_LIB (a copy of nixpkgs, or of its lib) the flake, the modules and the scenarios are evaluated; without it the files are parsed, the
+committed units are checked, and the rest is reported to be skipped.
 """
 import os
 import pathlib
@@ -14,7 +14,7 @@ import tempfile
 import unittest
 
 import options
-import scenes
+import scenarios
 from evaluator import ROOT, Evaluator, Refused
 
 LIB = os.environ.get("NIXPKGS_LIB", "")
@@ -27,7 +27,7 @@ NIX = Evaluator(TARGET / "nix", LIB, BINARIES) if shutil.which("nix") else None
 with_nix = unittest.skipUnless(NIX, "nix is missing (Debian package nix-bin)")
 with_lib = unittest.skipUnless(
     NIX and LIB and BINARIES,
-    "flake, modules and scenes are not evaluated: "
+    "flake, modules and scenarios are not evaluated: "
     + ("BULKHEAD_BIN_DIR names no built programs" if LIB else "NIXPKGS_LIB names no copy of nixpkgs or of its lib"),
 )
 
@@ -50,37 +50,37 @@ class Units(unittest.TestCase):
 
     def setUp(self):
         if not shutil.which("systemd-analyze"):
-            self.skipTest("units are not judged: systemd-analyze is missing")
+            self.skipTest("units are not checked: systemd-analyze is missing")
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.units = {}
-        for scene, nodes in scenes.committed().items():
+        for scenario, nodes in scenarios.committed().items():
             for node, described in nodes.items():
                 for path, lines in described["files"].items():
                     if path.startswith("/etc/systemd/system/"):
-                        unit = pathlib.Path(folder.name, scene, node, pathlib.Path(path).name)
+                        unit = pathlib.Path(folder.name, scenario, node, pathlib.Path(path).name)
                         unit.parent.mkdir(parents=True, exist_ok=True)
                         unit.write_text("\n".join(lines) + "\n")
                         self.units[unit] = lines
 
     def test_systemd_understands_every_line(self):
         for unit in self.units:
-            said = subprocess.run(["systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit], text=True, capture_output=True).stderr
-            # The programs lie in the store of a machine that runs them.
-            wrong = [line for line in said.splitlines() if unit.name in line and "is not executable" not in line]
+            output = subprocess.run(["systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit], text=True, capture_output=True).stderr
+            # The programs are in the store of a machine that runs them.
+            wrong = [line for line in output.splitlines() if unit.name in line and "is not executable" not in line]
             self.assertEqual(wrong, [], unit)
 
     def test_the_sandboxes_are_as_tight_as_promised(self):
-        judged = {}
+        verified = {}
         for unit in self.units:
             if unit.name in EXPOSURE_MAX:
-                said = subprocess.run(["systemd-analyze", "security", "--offline=true", "--no-pager", unit], text=True, capture_output=True).stdout
-                score = re.search(r"Overall exposure level for .*?: ([0-9.]+)", said)
-                self.assertIsNotNone(score, said)
-                judged[unit.name] = max(judged.get(unit.name, 0), float(score[1]))
-                self.assertLessEqual(float(score[1]), EXPOSURE_MAX[unit.name], said)
-        self.assertEqual(set(judged), set(EXPOSURE_MAX))
-        print(f"exposure: {judged}")
+                output = subprocess.run(["systemd-analyze", "security", "--offline=true", "--no-pager", unit], text=True, capture_output=True).stdout
+                score = re.search(r"Overall exposure level for .*?: ([0-9.]+)", output)
+                self.assertIsNotNone(score, output)
+                verified[unit.name] = max(verified.get(unit.name, 0), float(score[1]))
+                self.assertLessEqual(float(score[1]), EXPOSURE_MAX[unit.name], output)
+        self.assertEqual(set(verified), set(EXPOSURE_MAX))
+        print(f"exposure: {verified}")
 
 
 @with_lib
@@ -107,35 +107,35 @@ class Flake(unittest.TestCase):
 
 @with_lib
 class Generated(unittest.TestCase):
-    def test_the_nodes_of_the_scenes_are_what_the_modules_say(self):
-        evaluated = scenes.evaluated(NIX)
-        for scene, nodes in evaluated.items():
+    def test_the_nodes_of_the_scenarios_are_what_the_modules_say(self):
+        evaluated = scenarios.evaluated(NIX)
+        for scenario, nodes in evaluated.items():
             for name, node in nodes.items():
-                self.assertEqual(node["refused"], [], f"{scene}, {name}")
-            file = scenes.NODES / f"{scene}.json"
-            self.assertEqual(file.read_text() if file.exists() else "", scenes.text(nodes), f"{file}: `make nodes` writes it anew")
-        self.assertEqual(set(scenes.committed()), set(evaluated), "a scene without a .nix file")
+                self.assertEqual(node["refused"], [], f"{scenario}, {name}")
+            file = scenarios.NODES / f"{scenario}.json"
+            self.assertEqual(file.read_text() if file.exists() else "", scenarios.text(nodes), f"{file}: `make nodes` writes it again")
+        self.assertEqual(set(scenarios.committed()), set(evaluated), "a scenario without a .nix file")
 
     def test_the_page_of_options_is_that_of_the_modules(self):
-        self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: `make nodes` writes it anew")
+        self.assertEqual(options.PAGE.read_text(), options.page(NIX), f"{options.PAGE}: `make nodes` writes it again")
 
 
 @with_lib
 class Modules(unittest.TestCase):
     def refused(self, settings, *words):
         try:
-            said = "\n".join(NIX.module(settings)["refused"])
+            output = "\n".join(NIX.module(settings)["refused"])
         except Refused as e:
-            said = str(e)
+            output = str(e)
         for word in words:
-            self.assertIn(word, said, settings)
+            self.assertIn(word, output, settings)
 
     def unit(self, settings, name):
         return NIX.module(settings)["units"][name].splitlines()
 
     def test_mistakes_are_refused_with_what_to_do(self):
         gateway = "services.bulkhead.gateway"
-        self.refused(f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}', "everybody can read", "outside of it")
+        self.refused(f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}', "every user can read", "outside of it")
         self.refused(f'{{ {gateway} = {{ enable = true; settings.storage.path = "/srv/log"; }}; }}', "/var/lib/private/bulkhead")
         self.refused(f"{{ {gateway} = {{ enable = true; openClusterFirewall = true; }}; }}", "describe the cluster")
         self.refused(f"{{ {gateway} = {{ enable = true; setings = {{ }}; }}; }}", "does not exist")
@@ -155,14 +155,14 @@ class Modules(unittest.TestCase):
         self.assertFalse(pathlib.Path(path).exists())
 
     def test_the_firewall_opens_what_others_can_reach_and_no_more(self):
-        said = NIX.module(
+        output = NIX.module(
             """{ services.bulkhead.gateway = {
                 enable = true; openFirewall = true; openClusterFirewall = true;
                 settings.receive.otlp = { grpc = "0.0.0.0:4317"; auth = "none"; };
                 settings.cluster = { };
             }; }"""
         )
-        self.assertEqual(said["firewall"], {"allowedTCPPorts": [4317, 7946], "allowedUDPPorts": [7946]})
+        self.assertEqual(output["firewall"], {"allowedTCPPorts": [4317, 7946], "allowedUDPPorts": [7946]})
         self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
 
     def test_secrets_come_by_systemd(self):
@@ -175,8 +175,8 @@ class Modules(unittest.TestCase):
 
 
 def write():
-    for scene, nodes in scenes.evaluated(NIX).items():
-        (scenes.NODES / f"{scene}.json").write_text(scenes.text(nodes))
+    for scenario, nodes in scenarios.evaluated(NIX).items():
+        (scenarios.NODES / f"{scenario}.json").write_text(scenarios.text(nodes))
     options.PAGE.write_text(options.page(NIX))
 
 

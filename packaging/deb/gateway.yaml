@@ -1,5 +1,5 @@
-# What the gateway of this machine does: it takes everything the machine says of itself and shows it on http://127.0.0.1:12345
-# until there is a destination. `gateway check -c /etc/bulkhead/gateway.yaml` judges a change,
+# What the gateway of this machine does: it collects the machine's telemetry and shows it on http://127.0.0.1:12345 until there is a destination.
+# `gateway check -c /etc/bulkhead/gateway.yaml` checks a change,
 # `systemctl restart bulkhead-gateway` brings it into force.
 # `gateway config schema` describes every key, and feeds an editor.
 

@@ -1,8 +1,8 @@
 //! How complete are stacks on this machine? Samples everything for a while and prints a table by program.
 //!
-//! `cargo run -p privileged-probe --example completeness -- --seconds 120 [--hz 97] [--no-tables] [--keep-caps]`; as root.
-//! Like the real probe it loads first, gives up every capability but SYS_PTRACE, and only then looks at anybody. Windows of a
-//! second are decoded as the gateway would; the first is shown apart, because a process's first samples precede its table.
+//! `cargo run -p privileged-probe --example completeness -- --seconds 120 [--hz 97] [--no-tables] [--keep-caps]`; as root. Like the real probe it
+//! loads first, gives up every capability but SYS_PTRACE, and only then looks at any process. Windows of a second are decoded as the gateway would;
+//! the first is shown apart, because a process's first samples precede its table.
 
 use clap::Parser;
 use ipc::stacks::{Kind, Table, UnwindEnd};

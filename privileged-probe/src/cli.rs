@@ -16,7 +16,7 @@ use std::time::Duration;
 )]
 #[command(args_conflicts_with_subcommands = true, max_term_width = 120)]
 pub struct Cli {
-    /// What to do; `run` when nothing is said.
+    /// What to do; `run` when nothing is reported.
     #[command(subcommand)]
     pub command: Option<Command>,
     /// Flags of `run`.
@@ -29,7 +29,7 @@ pub struct Cli {
 pub enum Command {
     /// Run in the foreground (also without a verb).
     Run(Flags),
-    /// Check what this machine and this user offer, and say how to get the rest; exit 1 if something is missing.
+    /// Check what this machine and this user offer, and explain how to get the rest; exit 1 if something is missing.
     Doctor {
         /// One JSON array instead of a table.
         #[arg(long)]

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 /// Where the gateway looks for the socket.
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
-/// Where positions are kept unless something else is said.
+/// Where positions are kept unless something else is reported.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
 /// Where Kubernetes keeps pod logs.
 pub const LOG_ROOT: &str = "/var/log/pods";
@@ -71,7 +71,7 @@ pub enum ConfigError {
     /// The file is not one page.
     #[error("{0}: larger than 1 MiB; this is not the probe's configuration")]
     Size(PathBuf),
-    /// The file says something unknown.
+    /// The file has an unknown key.
     #[error("{path}: {why}")]
     Yaml {
         /// The file.
@@ -137,7 +137,7 @@ enum Globs {
     Many(Vec<String>),
 }
 
-/// Reads the file, if one is named, and lays the flags over it.
+/// Reads the file, if one is named, and applies the flags over it.
 pub fn load(flags: &Flags) -> Result<Options, ConfigError> {
     let file = match &flags.config {
         None => File::default(),
@@ -206,7 +206,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
 }
 
 fn default_state() -> PathBuf {
-    // systemd may name several folders, divided by colons; ours asks for one.
+    // systemd may name several folders, divided by colons; ours requests one.
     match std::env::var("STATE_DIRECTORY") {
         Ok(dirs) if !dirs.is_empty() => dirs.split(':').next().unwrap_or(STATE).into(),
         _ => STATE.into(),

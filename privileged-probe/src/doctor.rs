@@ -162,7 +162,7 @@ fn log_folders(logs: &Logs) -> Vec<CheckResult> {
 
 fn log_folder(root: &Path) -> CheckResult {
     const NEEDED: &str = "a folder this user may read";
-    // Asked for by nobody: a machine without pods has none, and one that comes later is found.
+    // Optional: a machine without pods has none, and one that comes later is found.
     if root == Path::new(crate::config::LOG_ROOT) && !root.exists() {
         return CheckResult::new("log folder", true, format!("no {} (no pods here)", root.display()), NEEDED, "");
     }
@@ -193,7 +193,7 @@ fn folder(check: &'static str, path: &Path, needed: &'static str) -> CheckResult
     CheckResult::new(check, ok, found, needed, &fix)
 }
 
-/// Why CPU profiles cannot work here: the rows that say so, with their fixes; empty if they can.
+/// Why CPU profiles cannot work here: the rows that report it, with their fixes; empty if they can.
 pub fn cpu_profiling_blockers() -> String {
     const FOR_CPU: [&str; 5] =
         ["kernel", "kernel type information (BTF)", "perf_event_paranoid", "capability BPF", "capability PERFMON"];
@@ -201,7 +201,7 @@ pub fn cpu_profiling_blockers() -> String {
     rows.map(|c| format!("{}: {} (needed: {}): {}", c.check, c.found, c.needed, c.fix)).collect::<Vec<_>>().join("; ")
 }
 
-/// The table for people.
+/// The table for users.
 pub fn table(rows: &[CheckResult]) -> String {
     let mut out = String::new();
     let width = |f: fn(&CheckResult) -> usize| rows.iter().map(f).max().unwrap_or(0).min(48);

@@ -37,7 +37,7 @@ pub trait Sandbox: Send + Sync {
     fn gunzip(&self, file: &File, request: &Request) -> io::Result<File>;
 }
 
-/// What tells a file's content from another.
+/// What distinguishes a file's content from another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Survey {
     pub(crate) size: u64,

@@ -164,7 +164,7 @@ fn online_cpus() -> Option<String> {
     std::fs::read_to_string(CPUS_ONLINE).ok()
 }
 
-/// Loads and attaches while that is allowed; says why if it cannot be.
+/// Loads and attaches while that is allowed; gives the reason if it cannot be.
 fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut Vec<Feature>) -> Option<Profiler> {
     let loaded = match &options.cpu {
         Some(cpu) => {
@@ -189,7 +189,7 @@ fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut 
     }
 }
 
-/// Opens log roots while that is allowed; says why if there is nothing to read.
+/// Opens log roots while that is allowed; gives the reason if there is nothing to read.
 fn open_logs(
     options: &Options,
     sandbox: Arc<ParserSandbox>,
@@ -198,9 +198,9 @@ fn open_logs(
     let opened = match &options.logs {
         None => Err("switched off by configuration".into()),
         Some(logs) => {
-            // The default root is for nodes with pods; a machine without them need not be told that it has none.
-            let asked = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
-            let roots = logs.roots.iter().filter(asked).cloned().collect();
+            // The default root is for nodes with pods; a machine without them needs no warning.
+            let requested = |root: &&PathBuf| root.as_os_str() != pod_log::PODS_ROOT || root.is_dir();
+            let roots = logs.roots.iter().filter(requested).cloned().collect();
             let wanted = pod_log::Options { roots, files: logs.files.clone(), state: options.state.clone() };
             pod_log::LogTailer::open(&wanted, sandbox).map_err(|e| e.to_string())
         }
@@ -254,7 +254,7 @@ impl Threads {
         let run = move || {
             let how = work(&outbox);
             if let Some(send) = send {
-                // Nobody listens only when the process ends.
+                // The receiver is gone only when the process ends.
                 let _ = send.send((name, how));
             }
         };
@@ -279,7 +279,7 @@ impl Threads {
     }
 }
 
-/// What the first thread does from here on. `Ok`: asked to end.
+/// What the first thread does from here on. `Ok`: a termination signal was received.
 fn supervise(
     signals: &SignalFd,
     cpus: Option<&str>,
@@ -288,16 +288,16 @@ fn supervise(
 ) -> Result<(), ExitReason> {
     loop {
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        // Nothing comes out of the sandbox; a hang-up wakes without being asked for.
+        // Nothing comes out of the sandbox; a hang-up is reported without being requested.
         fds.push(PollFd::new(sandbox.exit_fd(), PollFlags::empty()));
         match poll(&mut fds, PollTimeout::from(WATCH_EVERY_MS)) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(e) => return Err(failed("waiting")(e)),
         }
         while let Ok(Some(signal)) = signals.read_signal() {
-            // A hang-up asks for a new configuration, and there is none to reload.
+            // A hang-up requests a new configuration, and there is none to reload.
             if signal.ssi_signo != Signal::SIGHUP as u32 {
-                tracing::info!("asked to end");
+                tracing::info!("received termination signal, shutting down");
                 return Ok(());
             }
         }
@@ -328,5 +328,5 @@ fn systemd() -> Option<UnixDatagram> {
         socket.connect_addr(&a)?;
         Ok(socket)
     });
-    connected.inspect_err(|e| tracing::warn!("systemd cannot be told when the start is done: {e}")).ok()
+    connected.inspect_err(|e| tracing::warn!("systemd cannot be notified when the start is done: {e}")).ok()
 }

@@ -12,8 +12,8 @@ const EXIT_PRIVILEGE: u8 = 77;
 
 fn prepare(wanted: &prepare::Prepare) -> ExitCode {
     match prepare::run(wanted) {
-        Ok(said) => {
-            print!("{said}");
+        Ok(reported) => {
+            print!("{reported}");
             ExitCode::SUCCESS
         }
         Err(e) => {

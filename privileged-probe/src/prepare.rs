@@ -25,25 +25,25 @@ fn pair<N: std::str::FromStr>(text: &str) -> Result<(PathBuf, N), String> {
     parts.filter(|(path, _)| path.is_absolute()).ok_or_else(|| "wanted an absolute path, = and a number".into())
 }
 
-/// Does it all, and says what was done. Errors: a sentence on the first folder that could not be given away.
+/// Does it all, and returns what was done. Errors: a sentence on the first folder that could not be given away.
 pub fn run(wanted: &Prepare) -> Result<String, String> {
-    let mut said = String::new();
+    let mut reported = String::new();
     for (folder, owner) in &wanted.folders {
         chown_dir(folder, *owner).map_err(|e| {
             let folder = folder.display();
             format!("{folder}: cannot be given to user {owner}: {e}; run this as user 0 with CAP_CHOWN, on a disk that can be written")
         })?;
-        let _ = writeln!(said, "{} belongs to user {owner}", folder.display());
+        let _ = writeln!(reported, "{} belongs to user {owner}", folder.display());
     }
     for (file, most) in &wanted.settings {
         let file_name = file.display();
         let _ = match lower_sysctl(file, *most) {
-            Ok(Some(was)) => writeln!(said, "{file_name} is {most} now (it was {was})"),
-            Ok(None) => writeln!(said, "{file_name} is {most} or less already"),
-            Err(e) => writeln!(said, "{file_name} stays as it is: {e}; what needs it will be off"),
+            Ok(Some(was)) => writeln!(reported, "{file_name} is {most} now (it was {was})"),
+            Ok(None) => writeln!(reported, "{file_name} is {most} or less already"),
+            Err(e) => writeln!(reported, "{file_name} stays as it is: {e}; what needs it will be off"),
         };
     }
-    Ok(said)
+    Ok(reported)
 }
 
 fn chown_dir(folder: &Path, owner: u32) -> io::Result<()> {
@@ -51,7 +51,7 @@ fn chown_dir(folder: &Path, owner: u32) -> io::Result<()> {
         Err(e) if e.kind() != ErrorKind::AlreadyExists => return Err(e),
         _ => {}
     }
-    // Not through a link: whoever could lay one there would choose what is given away.
+    // Links are not followed: the user who created one could choose which file changes its owner.
     let found = fs::symlink_metadata(folder)?;
     match found.is_dir() {
         false => Err(io::Error::new(ErrorKind::NotADirectory, "it is no folder")),

@@ -19,13 +19,13 @@ pub const PROBE_UID: u32 = 62_474;
 pub const STARTUP_CAPABILITIES: [Capability; 2] = [Capability::CAP_BPF, Capability::CAP_PERFMON];
 /// Needed for as long as the probe looks into `/proc/PID`.
 pub const RUNTIME_CAPABILITIES: [Capability; 1] = [Capability::CAP_SYS_PTRACE];
-/// Needed to come in as user 0 and become somebody else.
+/// Needed to start as user 0 and change the user.
 const TO_CHANGE: [Capability; 2] = [Capability::CAP_SETUID, Capability::CAP_SETGID];
 
 /// Why the probe will not run: exit code 77.
 #[derive(Debug, Error)]
 pub enum PrivilegeError {
-    /// User 0 without the means to become somebody else.
+    /// User 0 without the capabilities to change the user.
     #[error(
         "started as user 0 without {missing}, so it could not become user {PROBE_UID}: start it under a user of its own with ambient \
          BPF, PERFMON and SYS_PTRACE (systemd: AmbientCapabilities=; shell: setpriv --reuid ... --ambient-caps \
@@ -50,7 +50,7 @@ pub enum PrivilegeError {
     Open {
         /// What was tried.
         what: String,
-        /// What the kernel said.
+        /// The kernel's error.
         answer: String,
     },
 }
@@ -148,7 +148,7 @@ pub fn drop_startup_capabilities() -> Result<(), PrivilegeError> {
     set_capabilities(&RUNTIME_CAPABILITIES.into_iter().filter(|c| permitted.contains(c)).collect())
 }
 
-/// Tries what must be refused to a process that dropped its capabilities, whether or not a filter stands before the calls.
+/// Tries what must be refused to a process that dropped its capabilities, whether or not a filter is before the calls.
 pub fn prove_drop() -> Vec<DropCheck> {
     let mut proofs: Vec<DropCheck> = STARTUP_CAPABILITIES
         .into_iter()
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_counts_as_refused_only_with_the_error_that_says_so() {
+    fn a_call_counts_as_refused_only_with_the_error_that_reports_it() {
         assert!(DropCheck::of("x", Err(Errno::EPERM), Some(Errno::EPERM)).refused);
         assert!(!DropCheck::of("x", Err(Errno::ENOENT), Some(Errno::EPERM)).refused, "exec of nothing proves nothing");
         assert!(DropCheck::of("x", Err(Errno::EACCES), None).refused);

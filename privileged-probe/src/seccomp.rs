@@ -162,7 +162,7 @@ pub const CALLS_OF_ARCH: &[AllowedCall] = calls! {
 
 /// Calls that only this architecture has.
 #[cfg(not(target_arch = "x86_64"))]
-pub const CALLS_OF_ARCH: &[Call] = &[];
+pub const CALLS_OF_ARCH: &[AllowedCall] = &[];
 
 fn rules(call: &AllowedCall) -> Result<Vec<SeccompRule>, seccompiler::BackendError> {
     let one = |arg, op, value| {
@@ -187,7 +187,7 @@ fn program() -> Result<BpfProgram, seccompiler::BackendError> {
     SeccompFilter::new(all, refuse, SeccompAction::Allow, std::env::consts::ARCH.try_into()?)?.try_into()
 }
 
-/// Lays the filter over every thread of this process, for good. Wants `no_new_privs`.
+/// Installs the filter on every thread of this process, permanently. Wants `no_new_privs`.
 pub fn apply() -> Result<(), String> {
     let program = program().map_err(|e| format!("the list of calls does not compile: {e}"))?;
     seccompiler::apply_filter_all_threads(&program).map_err(|e| format!("the kernel does not take the filter: {e}"))
@@ -199,7 +199,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_call_stands_on_the_list_once_with_a_reason() {
+    fn every_call_is_on_the_list_once_with_a_reason() {
         let all: Vec<&AllowedCall> = CALLS.iter().chain(CALLS_OF_ARCH).collect();
         let numbers: BTreeSet<c_long> = all.iter().map(|c| c.number).collect();
         assert_eq!(numbers.len(), all.len());

@@ -1,8 +1,8 @@
 //! The calls that no crate wraps: a socket handed over by number, and calls that are made in order to be refused.
 //!
-//! Why unsafe: systemd hands its socket over as "descriptor 3", which has no type until somebody claims it; and the proof of
-//! the drop makes raw calls (`bpf`, `perf_event_open`, `execve`) whose whole purpose is the error they return. Each is one
-//! call with constant arguments; nothing they would create is used, and what they might create is closed.
+//! Why unsafe: systemd hands its socket over as "descriptor 3", which has no type until it is claimed; and the proof of the drop makes raw calls
+//! (`bpf`, `perf_event_open`, `execve`) whose whole purpose is the error they return. Each is one call with constant arguments; nothing they would
+//! create is used, and what they might create is closed.
 
 #![allow(unsafe_code)]
 
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// First descriptor of systemd's socket activation (`SD_LISTEN_FDS_START`).
 const LISTEN_FD: i32 = 3;
 
-/// Descriptor 3, when `LISTEN_PID` and `LISTEN_FDS` say that systemd left a socket there for this process. Once only.
+/// Descriptor 3, when `LISTEN_PID` and `LISTEN_FDS` show that systemd left a socket there for this process. Once only.
 pub(crate) fn inherited_socket() -> Option<OwnedFd> {
     static TAKEN: AtomicBool = AtomicBool::new(false);
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
@@ -37,12 +37,12 @@ fn answer(rc: libc::c_long) -> Result<(), Errno> {
 /// Owns the descriptor of a call that was not refused, so that it is closed.
 fn close(rc: libc::c_long) {
     if let Ok(fd @ 0..) = i32::try_from(rc) {
-        // SAFETY: the kernel just gave this descriptor to us and nobody else knows it.
+        // SAFETY: the kernel just gave this descriptor to us and nothing else knows it.
         drop(unsafe { OwnedFd::from_raw_fd(fd) });
     }
 }
 
-/// Asks for a BPF map of a type that needs CAP_BPF whatever `unprivileged_bpf_disabled` says.
+/// Requests a BPF map of a type that needs CAP_BPF whatever `unprivileged_bpf_disabled` is.
 pub(crate) fn try_map_create() -> Result<(), Errno> {
     const MAP_CREATE: libc::c_long = 0;
     const LRU_HASH: u32 = 9;
@@ -56,7 +56,7 @@ pub(crate) fn try_map_create() -> Result<(), Errno> {
     answer
 }
 
-/// Asks to sample every process of CPU 0.
+/// Tries to sample every process of CPU 0.
 pub(crate) fn try_perf_event() -> Result<(), Errno> {
     const ATTR_BYTES: u32 = 64; // PERF_ATTR_SIZE_VER0
     const SOFTWARE: u32 = 1; // PERF_TYPE_SOFTWARE; config 0: PERF_COUNT_SW_CPU_CLOCK
@@ -69,7 +69,7 @@ pub(crate) fn try_perf_event() -> Result<(), Errno> {
     answer
 }
 
-/// Asks to become a program that does not exist: ENOENT where exec is allowed, EPERM under the filter.
+/// Tries to execute a program that does not exist: ENOENT where exec is allowed, EPERM under the filter.
 pub(crate) fn try_exec() -> Result<(), Errno> {
     let nothing: [*const libc::c_char; 1] = [std::ptr::null()];
     // SAFETY: the path is a constant C string below a device, which cannot be a folder, so the call cannot succeed; both

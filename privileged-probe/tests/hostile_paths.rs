@@ -1,4 +1,4 @@
-//! Paths that want to lead somewhere else, or to make the reader wait: each is refused under its own name and read by nobody.
+//! Paths that want to lead somewhere else, or to make the reader wait: each is refused under its own name and not read.
 
 mod common;
 

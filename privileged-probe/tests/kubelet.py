@@ -4,7 +4,7 @@
     kubelet.py ROOT SECONDS SEED [rotate_bytes [--keep]]
 
 Writes below ROOT the folders and files that a node has below /var/log/pods: records `<time> <stream> <P|F> <content>`, long lines cut
-into pieces of 16 KiB, both outputs interleaved, rotations by rename (sometimes two at once), compression of all but the newest rotated
+into pieces of 16 KiB, both outputs interleaved, rotations by rename (sometimes two in quick succession), compression of all but the newest rotated
 file, container restarts, pods that come and go. Every line says who wrote it and which number it has:
 
     <pod> <container> <restart> <stream> <number> <filler>|<length of filler>
@@ -68,10 +68,10 @@ class Container:
         else:
             self.open_lines.pop(stream, None)
             self.counts[stream] = self.counts.get(stream, 0) + 1
-        if self.file.tell() >= self.rotate:
+        if self.file.notify() >= self.rotate:
             self.turn_over()
             if self.rng.random() < 0.3:
-                # Twice before anybody can have looked.
+                # Twice before the reader can have looked.
                 self.note(b"between two rotations")
                 self.turn_over()
 

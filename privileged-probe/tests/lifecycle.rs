@@ -1,4 +1,4 @@
-//! The real program under real privileges: what the kernel says of it, what it is refused, how it ends.
+//! The real program under real privileges: what the kernel reports of it, what it is refused, how it ends.
 //!
 //! Everything that needs user 0 to hand out capabilities prints SKIP without it; nothing here needs BPF or pods.
 
@@ -18,11 +18,11 @@ const SYS_PTRACE: u64 = 1 << 19;
 const AMBIENT: &str = "-all,+bpf,+perfmon,+sys_ptrace";
 
 fn skip(name: &str, why: &str) {
-    // Past the test harness, which keeps what println! says to itself.
+    // Past the test harness, which captures println!.
     let _ = writeln!(std::io::stdout().lock(), "\nSKIP {name}: {why}");
 }
 
-/// Whether this machine can hand out capabilities; says so if not.
+/// Whether this machine can hand out capabilities; reports it if not.
 fn can_hand_out(name: &str) -> bool {
     let root = nix::unistd::geteuid().is_root();
     let setpriv = Command::new("setpriv").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok();
@@ -54,7 +54,7 @@ impl TestDir {
         self.folder.path().join("probe")
     }
 
-    /// Starts `before... probe --socket ... args...` and waits until it says that it is ready.
+    /// Starts `before... probe --socket ... args...` and waits until it logs that it is ready.
     fn start(&self, before: &[&str], args: &[&str]) -> Running {
         let mut words: Vec<&std::ffi::OsStr> = before.iter().map(std::ffi::OsStr::new).collect();
         let (probe, socket) = (self.probe(), self.socket());
@@ -71,25 +71,25 @@ impl TestDir {
             .spawn()
             .expect("starts");
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
-        let mut said = vec![];
+        let mut reported = vec![];
         for line in lines.by_ref() {
             let line = line.expect("text");
             let ready = line.contains("\"ready");
-            said.push(line);
+            reported.push(line);
             if ready {
                 break;
             }
         }
-        // Somebody has to go on reading, or the probe would block on a full pipe.
+        // A thread has to continue reading, or the probe would block on a full pipe.
         std::thread::spawn(move || lines.for_each(drop));
-        Running { child, socket, said }
+        Running { child, socket, reported }
     }
 }
 
 struct Running {
     child: Child,
     socket: PathBuf,
-    said: Vec<String>,
+    reported: Vec<String>,
 }
 
 impl Running {
@@ -106,7 +106,7 @@ impl Running {
 
     /// Hello and the first Status, as the gateway gets them.
     fn connect_and_read_hello(&self) -> (Hello, Status) {
-        let mut stream = UnixStream::connect(&self.socket).expect("the door listens");
+        let mut stream = UnixStream::connect(&self.socket).expect("the probe socket listens");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
         for index in StreamId::ALL {
             let record: [u8; ACK_BYTES] = Ack::new(index, 0).to_bytes();
@@ -115,7 +115,7 @@ impl Running {
         let (mut decoder, mut buffer, mut hello) = (Decoder::new(), vec![0; 65_536], None);
         loop {
             let n = stream.read(&mut buffer).expect("a frame in time");
-            assert!(n > 0, "the door closed");
+            assert!(n > 0, "the probe socket closed");
             let mut rest = &buffer[..n];
             while let Some(frame) = decoder.feed(&mut rest).expect("well formed") {
                 match (frame.message, hello.take()) {
@@ -212,8 +212,8 @@ fn with_ambient_capabilities_it_keeps_sys_ptrace_only_and_proves_it() {
 }
 
 #[test]
-fn started_as_user_0_it_becomes_somebody_else_and_empties_the_bounding_set() {
-    if !can_hand_out("started_as_user_0_it_becomes_somebody_else_and_empties_the_bounding_set") {
+fn started_as_user_0_it_becomes_another_user_and_empties_the_bounding_set() {
+    if !can_hand_out("started_as_user_0_it_becomes_another_user_and_empties_the_bounding_set") {
         return;
     }
     let place = TestDir::new();
@@ -267,8 +267,11 @@ fn user_0_without_a_way_out_is_refused_with_what_to_do() {
         .output()
         .expect("runs");
     assert_eq!(out.status.code(), Some(77));
-    let said = String::from_utf8_lossy(&out.stderr);
-    assert!(said.contains("without CAP_SETUID and CAP_SETGID") && said.contains("AmbientCapabilities"), "{said}");
+    let reported = String::from_utf8_lossy(&out.stderr);
+    assert!(
+        reported.contains("without CAP_SETUID and CAP_SETGID") && reported.contains("AmbientCapabilities"),
+        "{reported}"
+    );
     assert!(!place.socket().exists());
 }
 
@@ -283,14 +286,14 @@ fn without_capabilities_it_serves_the_rest_and_says_what_is_missing() {
     let cpu = hello.features.iter().find(|f| f.name == "cpu").expect("named");
     assert!(!cpu.on);
     assert!(cpu.reason.contains("capability BPF") && cpu.reason.contains("AmbientCapabilities"), "{}", cpu.reason);
-    assert!(probe.said.iter().any(|l| l.contains("cpu is off")), "{:?}", probe.said);
+    assert!(probe.reported.iter().any(|l| l.contains("cpu is off")), "{:?}", probe.reported);
     assert_eq!(status.caps.effective, 0);
     assert!(status.dropped_proof.iter().all(|p| p.1), "{:?}", status.dropped_proof);
     assert_eq!(probe.end().0, Some(0));
 }
 
 #[test]
-fn a_second_probe_on_the_same_socket_is_refused_and_the_first_goes_on() {
+fn a_second_probe_on_the_same_socket_is_refused_and_the_first_continues() {
     let place = TestDir::new();
     let root = nix::unistd::geteuid().is_root();
     let before = if root { as_user("-all") } else { vec!["env".to_owned()] };
@@ -316,14 +319,14 @@ fn run(args: &[&str]) -> (Option<i32>, String, String) {
 #[test]
 fn exit_codes_tell_usage_from_configuration() {
     assert_eq!(run(&["--hz", "many"]).0, Some(2));
-    let (code, _, said) = run(&["-c", "/nowhere/probe.yaml"]);
+    let (code, _, reported) = run(&["-c", "/nowhere/probe.yaml"]);
     assert_eq!(code, Some(78));
-    assert!(said.contains("/nowhere/probe.yaml"), "{said}");
+    assert!(reported.contains("/nowhere/probe.yaml"), "{reported}");
     assert_eq!(run(&["--version"]).0, Some(0));
 }
 
 #[test]
-fn doctor_says_the_same_to_people_and_to_programs() {
+fn doctor_says_the_same_to_users_and_to_programs() {
     let (code, json, _) = run(&["doctor", "--json"]);
     let rows: Vec<serde_json::Value> = serde_json::from_str(&json).expect("an array");
     assert!(rows.len() > 8);

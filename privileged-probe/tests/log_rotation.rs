@@ -1,7 +1,7 @@
 //! What a kubelet writes, read by the probe's part and joined by the gateway's: every line once, whole, in order.
 //!
-//! The writer (`kubelet.py`) is a program of its own that knows nothing of the reader: lines with numbers, pieces, rotations (two
-//! at once too), restarts, pods that go. What is proved is the whole way from the file to the line, kills included.
+//! The writer (`kubelet.py`) is a program of its own that knows nothing of the reader: lines with numbers, pieces, rotations (two in quick succession
+//! too), restarts, pods that go. What is proved is the whole way from the file to the line, kills included.
 
 mod common;
 
@@ -11,7 +11,7 @@ use model::envelope::FileRef;
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 
-/// Starts the writer. None: there is no python3, and that has been said.
+/// Starts the writer. None: there is no python3, and that has been reported.
 fn writer(node: &Node, seconds: u32, seed: u32, flags: &[&str]) -> Option<Child> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet.py");
     let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), "1000000"];
@@ -30,7 +30,7 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
     let mut out: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let mut paths = BTreeMap::new();
     // What came of each container, for a test that failed.
-    let mut story: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut history: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (seq, event) in events.iter().enumerate() {
         let (key, offset, raw, end) = match event {
             Event::Opened(opened) => {
@@ -50,8 +50,8 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
             ..FileRef::default()
         };
         let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let told = story.entry(folder.to_owned()).or_default();
-        told.push(format!(
+        let notified = history.entry(folder.to_owned()).or_default();
+        notified.push(format!(
             "{seq}: {} {:x?}/{} {offset}+{} {end:?}",
             file.path,
             &key.0[..4],
@@ -64,7 +64,7 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
         while let Some(line) = joiner.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
             let text = String::from_utf8(line.text.into_owned()).expect("the writer writes text");
-            if let Some((who, number)) = check(&text, line.stream.map(|s| s.name()), told) {
+            if let Some((who, number)) = check(&text, line.stream.map(|s| s.name()), notified) {
                 out.entry(who).or_default().push(number);
             }
         }
@@ -73,36 +73,36 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
 }
 
 /// Who wrote a line and which number it has; panics if it is not whole. None: one of the lines without a number.
-fn check(text: &str, stream: Option<&str>, told: &[String]) -> Option<(String, u64)> {
+fn check(text: &str, stream: Option<&str>, notified: &[String]) -> Option<(String, u64)> {
     if text == "between two rotations" || text == "written to the renamed file" {
         return None;
     }
     let words: Vec<&str> = text.splitn(6, ' ').collect();
-    let [pod, container, restart, said, number, rest] = words[..] else {
-        let told = told[told.len().saturating_sub(40)..].join("\n");
-        panic!("not a line of ours: {text:.100} ({} bytes, {stream:?}) after\n{told}", text.len())
+    let [pod, container, restart, reported, number, rest] = words[..] else {
+        let notified = notified[notified.len().saturating_sub(40)..].join("\n");
+        panic!("not a line of ours: {text:.100} ({} bytes, {stream:?}) after\n{notified}", text.len())
     };
     let number: u64 = number.parse().expect("a number");
     // The last line of a container that ended in the middle of it.
     let Some((filler, size)) = rest.rsplit_once('|').filter(|(f, s)| s.parse() == Ok(f.len())) else {
-        return Some((format!("{pod}/{container}/{restart}/{said}/torn"), number));
+        return Some((format!("{pod}/{container}/{restart}/{reported}/torn"), number));
     };
     assert!(
         filler.as_bytes().chunks(9).all(|c| format!("{number:08}-").as_bytes().starts_with(c)),
         "{size}: {text:.200}"
     );
-    assert_eq!(Some(said), stream, "{text:.200}");
-    Some((format!("{pod}/{container}/{restart}/{said}"), number))
+    assert_eq!(Some(reported), stream, "{text:.200}");
+    Some((format!("{pod}/{container}/{restart}/{reported}"), number))
 }
 
-/// Compares with what the writer says it wrote.
+/// Compares with what the writer reports it wrote.
 fn prove(gateway: &FakeGateway, child: Child, what: &str) {
     let out = child.wait_with_output().expect("the writer ends");
     assert!(out.status.success(), "the writer failed");
     let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("its counts");
     let total: u64 = written.values().sum();
     assert!(total > 500 && written.len() > 8, "the writer had enough to do: {total} lines of {}", written.len());
-    let end = std::time::Instant::now() + common::PATIENCE;
+    let end = std::time::Instant::now() + common::TIMEOUT;
     loop {
         // Of a copy: joining takes seconds, and the reader needs the lock.
         let found = lines(&gateway.with(|held| held.events.clone()));
@@ -150,10 +150,10 @@ fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_an
         let positions = node.path("state/positions");
         let before = std::fs::read(&positions).ok();
         let reader = Reader::start(&gateway, &node.options());
-        // A moment of reading, so that the stop falls anywhere; no result depends on its length.
+        // A moment of reading, so that the stop happens anywhere; no result depends on its length.
         std::thread::sleep(std::time::Duration::from_millis(700));
         reader.stop();
-        // As after `kill -9`: what was written down at the end was not.
+        // As after `kill -9`: what was recorded at the end was not.
         match before {
             Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("put back"),
             _ => drop(std::fs::remove_file(&positions)),

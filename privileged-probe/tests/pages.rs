@@ -44,6 +44,9 @@ fn manual_and_completions_are_those_of_the_command_line() {
     let names = |pages: &BTreeMap<String, Vec<u8>>| pages.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&kept), names(&pages));
     for (name, text) in &pages {
-        assert!(kept[name] == *text, "pages/{name} is not what the program says: BULKHEAD_REGENERATE=1 writes it anew");
+        assert!(
+            kept[name] == *text,
+            "pages/{name} is not what the program generates: BULKHEAD_REGENERATE=1 writes it again"
+        );
     }
 }

@@ -23,7 +23,7 @@ from hop import hop
 from lanes import kill_gate, parse, saturation, small_disk, stall
 from reading import calibrate
 from report import OUT, ROOT, machine, markdown
-from scraping import Street, scrapers, scraping
+from scraping import Testbed, scrapers, scraping
 from stage import SUT_CORE, Invalid, Stage, systems
 
 # performance.md 4.2 item 8: a window is discarded above these.
@@ -101,16 +101,16 @@ class Bench:
                 except (Invalid, OSError) as why:
                     self.invalid.append({"lane": "hop", "system": "bulkhead", "round": 0, "why": str(why)})
         if "far" in lanes and self.present("ours"):
-            self.far_roads()
+            self.slow_links()
         if "scrape" in lanes:
             for count, series in self.settings.streets:
                 for system in [s for s in self.scrapers if s.binary]:
-                    row = self.once(scraping, system, 0, Street, count=count, series=series, interval=self.settings.interval)
+                    row = self.once(scraping, system, 0, Testbed, count=count, series=series, interval=self.settings.interval)
                     if row:
                         print(f"  {count:,} x {series} {system.name}: {row['cpu_s_per_m']:.2f} CPU-s/M samples, {row['rss_mib']:.0f} MiB,"
                               f" late p99 {row['late_p99_ms']:.0f} ms", flush=True)
 
-    def far_roads(self):
+    def slow_links(self):
         if os.geteuid():
             self.invalid.append({"lane": "far", "system": "all", "round": 0, "why": "not measured: network namespaces need root"})
             return
@@ -142,7 +142,7 @@ def settings_of(arguments):
     parser.add_argument("--interval", type=int, default=30, help="seconds between two scrapes of a target")
     parser.add_argument("--intervals", type=int, default=3, help="scrapes of each target that are measured")
     parser.add_argument("--far-rounds", type=int, default=3)
-    parser.add_argument("--rtt", type=float, default=50, help="milliseconds there and back on the far road")
+    parser.add_argument("--rtt", type=float, default=50, help="milliseconds there and back on the far link")
     parser.add_argument("--loss", type=float, default=0.01, help="share of packets lost there, each way")
     parser.add_argument("--rate", type=float, default=100, help="Mbit/s it takes at most")
     parser.add_argument("--fill", type=float, default=100_000, help="log records a second that want to travel it")

@@ -1,15 +1,15 @@
-"""A long and bad road between two gateways: the hop over QUIC beside OTLP gRPC over TCP, both with the same congestion controller.
+"""A long and bad link between two gateways: the edge protocol over QUIC beside OTLP gRPC over TCP, both with the same congestion controller.
 
 Edge and core live in network namespaces of their own; `loadgen weather` carries the frames between them, late and with losses. The edge's log
-fills with log records faster than the road takes them, and a few spans a second travel beside them: how many records get through, and how
+fills with log records faster than the link takes them, and a few spans a second travel beside them: how many records get through, and how
 long do the spans take, whose signal is not the one that recovers? Needs root.
 
-With `--beside` somebody else's transfer goes the same way (TCP with CUBIC, as fast as it can): what does the hop leave him?
+With `--beside` a competing transfer goes the same way (TCP with CUBIC, as fast as it can): what does the edge protocol leave it?
 
-Two times are taken of each span: until the core has it in its log, which is the hop, and until the core has passed it on, which adds the
-core's own pause for company (200 ms at most) and is the same for both.
+Two times are taken of each span: until the core has it in its log, which is the edge protocol, and until the core has passed it on, which adds the
+core's own linger time (200 ms at most) and is the same for both.
 
-Limitation: one seed a round, and losses fall where they fall; more rounds tell more.
+Limitation: one seed a round, and losses are random; more rounds tell more.
 """
 
 import contextlib
@@ -25,10 +25,10 @@ from stage import LOAD_CORE, SUT_CORE, Invalid, spawn, stop, tail
 
 EDGE, CORE = "10.77.1.1", "10.77.1.2"
 HOP, GRPC, PAGE, LOKI, TEMPO, CONTROL, SPANS, OTHERS = 4319, 4317, 12345, 3100, 4417, 9009, 9010, 5001
-# Asked from inside the namespace, whose loopback nobody else reaches.
-ASK = "import sys, urllib.request as r; sys.stdout.buffer.write(r.urlopen(sys.argv[1], timeout=10).read())"
+# Queried from inside the namespace, whose loopback nothing else reaches.
+QUERY = "import sys, urllib.request as r; sys.stdout.buffer.write(r.urlopen(sys.argv[1], timeout=10).read())"
 
-# Somebody else's transfer, from both its ends; what has arrived stands in a file.
+# A competing transfer, from both its ends; what has arrived is in a file.
 TAKE = """import os, socket, sys
 taker, total = socket.create_server((sys.argv[1], int(sys.argv[2]))).accept()[0], 0
 while piece := taker.recv(1 << 16):
@@ -43,16 +43,16 @@ while True:
 
 
 def ip(*words):
-    said = subprocess.run(["ip", *map(str, words)], capture_output=True, text=True)
-    if said.returncode:
-        raise Invalid(f"ip {' '.join(map(str, words))}: {said.stderr.strip()}")
+    output = subprocess.run(["ip", *map(str, words)], capture_output=True, text=True)
+    if output.returncode:
+        raise Invalid(f"ip {' '.join(map(str, words))}: {output.stderr.strip()}")
 
 
 class Valley:
     """Two rooms and the cable between them, which ends in a third."""
 
     def __init__(self, folder, loadgen):
-        self.rooms = {name: f"bench{os.getpid()}{name}" for name in ("edge", "core", "road")}
+        self.rooms = {name: f"bench{os.getpid()}{name}" for name in ("edge", "core", "link")}
         self.folder, self.loadgen, self.ferry = folder, loadgen, None
 
     def __enter__(self):
@@ -65,12 +65,12 @@ class Valley:
                 self.run(name, ["sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6"])
             for name, address in (("edge", EDGE), ("core", CORE)):
                 room = self.rooms[name]
-                ip("link", "add", "name", "way", "netns", room, "type", "veth", "peer", "name", name, "netns", self.rooms["road"])
+                ip("link", "add", "name", "way", "netns", room, "type", "veth", "peer", "name", name, "netns", self.rooms["link"])
                 ip("-n", room, "addr", "add", f"{address}/24", "dev", "way")
                 # One packet a frame: the ferry takes no others.
                 ip("-n", room, "link", "set", "dev", "way", "gso_max_segs", 1)
                 ip("-n", room, "link", "set", "dev", "way", "up")
-                ip("-n", self.rooms["road"], "link", "set", "dev", name, "up")
+                ip("-n", self.rooms["link"], "link", "set", "dev", name, "up")
             return self
         except BaseException:
             self.__exit__()
@@ -87,34 +87,34 @@ class Valley:
     def run(self, room, command):
         return subprocess.run(self.inside(room, command), capture_output=True)
 
-    def ask(self, room, port, path):
-        said = self.run(room, [sys.executable, "-c", ASK, f"http://127.0.0.1:{port}{path}"])
-        if said.returncode:
-            raise OSError(said.stderr.decode(errors="replace")[-200:])
-        return json.loads(said.stdout)
+    def query(self, room, port, path):
+        output = self.run(room, [sys.executable, "-c", QUERY, f"http://127.0.0.1:{port}{path}"])
+        if output.returncode:
+            raise OSError(output.stderr.decode(errors="replace")[-200:])
+        return json.loads(output.stdout)
 
     def controller(self, name):
         """Of all TCP between the two; QUIC's is part of the edge's configuration."""
         for room in ("edge", "core"):
             ip("-n", self.rooms[room], "route", "replace", "10.77.1.0/24", "dev", "way", "congctl", name)
 
-    def weather(self, *words):
+    def conditions(self, *words):
         stop(self.ferry)
         log = self.folder / "weather.log"
-        self.ferry = spawn(self.inside("road", [self.loadgen, "weather", "edge", "core", *words]), LOAD_CORE, log)
+        self.ferry = spawn(self.inside("link", [self.loadgen, "weather", "edge", "core", *words]), LOAD_CORE, log)
         time.sleep(0.2)
         if self.ferry.poll() is not None:
             raise Invalid(tail(log))
 
     def calm(self):
-        """Ends the weather; what it says of the journey."""
+        """Ends the link emulation; what it says of the journey."""
         stop(self.ferry)
         log = (self.folder / "weather.log").read_text()
         self.ferry = None
         try:
             return json.loads(log[log.rindex("{\n  \"back\""):])
         except ValueError:
-            raise Invalid(f"the ferry said: {log[-300:]}") from None
+            raise Invalid(f"the link emulation reported: {log[-300:]}") from None
 
 
 def configure(folder, kind, controller):
@@ -142,7 +142,7 @@ def ready(valley, room, process, log, limit=20):
         if process.poll() is not None:
             raise Invalid(f"{room} ended with {process.returncode}: {tail(log)}")
         with contextlib.suppress(OSError):
-            valley.ask(room, PAGE, "/api/v1/status")
+            valley.query(room, PAGE, "/api/v1/status")
             return
         time.sleep(0.1)
     raise Invalid(f"{room} is not ready: {tail(log)}")
@@ -164,10 +164,10 @@ def far(gateway, loadgen, folder, kind, controller, s, seed):
     with Valley(folder, loadgen) as valley:
         try:
             valley.controller("cubic" if s.beside else controller)
-            valley.weather("--delay-ms", s.rtt / 2, "--loss", s.loss, "--rate-mbit", s.rate, "--queue-ms", s.rtt, "--seed", seed)
+            valley.conditions("--delay-ms", s.rtt / 2, "--loss", s.loss, "--rate-mbit", s.rate, "--queue-ms", s.rtt, "--seed", seed)
             unlimited = ["--settings", '{"accept_all":true}']
             start("core", LOAD_CORE, "sink", loadgen, "sink", "--loki", f"127.0.0.1:{LOKI}", "--control", f"127.0.0.1:{CONTROL}", *unlimited)
-            # By itself: what is kept of spans would be pushed out by the logs.
+            # Separately: what is kept of spans would be pushed out by the logs.
             start("core", LOAD_CORE, "spans-sink", loadgen, "sink", "--otlp-grpc", f"127.0.0.1:{TEMPO}", "--control", f"127.0.0.1:{SPANS}",
                   "--keep", 100_000, *unlimited)
             for room in ("core", "edge"):
@@ -181,18 +181,18 @@ def far(gateway, loadgen, folder, kind, controller, s, seed):
                 start("edge", LOAD_CORE, "given", sys.executable, "-c", GIVE, CORE, OTHERS)
             taken = lambda: int((folder / "taken.log").read_text()[-20:] or 0) if s.beside else 0  # noqa: E731
             time.sleep(s.settle)
-            count = lambda: valley.ask("core", CONTROL, "/report")["doors"].get("loki", {}).get("records", 0)  # noqa: E731
+            count = lambda: valley.query("core", CONTROL, "/report")["doors"].get("loki", {}).get("records", 0)  # noqa: E731
             begun, before, since_ms, others = time.monotonic(), count(), time.time() * 1e3, taken()
             time.sleep(s.window)
             rate, others, seconds = count() - before, taken() - others, time.monotonic() - begun
-            waits = [d["waiting"]["records"] for d in valley.ask("edge", PAGE, "/api/v1/status")["destinations"] if d["name"] == "far"]
-            # Nothing piles up: the generator was the limit, and the road takes more than this.
+            waits = [d["waiting"]["records"] for d in valley.query("edge", PAGE, "/api/v1/status")["destinations"] if d["name"] == "far"]
+            # Nothing piles up: the generator was the limit, and the link takes more than this.
             took_all = sum(waits) < s.fill / 10
-            passed_on = delays_of(valley.ask("core", SPANS, "/recent?limit=100000"), since_ms)
+            passed_on = delays_of(valley.query("core", SPANS, "/recent?limit=100000"), since_ms)
         finally:
             for process in reversed(started):
                 stop(process)
-            weather = valley.calm()
+            conditions = valley.calm()
     delays = delays_of(logged(gateway, folder), since_ms)
     for name in ("edge-data", "core-data"):
         shutil.rmtree(folder / name, ignore_errors=True)
@@ -201,15 +201,15 @@ def far(gateway, loadgen, folder, kind, controller, s, seed):
     cut, later = (statistics.quantiles(waits, n=100) for waits in (delays, passed_on))
     return {"kind": kind, "controller": controller, "took_all": took_all, "records_per_s": rate / seconds,
             "others_mbit": others * 8e-6 / seconds, "spans": len(delays), "span_p50_ms": cut[49], "span_p99_ms": cut[98],
-            "passed_on_p50_ms": later[49], "passed_on_p99_ms": later[98], "weather": weather}
+            "passed_on_p50_ms": later[49], "passed_on_p99_ms": later[98], "weather": conditions}
 
 
 def logged(gateway, folder):
     """What the core's log holds of spans, each with the time at which it was written there. It deletes by whole segments: all are left."""
-    said = subprocess.run([gateway, "wal", "-c", folder / "core.yaml", "export", "--signal", "traces"], capture_output=True, text=True)
-    if said.returncode:
-        raise Invalid(f"the core's log: {said.stderr[-300:]}")
-    for line in map(json.loads, said.stdout.splitlines()):
+    output = subprocess.run([gateway, "wal", "-c", folder / "core.yaml", "export", "--signal", "traces"], capture_output=True, text=True)
+    if output.returncode:
+        raise Invalid(f"the core's log: {output.stderr[-300:]}")
+    for line in map(json.loads, output.stdout.splitlines()):
         yield {"lane": "otlp_traces", "at_ms": int(line["appended_at"]) / 1e6, "request": line["payload"]["value"]}
 
 
@@ -238,7 +238,7 @@ def table(rows, s):
                      f" {value('passed_on_p50_ms'):.0f} / {value('passed_on_p99_ms'):.0f} | {ratio('passed_on_p99_ms')} |")
     if s.beside:
         left = [f"{r['others_mbit']:.1f} ({r['kind']}, {r['controller']})" for r in rows]
-        lines += ["", f"Somebody else's transfer beside them got, Mbit/s: {', '.join(left)}."]
+        lines += ["", f"A competing transfer beside them got, Mbit/s: {', '.join(left)}."]
     ways = [way for r in rows for way in r["weather"].values()]
     lines += ["", f"The ferry could carry {min(way['ceiling'] for way in ways):,} packets a second each way and was at most"
                   f" {max(way['late_p99_us'] for way in ways) / 1e3:.1f} ms late for 99 of 100."]

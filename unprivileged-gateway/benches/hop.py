@@ -1,8 +1,8 @@
-"""The hop: what a million log records cost from one gateway's disk to another's.
+"""The edge protocol: what a million log records cost from one gateway's disk to another's.
 
-An edge takes the records while no core is there. Then the core starts, and CPU of both is counted until the edge has crossed off the last
+An edge takes the records while no core is there. Then the core starts, and CPU of both is counted until the edge has marked as delivered the last
 record: reading, QUIC with TLS on both sides, the core's log with its syncs, and nothing else; the core's own destination is a closed port.
-Both share one core, so their sum is what the hop costs.
+Both share one core, so their sum is what the edge protocol costs.
 
 Limitation: records leave a backlog in full batches; a quiet edge pays more for each.
 """
@@ -17,7 +17,7 @@ from stage import LOAD_CORE, SUT_CORE, Invalid, free_port, http, spawn, stop, ta
 LIMIT_S = 60
 
 
-class Road:
+class Link:
     """Two gateways in a folder, and the load that fills the first."""
 
     def __init__(self, gateway, loadgen, folder):
@@ -68,16 +68,16 @@ class Road:
 
 
 def hop(gateway, loadgen, folder, records, batch):
-    with Road(gateway, loadgen, folder) as road:
-        road.start("edge")
-        road.fill(records, batch)
-        waiting = road.ledger()["waiting"]
-        spent = lambda: {name: cpu(process.pid).ns for name, process in road.processes.items()}  # noqa: E731
+    with Link(gateway, loadgen, folder) as link:
+        link.start("edge")
+        link.fill(records, batch)
+        waiting = link.ledger()["waiting"]
+        spent = lambda: {name: cpu(process.pid).ns for name, process in link.processes.items()}  # noqa: E731
         before, begun, busy = {**spent(), "core": 0}, time.monotonic(), machine_busy()
-        road.start("core")
-        while road.ledger()["waiting"]["records"]:
+        link.start("core")
+        while link.ledger()["waiting"]["records"]:
             if time.monotonic() - begun > LIMIT_S:
-                raise Invalid(f"{road.ledger()} after {LIMIT_S} s")
+                raise Invalid(f"{link.ledger()} after {LIMIT_S} s")
             time.sleep(0.02)
         seconds, after = time.monotonic() - begun, spent()
         moved = waiting["records"]

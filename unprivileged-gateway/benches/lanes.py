@@ -27,22 +27,22 @@ def gates(stage, summary, verdict, report, *, refusals_allowed=False, duplicates
         raise Invalid(f"{verdict['duplicated']} records twice")
     if not verdict["unique_at_sink"]:
         raise Invalid("nothing arrived")
-    door = next((d for d in report["doors"].values() if d["records"]), None)
-    decoded = door["decoded_bytes"] / door["records"]
+    listener = next((d for d in report["doors"].values() if d["records"]), None)
+    decoded = listener["decoded_bytes"] / listener["records"]
     if not DECODED_BYTES_A_LINE[0] <= decoded <= DECODED_BYTES_A_LINE[1]:
         raise Invalid(f"{decoded:.0f} decoded bytes a line at the sink")
-    return {"decoded_bytes_a_line": round(decoded, 1), "wire_bytes_a_line": round(door["wire_bytes"] / door["records"], 1)}
+    return {"decoded_bytes_a_line": round(decoded, 1), "wire_bytes_a_line": round(listener["wire_bytes"] / listener["records"], 1)}
 
 
 def saturation(stage, settings):
     warm = stage.load("--batch", settings.batch, "--saturate", "--connections", 4, "--duration", settings.warmup)
     warm.wait(settings.warmup + 60)
-    stage.judge(warm, 10)
+    stage.verify(warm, 10)
     http(stage.control, "/reset", b"")
     meter = Meter(stage, [stage.sink])
     load = stage.load("--batch", settings.batch, "--saturate", "--connections", 4, "--duration", settings.window)
     summary = load.wait(settings.window + 60)
-    verdict = stage.judge(load, 15)
+    verdict = stage.verify(load, 15)
     measured = meter.read()
     sizes = gates(stage, summary, verdict, stage.report())
     records = verdict["unique_at_sink"]
@@ -59,7 +59,7 @@ def stall(stage, settings):
     time.sleep(before)
     stage.fault(stall=True, for_s=settings.stall)
     summary = load.wait(before + settings.stall + after + 60)
-    verdict = stage.judge(load, 30)
+    verdict = stage.verify(load, 30)
     peak = memory(stage.sut.pid)
     sizes = gates(stage, summary, verdict, stage.report(), refusals_allowed=stage.system.kind not in ("ours", "twin"))
     if summary["late"] > 0.01 * summary["calls_acked"]:
@@ -76,7 +76,7 @@ def small_disk(stage, settings):
     reset_peak(stage.sut.pid)
     summary = load.wait(seconds + 60)
     stage.fault()
-    verdict = stage.judge(load, 15)
+    verdict = stage.verify(load, 15)
     peak = memory(stage.sut.pid)
     gates(stage, summary, verdict, stage.report(), refusals_allowed=True)
     if not summary["calls_refused"]:
@@ -97,7 +97,7 @@ def kill_gate(stage, settings):
     stage.start_system()
     ready = time.monotonic() - begun
     summary = load.wait(60)
-    verdict = stage.judge(load, 15)
+    verdict = stage.verify(load, 15)
     if verdict["lost"]:
         raise Invalid(f"{verdict['lost']} acknowledged records lost through kill -9")
     return {"acked": verdict["acked"], "lost": 0, "duplicated": verdict["duplicated"], "ready_s": round(ready, 3),
@@ -108,5 +108,5 @@ def parse(bin_dir, settings):
     """A scraped body into a record, beside the naive twin in the same process; the two take turns (benches/src/scrape)."""
     rounds = "3" if settings.short else "101"
     pinned = lambda: os.sched_setaffinity(0, {SUT_CORE})  # noqa: E731
-    said = subprocess.run([bin_dir / "scrape-rate", rounds], capture_output=True, text=True, check=True, preexec_fn=pinned)
-    return json.loads(said.stdout)
+    output = subprocess.run([bin_dir / "scrape-rate", rounds], capture_output=True, text=True, check=True, preexec_fn=pinned)
+    return json.loads(output.stdout)

@@ -1,4 +1,4 @@
-"""What /proc says about a process and the machine: CPU, memory, disk, and how busy everybody else is."""
+"""What /proc says about a process and the machine: CPU, memory, disk, and how busy other processes are."""
 
 import dataclasses
 import os

@@ -1,4 +1,4 @@
-"""Rows to Markdown: medians with their spread, and what has no number says why."""
+"""Rows to Markdown: medians with their spread, and what has no number gives the reason."""
 
 import datetime
 import os

@@ -1,9 +1,9 @@
 """The metrics lanes: thousands of targets -> the gateway, or Prometheus as an agent -> a remote-write sink.
 
-Both read the same `file_sd` list, ask the same process of targets (`loadgen targets`: an address and a connection each, gzip as client
+Both read the same `file_sd` list, scrape the same process of targets (`loadgen targets`: an address and a connection each, gzip as client
 libraries send it) and write to the same kind of sink, one after the other. CPU is counted over whole intervals after the first ones,
-when every series is known, and divided by the samples that arrived. Lateness is judged by the targets: how much later than at its
-earliest a target is asked.
+when every series is known, and divided by the samples that arrived. Lateness is checked by the targets: how much later than at its
+earliest a target is scraped.
 
 Limitation: an agent's memory grows for two hours, until its log is cut for the first time; minutes flatter it.
 """
@@ -29,7 +29,7 @@ def scrapers(bin_dir):
             System("Prometheus agent", pathlib.Path(prometheus) if prometheus else None, "prometheus", "not synced -> remote write")]
 
 
-class Street:
+class Testbed:
     """Targets, a scraper, a sink. The sizes: targets, series of each, seconds between scrapes."""
 
     def __init__(self, system, folder, loadgen, count, series, interval):
@@ -90,41 +90,41 @@ remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]
     def received(self):
         return json.loads(http(self.sink_control, "/series"))
 
-    def asked(self):
+    def requested(self):
         report = json.loads(http(self.targets_control, f"/report?interval_ms={self.interval * 1000}"))
         return next(iter(report.values()), {"requests": 0, "targets": 0})
 
 
-def scraping(street, settings):
+def scraping(testbed, settings):
     """Whole intervals, once every series is known and the first crowd has passed."""
-    intervals, wanted = settings.intervals, street.count * (street.series + REPORT_SERIES)
-    end = time.monotonic() + 4 * street.interval + 30
-    while street.received()["series"] < wanted:
-        if time.monotonic() > end or street.sut.poll() is not None:
-            raise Invalid(f"{street.received()['series']:,} of {wanted:,} series arrived: {tail(street.log)}")
+    intervals, wanted = settings.intervals, testbed.count * (testbed.series + REPORT_SERIES)
+    end = time.monotonic() + 4 * testbed.interval + 30
+    while testbed.received()["series"] < wanted:
+        if time.monotonic() > end or testbed.sut.poll() is not None:
+            raise Invalid(f"{testbed.received()['series']:,} of {wanted:,} series arrived: {tail(testbed.log)}")
         time.sleep(0.5)
-    time.sleep(street.interval)
-    http(street.targets_control, "/reset", b"")
-    before, meter = street.received(), Meter(street, [street.sink, street.targets])
+    time.sleep(testbed.interval)
+    http(testbed.targets_control, "/reset", b"")
+    before, meter = testbed.received(), Meter(testbed, [testbed.sink, testbed.targets])
     resident = []
-    for _ in range(intervals * street.interval * 2):
+    for _ in range(intervals * testbed.interval * 2):
         time.sleep(0.5)
-        resident.append(memory(street.sut.pid)["VmRSS"])
-    measured, after, asked = meter.read(), street.received(), street.asked()
+        resident.append(memory(testbed.sut.pid)["VmRSS"])
+    measured, after, requested = meter.read(), testbed.received(), testbed.requested()
     samples = after["samples"] - before["samples"]
-    due = round(wanted * measured["seconds"] / street.interval)
+    due = round(wanted * measured["seconds"] / testbed.interval)
     if not 0.95 * due <= samples <= 1.05 * due:
         raise Invalid(f"{samples:,} samples arrived where {due:,} were due")
     if after["conflicting"] or after["series"] != wanted:
         raise Invalid(f"{after['conflicting']} samples conflict, {after['series']:,} series instead of {wanted:,}")
-    return {**measured, "samples": samples, "scrapes": asked["requests"], "cpu_s_per_m": measured["cpu_s"] / samples * 1e6,
+    return {**measured, "samples": samples, "scrapes": requested["requests"], "cpu_s_per_m": measured["cpu_s"] / samples * 1e6,
             "core_share": measured["cpu_s"] / measured["seconds"], "rss_mib": sorted(resident)[len(resident) // 2],
-            "late_p50_ms": asked["late_p50_ms"], "late_p99_ms": asked["late_p99_ms"], "late_max_ms": asked["late_max_ms"],
-            "targets": street.count, "series": street.series, "interval": street.interval}
+            "late_p50_ms": requested["late_p50_ms"], "late_p99_ms": requested["late_p99_ms"], "late_max_ms": requested["late_max_ms"],
+            "targets": testbed.count, "series": testbed.series, "interval": testbed.interval}
 
 
 def table(rows):
-    """Markdown lines: a table a street, each system beside ours of the same street."""
+    """Markdown lines: a table a setup, each system beside ours of the same setup."""
     lines = []
     for size in sorted({(r["targets"], r["series"], r["interval"]) for r in rows}):
         here = [r for r in rows if (r["targets"], r["series"], r["interval"]) == size]

@@ -81,8 +81,8 @@ class System:
             return "not measured"
         digest = hashlib.sha256(self.binary.read_bytes()).hexdigest()[:16]
         try:
-            said = subprocess.run([self.binary, "--version"], capture_output=True, text=True, timeout=10)
-            lines = (said.stdout or "").strip().splitlines()
+            output = subprocess.run([self.binary, "--version"], capture_output=True, text=True, timeout=10)
+            lines = (output.stdout or "").strip().splitlines()
         except (OSError, subprocess.TimeoutExpired):
             lines = []
         return f"{lines[0] if lines and self.kind != 'twin' else '-'} sha256 {digest}"
@@ -225,12 +225,12 @@ service:
                                    preexec_fn=lambda: os.sched_setaffinity(0, {LOAD_CORE}))
         return Load(process, ledger, log)
 
-    def judge(self, load, wait):
-        said = subprocess.run([self.loadgen, "judge", "--ledger", load.ledger, "--report", f"http://127.0.0.1:{self.control}",
+    def verify(self, load, wait):
+        output = subprocess.run([self.loadgen, "judge", "--ledger", load.ledger, "--report", f"http://127.0.0.1:{self.control}",
                                "--wait", str(wait)], capture_output=True, text=True)
-        if said.returncode not in (0, 3):
-            raise Invalid(f"cannot judge: {said.stderr.strip()}")
-        return json.loads(said.stdout)
+        if output.returncode not in (0, 3):
+            raise Invalid(f"cannot verify: {output.stderr.strip()}")
+        return json.loads(output.stdout)
 
 
 @dataclasses.dataclass

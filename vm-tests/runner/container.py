@@ -1,14 +1,14 @@
 """The same guests without a kernel of their own: systemd starts in a container, in seconds.
 
-Like a rehearsal in street clothes: every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
-synced survives a power cut here, so scenes that pull the plug prove it in a virtual machine only.
+Every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
+synced survives a power cut here, so scenarios that pull the plug prove it in a virtual machine only.
 """
 import os
 import signal
 import subprocess
 import time
 
-from driver import BOOT_MAX_S, PATIENCE_S, Failed, Guest, say
+from driver import BOOT_MAX_S, TIMEOUT_S, Failed, Guest, report
 
 
 class Network:
@@ -58,7 +58,7 @@ class Container(Guest):
             time.sleep(0.1)
         if self.network:
             self._inside(f"ip address add {self.address}/24 dev host0; ip link set host0 up")
-        say(f"started (process {self.init})", self.name)
+        report(f"started (process {self.init})", self.name)
 
     @property
     def talks(self):
@@ -76,16 +76,16 @@ class Container(Guest):
         enter = ["nsenter", f"--target={self.init}", "--all", "env", "-i", path, "HOME=/root"]
         return subprocess.run([*enter, "bash", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd="/")
 
-    def execute(self, command, timeout=PATIENCE_S):
+    def execute(self, command, timeout=TIMEOUT_S):
         """Exit code and standard output."""
         self.start()
         done = self._inside(f"cd; set -euo pipefail; {command}")
         return done.returncode, done.stdout.decode(errors="replace")
 
     def crash(self):
-        """Every process dies at once, unasked."""
+        """Every process dies immediately."""
         if self.process:
-            say("dies", self.name)
+            report("dies", self.name)
             if self.init:
                 os.kill(self.init, signal.SIGKILL)
             self.process.wait()
@@ -93,14 +93,14 @@ class Container(Guest):
 
     def shutdown(self):
         self.execute("systemctl poweroff")
-        self.process.wait(PATIENCE_S)
+        self.process.wait(TIMEOUT_S)
         self.process = self.init = None
 
     def block(self):
-        say("cable out", self.name)
+        report("cable out", self.name)
         self.network.run("ip", "link", "set", f"vb-{self.name}", "down")
 
     def unblock(self):
-        say("cable in", self.name)
+        report("cable in", self.name)
         self.network.run("ip", "link", "set", f"vb-{self.name}", "up")
 

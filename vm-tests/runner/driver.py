@@ -1,6 +1,6 @@
-"""Plays the script of a NixOS test against Debian guests under qemu.
+"""Runs the script of a NixOS test against Debian guests under qemu.
 
-Like an understudy: the lines are the same, the voice is another. A script sees one global a node, `start_all` and `subtest`, as under NixOS's
+A script sees one global a node, `start_all` and `subtest`, as under NixOS's
 own driver; the guest offers the same root shell on its first virtual console. Only what our scripts use is here; a name that is missing fails
 at once. Limitation: without KVM a guest is some ten times slower than the machine below it, so nothing here measures time.
 """
@@ -19,8 +19,8 @@ import time
 
 GREETING = b"Spawning backdoor root shell..."
 BOOT_MAX_S = 300
-PATIENCE_S = 900
-# "kvm" where the machine lends its processor. Asking the machine is no help: some say yes and then run nothing.
+TIMEOUT_S = 900
+# "kvm" where the machine lends its processor. Detection is unreliable: some machines advertise it and then run nothing.
 ACCELERATOR = os.environ.get("BULKHEAD_VM_ACCELERATOR", "tcg")
 # no_timer_check: on a busy machine the emulated timer is late, and the kernel takes it for broken.
 KERNEL_LINE = (
@@ -33,44 +33,44 @@ class Failed(Exception):
     """What the script demanded did not hold."""
 
 
-def say(text, who="", start=time.monotonic()):
+def report(text, who="", start=time.monotonic()):
     print(f"[{time.monotonic() - start:7.2f}] {who + ': ' if who else ''}{text}", file=sys.stderr, flush=True)
 
 
 class Guest:
     """What a script says to a node; how it is started and reached is for those below."""
 
-    def succeed(self, *commands, timeout=PATIENCE_S):
+    def succeed(self, *commands, timeout=TIMEOUT_S):
         return "".join(self._demand(command, True, timeout) for command in commands)
 
-    def fail(self, *commands, timeout=PATIENCE_S):
+    def fail(self, *commands, timeout=TIMEOUT_S):
         return "".join(self._demand(command, False, timeout) for command in commands)
 
     def _demand(self, command, success, timeout):
-        say(f"must {'succeed' if success else 'fail'}: {command}", self.name)
+        report(f"must {'succeed' if success else 'fail'}: {command}", self.name)
         code, output = self.execute(command, timeout)
         if (code == 0) != success:
-            raise Failed(f"on {self.name}, `{command}` " + (f"ended with {code}" if success else "succeeded") + f"; it said:\n{output[-2000:]}")
+            raise Failed(f"on {self.name}, `{command}` " + (f"ended with {code}" if success else "succeeded") + f"; it printed:\n{output[-2000:]}")
         return output
 
-    def wait_until_succeeds(self, command, timeout=PATIENCE_S):
+    def wait_until_succeeds(self, command, timeout=TIMEOUT_S):
         return self._until(command, True, timeout)
 
-    def wait_until_fails(self, command, timeout=PATIENCE_S):
+    def wait_until_fails(self, command, timeout=TIMEOUT_S):
         return self._until(command, False, timeout)
 
     def _until(self, command, success, timeout):
-        say(f"waits until this {'succeeds' if success else 'fails'}: {command}", self.name)
+        report(f"waits until this {'succeeds' if success else 'fails'}: {command}", self.name)
         end = time.monotonic() + timeout
         while True:
             code, output = self.execute(command, timeout)
             if (code == 0) == success:
                 return output
             if time.monotonic() > end:
-                raise Failed(f"on {self.name}, `{command}` still ends with {code} after {timeout} s; it said:\n{output[-2000:]}")
+                raise Failed(f"on {self.name}, `{command}` still ends with {code} after {timeout} s; it printed:\n{output[-2000:]}")
             time.sleep(0.5)
 
-    def wait_for_unit(self, unit, timeout=PATIENCE_S):
+    def wait_for_unit(self, unit, timeout=TIMEOUT_S):
         try:
             self.wait_until_succeeds(f"state=$(systemctl show -P ActiveState {unit}); [ $state = active ] || [ $state = failed ]", timeout)
             self.succeed(f"systemctl is-active {unit}")
@@ -86,18 +86,18 @@ class Machine(Guest):
         self.address, self.hosts, self.memory, self.network = address, hosts, memory, network
         self.folder.mkdir(parents=True, exist_ok=True)
         self.process = self.shell = None
-        self.heard = b""
+        self.received = b""
 
-    # Life.
+    # Lifecycle.
 
     def start(self):
         if self.process:
             return
-        door = self.folder / "shell"
-        door.unlink(missing_ok=True)
+        endpoint = self.folder / "shell"
+        endpoint.unlink(missing_ok=True)
         (self.folder / "control").unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX)
-        listener.bind(str(door))
+        listener.bind(str(endpoint))
         listener.listen(1)
         line = f"{KERNEL_LINE} test.name={self.name} test.hosts={self.hosts}" + (f" test.ip={self.address}" if self.network else "")
         command = [
@@ -107,12 +107,12 @@ class Machine(Guest):
             # What the guest wrote to its disk outlives it; what it only held in memory does not.
             "-drive", f"file={self.image},format=raw,if=none,id=disk,cache=unsafe", "-device", "nvme,drive=disk,serial=root",
             "-serial", f"file:{self.folder / 'console'}",
-            "-device", "virtio-serial", "-chardev", f"socket,id=shell,path={door}", "-device", "virtconsole,chardev=shell",
+            "-device", "virtio-serial", "-chardev", f"socket,id=shell,path={endpoint}", "-device", "virtconsole,chardev=shell",
             "-device", "virtio-rng-pci", "-qmp", f"unix:{self.folder / 'control'},server=on,wait=off",
         ]
         if self.network:
-            card = f"virtio-net-pci,netdev=lan,id=card,mac=52:54:00:12:01:{self.address.split('.')[-1]:0>2}"
-            command += ["-netdev", self.network, "-device", card]
+            interface = f"virtio-net-pci,netdev=lan,id=card,mac=52:54:00:12:01:{self.address.split('.')[-1]:0>2}"
+            command += ["-netdev", self.network, "-device", interface]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         listener.settimeout(30)
         try:
@@ -120,43 +120,43 @@ class Machine(Guest):
         except TimeoutError:
             self.process.kill()
             raise Failed(f"qemu does not start: {self.process.communicate()[1][-500:]}") from None
-        say(f"started (process {self.process.pid})", self.name)
+        report(f"started (process {self.process.pid})", self.name)
 
     @property
     def talks(self):
-        return self.heard is None
+        return self.received is None
 
     def _connect(self):
         self.start()
         if self.talks:
             return
-        while GREETING not in self.heard:
-            self.heard += self._receive(BOOT_MAX_S)
-        self.heard = None
+        while GREETING not in self.received:
+            self.received += self._receive(BOOT_MAX_S)
+        self.received = None
         self.rest = b""
-        say("has a shell", self.name)
+        report("has a shell", self.name)
 
-    def _receive(self, patience):
-        readable = select.select([self.shell], [], [], patience)[0]
+    def _receive(self, max_wait):
+        readable = select.select([self.shell], [], [], max_wait)[0]
         data = self.shell.recv(65536) if readable else b""
         if not data:
             console = (self.folder / "console").read_text(errors="replace").splitlines()[-20:]
-            raise Failed(f"{self.name} {'went away' if readable else f'was silent for {patience} s'}; its console ends:\n" + "\n".join(console))
+            raise Failed(f"{self.name} {'went away' if readable else f'was silent for {max_wait} s'}; its console ends:\n" + "\n".join(console))
         return data
 
     def crash(self):
         """Pulls the plug."""
         if self.process:
-            say("loses its power", self.name)
+            report("loses its power", self.name)
             self.process.kill()
             self.process.wait()
-            self.process, self.heard = None, b""
+            self.process, self.received = None, b""
 
     def shutdown(self):
         self._connect()
         self.shell.sendall(b"systemctl poweroff\n")
-        self.process.wait(PATIENCE_S)
-        self.process, self.heard = None, b""
+        self.process.wait(TIMEOUT_S)
+        self.process, self.received = None, b""
 
     # The cable.
 
@@ -173,22 +173,22 @@ class Machine(Guest):
                         raise Failed(f"qemu refuses {command}: {answer['error']}")
 
     def block(self):
-        say("cable out", self.name)
+        report("cable out", self.name)
         self._control("set_link", name="card", up=False)
 
     def unblock(self):
-        say("cable in", self.name)
+        report("cable in", self.name)
         self._control("set_link", name="card", up=True)
 
     # Commands.
 
-    def _line(self, patience):
+    def _line(self, max_wait):
         while b"\n" not in self.rest:
-            self.rest += self._receive(patience)
+            self.rest += self._receive(max_wait)
         line, self.rest = self.rest.split(b"\n", 1)
         return line
 
-    def execute(self, command, timeout=PATIENCE_S):
+    def execute(self, command, timeout=TIMEOUT_S):
         """Exit code and standard output."""
         self._connect()
         whole = shlex.quote("set -euo pipefail; " + command)
@@ -205,7 +205,7 @@ class Cable:
         self.folder = pathlib.Path(folder)
         self.hub = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.hub.bind(str(self.folder / "hub"))
-        self.cards = [str(self.folder / f"card-{name}") for name in names]
+        self.interfaces = [str(self.folder / f"card-{name}") for name in names]
         threading.Thread(target=self._carry, daemon=True).start()
 
     def end(self, name):
@@ -217,20 +217,20 @@ class Cable:
     def _carry(self):
         while True:
             frame, sender = self.hub.recvfrom(65536)
-            for card in self.cards:
-                if card != sender:
+            for interface in self.interfaces:
+                if interface != sender:
                     # A guest that is off, or too slow to take a frame, loses it, as on any wire.
                     with contextlib.suppress(OSError):
-                        self.hub.sendto(frame, socket.MSG_DONTWAIT, card)
+                        self.hub.sendto(frame, socket.MSG_DONTWAIT, interface)
 
 
-def play(script, machines):
+def run_scenario(script, machines):
     """Runs a script. Returns the names of the subtests that held; raises what failed."""
     held = []
 
     @contextlib.contextmanager
     def subtest(name):
-        say(f"-- {name}")
+        report(f"-- {name}")
         yield
         held.append(name)
 

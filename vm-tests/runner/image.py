@@ -1,6 +1,6 @@
 """Disks for the guests: Debian with its cloud kernel, our programs and what the modules say of a node.
 
-Like a stage that is built once and dressed anew for each scene: the base (debootstrap) is kept, everything else is copied over it and
+The base (debootstrap) is kept, everything else is copied over it and
 baked into an ext4 image, without loop device, initramfs or mount. Limitation: one distribution, one kernel.
 """
 import json
@@ -15,7 +15,7 @@ PACKAGES = "systemd,systemd-sysv,iproute2,curl,jq,procps,kmod"
 KERNEL = "linux-image-cloud-amd64"
 PROGRAMS = ("gateway", "probe", "loadgen")
 SIZE = "2G"  # sparse
-# What a guest of a minute's life does not need; under emulation each costs seconds. The kernel makes the devices by itself.
+# What a short-lived guest does not need; under emulation each costs seconds. The kernel makes the devices itself.
 MASKED = (
     "apt-daily.timer apt-daily-upgrade.timer dbus.service dbus.socket dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer "
     "getty.target kmod-static-nodes.service systemd-udev-trigger.service systemd-udevd.service systemd-udevd-control.socket "
@@ -128,8 +128,8 @@ def disk(root, image):
     shutil.rmtree(root)
 
 
-def nodes(scene):
-    path = HERE / "nodes" / f"{scene}.json"
+def nodes(scenario):
+    path = HERE / "nodes" / f"{scenario}.json"
     if not path.exists():
         raise SystemExit(f"error: {path} is missing; `make nodes` writes it from the modules (NIXPKGS_LIB must be set)")
     return json.loads(path.read_text())

@@ -67,15 +67,14 @@ pub const FAR_STEP: i64 = 32_768;
 /// How many such kinds there are: frames up to 4 MiB.
 pub const FAR_STEPS: u8 = 16;
 
-/// `Row::rbp`: the caller's rbp lies where rbp points.
+/// `Row::rbp`: the caller's rbp is stored where rbp points.
 pub const RBP_AT_RBP: u8 = 254;
 /// `Row::rbp`: the caller's rbp cannot be found by this table.
 pub const RBP_LOST: u8 = 255;
 
 /// One rule of the unwind table, valid from `pc` up to the next row's `pc`.
 ///
-/// Shape: 8 bytes. Units: `pc` is a virtual address as in the ELF file; `cfa` counts 8 bytes; the caller's rbp lies at
-/// CFA - 8 * `rbp` (0: unchanged).
+/// Shape: 8 bytes. Units: `pc` is a virtual address as in the ELF file; `cfa` counts 8 bytes; the caller's rbp is at CFA - 8 * `rbp` (0: unchanged).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(C)]
 pub struct UnwindRow {
@@ -85,7 +84,7 @@ pub struct UnwindRow {
     pub cfa: i16,
     /// A [`Kind`] as a number.
     pub kind: u8,
-    /// Where the caller's rbp lies.
+    /// Where the caller's rbp is stored.
     pub rbp: u8,
 }
 
@@ -191,7 +190,7 @@ fn word<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
 impl SampleHeader {
     /// Reads a record of the ring: its head, and its frames as bytes of 8 each.
     ///
-    /// Errors: `None` when the record is shorter than its own counts say, or the counts are beyond the limits above.
+    /// Errors: `None` when the record is shorter than its own counts require, or the counts are beyond the limits above.
     pub fn parse(record: &[u8]) -> Option<(SampleHeader, &[u8])> {
         let header = SampleHeader {
             tgid: u32::from_ne_bytes(word(record, 0)?),
@@ -222,7 +221,7 @@ pub enum Counter {
     Runs = 0,
     /// Of those, in the idle task.
     Idle = 1,
-    /// Of those, skipped because fewer were asked for.
+    /// Of those, skipped because fewer were requested.
     Throttled = 2,
     /// Of those, put into the ring.
     Sent = 3,

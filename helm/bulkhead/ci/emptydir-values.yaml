@@ -1,4 +1,4 @@
-# For trying out: one replica on the node's disk, with a part of its configuration from a ConfigMap that somebody else makes.
+# For trying out: one replica on the node's disk, with a part of its configuration from a ConfigMap that is managed elsewhere.
 gateway:
   existingConfigMap: bulkhead-extra
   autoscaling: { enabled: false }

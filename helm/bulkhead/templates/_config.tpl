@@ -1,6 +1,6 @@
 {{/*
 The gateway's configuration: what the person wrote, and around it what only the chart knows. A key that is written wins; whether it is written is
-asked by `hasKey`, because the merge functions take `false` for absent.
+tested by `hasKey`, because the merge functions take `false` for absent.
 */}}
 
 {{/* Called with a dict of `root` and `component`; the result is YAML. Its `send` is shared by both workloads. */}}
@@ -73,7 +73,7 @@ asked by `hasKey`, because the merge functions take `false` for absent.
 {{- end -}}
 
 {{/*
-The gateway's doors as YAML, a list of name, port and protocol. Which are open follows from its configuration, so that Service, NetworkPolicy and
+The gateway's listeners as YAML, a list of name, port and protocol. Which are open follows from its configuration, so that Service, NetworkPolicy and
 pod cannot disagree with it.
 */}}
 {{- define "bulkhead.gateway.ports" -}}

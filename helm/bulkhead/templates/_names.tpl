@@ -1,4 +1,4 @@
-{{/* Names, labels, images: what every object needs and nobody may spell twice. */}}
+{{/* Names, labels, images: what every object needs. */}}
 
 {{- define "bulkhead.name" -}}
 {{- default .Chart.Name .Values.nameOverride | trunc 40 | trimSuffix "-" -}}

@@ -16,7 +16,7 @@
 {{- $http := $config.http | default dict -}}
 {{- $listen := toString ($http.listen | default "127.0.0.1:12345") -}}
 {{- if or (hasPrefix "127." $listen) (hasPrefix "localhost" $listen) (hasPrefix "[::1]" $listen) -}}
-{{- fail (printf "%s.config.http.listen is %s, where no kubelet can ask whether the pod is ready: write 0.0.0.0:12345" $component $listen) -}}
+{{- fail (printf "%s.config.http.listen is %s, where no kubelet can check whether the pod is ready: write 0.0.0.0:12345" $component $listen) -}}
 {{- end -}}
 {{- if not (include "bulkhead.port" $listen) -}}
 {{- fail (printf "%s.config.http.listen is %s: write the port as a number, since the Service needs it too" $component $listen) -}}
@@ -74,16 +74,16 @@
 {{- end -}}
 {{- if and (hasKey ($config.profiles | default dict) "pull") (ne (toString (dig "profiles" "pull" "clustered" true $config)) "false") }}{{ $shared = append $shared "profiles.pull" }}{{ end -}}
 {{- if $shared -}}
-{{- fail (printf "up to %d replicas without a cluster would all ask the same targets (%s): set existingSecret, so that there is a key for gateway.cluster; or run one replica" $most (join ", " $shared)) -}}
+{{- fail (printf "up to %d replicas without a cluster would all scrape the same targets (%s): set existingSecret, so that there is a key for gateway.cluster; or run one replica" $most (join ", " $shared)) -}}
 {{- end -}}
 {{- end -}}
 {{- if and (ne $gateway.service.type "ClusterIP") (eq (toString (dig "receive" "otlp" "auth" "" $config)) "none") (not $gateway.networkPolicy.producers) -}}
-{{- fail (printf "gateway.service.type is %s, and receive.otlp.auth is none: everybody outside of the cluster could send. Set auth, or say in gateway.networkPolicy.producers who may" $gateway.service.type) -}}
+{{- fail (printf "gateway.service.type is %s, and receive.otlp.auth is none: every client outside of the cluster could send. Set auth, or say in gateway.networkPolicy.producers who may" $gateway.service.type) -}}
 {{- end -}}
 {{- if $gateway.ingress.enabled -}}
 {{- if not $gateway.ingress.host }}{{ fail "gateway.ingress.enabled needs gateway.ingress.host" }}{{ end -}}
 {{- if eq (toString (dig "http" "auth" "" $config)) "none" -}}
-{{- fail "gateway.ingress would show the page to everybody: gateway.config.http.auth is none; remove it, and the page asks for the token of the Secret" -}}
+{{- fail "gateway.ingress would show the page to every client: gateway.config.http.auth is none; remove it, and the page requires the token of the Secret" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -1,6 +1,6 @@
 {{- /*
-Before anything changes: the very configuration that is about to be installed, judged by the gateway itself. Helm stops when the job fails, and
-the job stays, so that its log says which line to mend.
+Before anything changes: the very configuration that is about to be installed, checked by the gateway itself. Helm stops when the job fails, and
+the job stays, so that its log shows which line to fix.
 */ -}}
 {{- if .Values.checkBeforeInstall }}
 {{- $name := printf "%s-check" (include "bulkhead.fullname" .) }}
@@ -54,7 +54,7 @@ spec:
           imagePullPolicy: {{ $.Values.images.gateway.pullPolicy }}
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:  {{- include "bulkhead.env" (dict "root" $ "component" .) | nindent 12 }}
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:  {{- include "bulkhead.unprivileged" $ | nindent 12 }}

@@ -11,7 +11,7 @@ spec:
   selector:
     matchLabels:  {{- include "bulkhead.selector" (dict "root" . "component" "gateway") | nindent 6 }}
   endpoints:
-    # The headless Service has no port of this name, so no replica is asked twice.
+    # The headless Service has no port of this name, so no replica is scraped twice.
     - { port: http-metrics, interval: {{ .Values.monitoring.interval }}, honorLabels: true }
 {{- end }}
 {{- if and .Values.monitoring.enabled .Values.collector.enabled }}

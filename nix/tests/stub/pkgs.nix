@@ -1,9 +1,8 @@
 # The packages that the flake names, as derivations that can be instantiated, and, where a unit or a file refers to them, built with
 # this machine's own tools.
 #
-# Like the painted backdrop of a play: from where the audience sits there is a house. `stubKind` says what stands behind each: a text,
-# a command, one of our programs (copied from BULKHEAD_BIN_DIR), a tool of this machine, or nothing. Limitation: a name that is
-# listed here need not exist in nixpkgs; look it up there before you add it.
+# `stubKind` names what is behind each: a text, a command, one of our programs (copied from BULKHEAD_BIN_DIR), a tool of this machine, or nothing.
+# Limitation: a name that is listed here need not exist in nixpkgs; look it up there before you add it.
 { lib, system, overlays }:
 self:
 let
@@ -38,7 +37,7 @@ let
     in
     made // { inherit name system; pname = name; version = "0"; type = "derivation"; meta = { }; } // more;
 
-  # What may stand in a derivation's environment.
+  # What may occur in a derivation's environment.
   plain = lib.filterAttrs (
     _: value: lib.any (is: is value) [ lib.isString lib.isInt lib.isBool lib.isPath lib.isDerivation ]
   );
@@ -95,11 +94,11 @@ let
         };
       };
     in
-    assert lib.assertMsg (foreign == [ ]) "a git dependency needs a hash that nobody here can compute: ${toString (map (p: p.name) foreign)}";
+    assert lib.assertMsg (foreign == [ ]) "a git dependency needs a hash that cannot be computed offline: ${toString (map (p: p.name) foreign)}";
     build ({ nativeBuildInputs = [ ]; } // arguments);
 
   yaml = rec {
-    # As nixpkgs' own: anything that YAML can say.
+    # As nixpkgs' own: anything that YAML can express.
     type =
       let
         value = lib.types.nullOr (
@@ -129,7 +128,7 @@ lib.genAttrs [
     hostPlatform = lib.systems.elaborate system;
     buildPlatform = hostPlatform;
   };
-  # A version, because the packages ask for one.
+  # A version, because the packages require one.
   rustc = tool "rustc" // { version = "99"; };
   rustPlatform = { inherit buildRustPackage; };
   llvmPackages = { clang-unwrapped = tool "clang"; llvm = tool "llvm"; };

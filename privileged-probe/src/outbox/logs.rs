@@ -23,7 +23,7 @@ pub(super) struct LogQueue {
     /// Files open at the tape's beginning, each with the position from which its bytes follow.
     open_at_front: BTreeMap<u32, Opened>,
     entries: VecDeque<Entry>,
-    /// What of `base` is still to be told on this connection.
+    /// What of `base` is still to be sent on this connection.
     announce: VecDeque<u32>,
     /// Entries of the tape that were given on this connection.
     sent_count: usize,

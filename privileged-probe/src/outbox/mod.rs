@@ -56,7 +56,7 @@ struct State {
     logs: LogQueue,
     ring: Ring,
     status: Status,
-    /// Which bay is asked first, so that neither starves.
+    /// Which queue is polled first, so that neither starves.
     logs_first: bool,
 }
 
@@ -88,7 +88,7 @@ impl Outbox {
         self.wake();
     }
 
-    /// Says that all bytes of a file were given to [`Outbox::log_bytes`] and no more will come.
+    /// Records that all bytes of a file were given to [`Outbox::log_bytes`] and no more will come.
     pub fn closed(&self, closed: Closed) {
         self.lock().logs.closed(closed);
         self.wake();
@@ -147,7 +147,7 @@ impl Outbox {
 
     /// Ends all waiting. Final.
     pub fn stop(&self) {
-        // Under the lock, so that nobody goes to sleep between looking and waiting.
+        // Under the lock, so that no wake-up is lost between the check and the wait.
         let state = self.lock();
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.space_available.notify_all();
@@ -166,17 +166,17 @@ impl Outbox {
         let _ = self.shared.work.write(1);
     }
 
-    /// Readable when there may be something to send; [`Outbox::next`] after [`Outbox::idle`] tells.
+    /// Readable when there may be something to send; [`Outbox::next`] after [`Outbox::idle`] decides.
     pub(crate) fn work_fd(&self) -> BorrowedFd<'_> {
         self.shared.work.as_fd()
     }
 
-    /// Resets [`Outbox::work_fd`]; call before asking [`Outbox::next`].
+    /// Resets [`Outbox::work_fd`]; call before [`Outbox::next`].
     pub(crate) fn idle(&self) {
         let _ = self.shared.work.read();
     }
 
-    /// A client came and said what it holds: from here on [`Outbox::next`] starts again behind that.
+    /// A client connected and reported what it holds: from here on [`Outbox::next`] starts again behind that.
     pub(crate) fn connected(&self) {
         let mut state = self.lock();
         state.logs.connected();
@@ -212,7 +212,7 @@ impl Outbox {
         if *logs_first { logs.next().or_else(|| ring.next()) } else { ring.next().or_else(|| logs.next()) }
     }
 
-    /// Takes all stacks that wait, as a gateway that acknowledges at once would; for tools and tests that stand in for one.
+    /// Takes all stacks that wait, as a gateway that acknowledges immediately would; for tools and tests that stand in for one.
     pub fn take_stacks(&self) -> Vec<(Stacks, Vec<u8>)> {
         self.connected();
         let mut out = Vec::new();
@@ -230,7 +230,7 @@ impl Outbox {
         out
     }
 
-    /// The numbers as they stand.
+    /// The current counters.
     pub fn snapshot(&self) -> Status {
         let state = self.lock();
         let mut status = state.status.clone();

@@ -53,7 +53,7 @@ fn readable(fd: BorrowedFd<'_>) -> bool {
 }
 
 #[test]
-fn nothing_leaves_before_a_client_said_what_it_holds() {
+fn nothing_leaves_before_a_client_reported_what_it_holds() {
     let outbox = Outbox::new().expect("eventfd");
     outbox.opened(opened(1));
     outbox.stacks(Stacks { samples: 3, ..Stacks::default() }, vec![]);
@@ -111,20 +111,20 @@ fn a_full_log_bay_makes_its_reader_wait_until_a_number_returns() {
     outbox.connected();
     outbox.opened(opened(1));
     assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "larger than a frame: cut, not refused");
-    let (told, heard) = std::sync::mpsc::channel();
-    let (other, reader) = (outbox.clone(), told.clone());
+    let (notified, received) = std::sync::mpsc::channel();
+    let (other, reader) = (outbox.clone(), notified.clone());
     let thread = std::thread::spawn(move || {
         reader.send("began").expect("heard");
         let taken = other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]);
         reader.send(if taken { "taken" } else { "refused" }).expect("heard");
     });
-    assert_eq!(heard.recv(), Ok("began"));
-    told.send("acknowledging").expect("heard");
+    assert_eq!(received.recv(), Ok("began"));
+    notified.send("acknowledging").expect("heard");
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
     assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the byte that waits is not in");
     outbox.durable(StreamId::Logs, 1);
-    assert_eq!(heard.recv(), Ok("acknowledging"));
-    assert_eq!(heard.recv(), Ok("taken"));
+    assert_eq!(received.recv(), Ok("acknowledging"));
+    assert_eq!(received.recv(), Ok("taken"));
     thread.join().expect("no panic");
 }
 
@@ -208,7 +208,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The other end: knows files only by what it was told on this connection; keeps what it has for ever.
+/// The other end: knows files only by what it was sent on this connection; keeps what it has for ever.
 #[derive(Default)]
 struct Reader {
     open: BTreeMap<u32, u64>,

@@ -31,7 +31,7 @@ pub const ADDRESSES_MAX: usize = 4096;
 /// Longest name that comes back, bytes.
 pub const NAME_BYTES_MAX: usize = 4096;
 
-/// What is asked about a file.
+/// A request about a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ParseRequest {
     /// Segments, build id and unwind rows.
@@ -86,7 +86,7 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     Ok(Layout { segments, build_id, too_many_rows: rows.is_none(), rows: rows.unwrap_or_default() })
 }
 
-/// The unwind section and where it and its neighbours lie; `None` if there is none.
+/// The unwind section and where it and its neighbours are; `None` if there is none.
 fn eh_frame<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<(&'d [u8], BaseAddresses)>, String> {
     let Some(section) = elf.section_by_name(".eh_frame") else { return Ok(None) };
     if section.size() > SECTION_BYTES_MAX {

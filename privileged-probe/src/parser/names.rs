@@ -1,4 +1,4 @@
-//! Addresses to functions: symbols first, else where `.eh_frame` says a function begins.
+//! Addresses to functions: symbols first, else where a function begins according to `.eh_frame`.
 //!
 //! The wanted addresses are sorted and the symbol table is read once. Of several symbols for one address the one that begins last wins
 //! (a cold part inside a function), then global before weak before local, then the plainer name. Limitation: a stripped file has names
@@ -120,7 +120,7 @@ fn better(start: u64, rank: u8, name: &[u8], old: &BestSymbol) -> bool {
     new_key > old_key
 }
 
-/// A name for people: Rust and C++ names demangled, parameters left out, never longer than [`NAME_BYTES_MAX`].
+/// A name for users: Rust and C++ names demangled, parameters left out, never longer than [`NAME_BYTES_MAX`].
 fn readable(raw: &[u8]) -> String {
     let raw = raw.get(..raw.len().min(NAME_BYTES_MAX)).unwrap_or_default();
     let text = String::from_utf8_lossy(raw);

@@ -1,9 +1,9 @@
 //! `.eh_frame` to rows: the table that the BPF walker searches.
 //!
-//! Nearly all unwind rules are rsp or rbp plus a number, so each becomes a row of 8 bytes. Functions are taken in the order of their
-//! addresses and cut at the next one's beginning, so rows always rise; a hole between functions becomes a gap row, unless it is mere
-//! padding, where no return address can lie. Other rules become `Unsupported` (4 rows of libc). Sources: DWARF 5 section 6.4; LSB,
-//! "Exception Frames"; psABI x86-64 section 3.7.
+//! Nearly all unwind rules are rsp or rbp plus a number, so each becomes a row of 8 bytes. Functions are taken in the order of their addresses and
+//! cut at the next one's beginning, so rows always rise; a hole between functions becomes a gap row, unless it is mere padding, where no return
+//! address can point. Other rules become `Unsupported` (4 rows of libc). Sources: DWARF 5 section 6.4; LSB, "Exception Frames"; psABI x86-64 section
+//! 3.7.
 
 use super::ROWS_PER_FILE_MAX;
 use ebpf_abi::{FAR_STEP, FAR_STEPS, Kind, RBP_AT_RBP, RBP_LOST, RSP_FAR, UnwindRow};
@@ -20,11 +20,10 @@ type Fde<'a> = FrameDescriptionEntry<Slice<'a>>;
 const FUNCTIONS_MAX: usize = 1 << 20;
 /// A hole between functions up to this size is padding, bytes.
 pub(crate) const PADDING_BYTES_MAX: u64 = 15;
-/// Largest saved-register offset a row can say: `Row::rbp` counts 8 bytes and 254 and 255 mean something else.
+/// Largest saved-register offset a row can express: `Row::rbp` counts 8 bytes and 254 and 255 mean something else.
 const RBP_SLOTS_MAX: i64 = 253;
 
-/// All functions, in the order of their addresses; those at address 0 were thrown away by the linker. `None`: more than
-/// [`FUNCTIONS_MAX`].
+/// All functions, in the order of their addresses; those at address 0 were discarded by the linker. `None`: more than [`FUNCTIONS_MAX`].
 pub(crate) fn functions<'a>(section: &EhFrame<Slice<'a>>, bases: &BaseAddresses) -> Option<Vec<Fde<'a>>> {
     let mut found = Vec::new();
     let mut cies: HashMap<EhFrameOffset, CommonInformationEntry<Slice<'a>>> = HashMap::new();
@@ -80,7 +79,7 @@ fn gap(pc: u64) -> UnwindRow {
     UnwindRow { pc: pc as u32, cfa: 0, kind: Kind::Gap as u8, rbp: 0 }
 }
 
-/// Appends a row; one that says the same as the last is left out, one at the same address replaces it.
+/// Appends a row; one that equals the last is left out, one at the same address replaces it.
 fn push(out: &mut Vec<UnwindRow>, row: UnwindRow) {
     if let Some(last) = out.last()
         && last.pc == row.pc

@@ -58,7 +58,7 @@ fn compare_with_gimli(bytes: &[u8]) -> (usize, usize) {
     (compared, unsupported)
 }
 
-/// Says independently of `rows::row` what a row must mean.
+/// Computes independently of `rows::row` what a row must mean.
 fn same(
     ours: UnwindRow,
     theirs: &gimli::UnwindTableRow<usize>,
@@ -84,8 +84,8 @@ fn same(
             let first = if kind == Kind::RbpDeref { 0x76 } else { 0x77 };
             assert_eq!(code[0], first, "{pc:#x}");
             if kind != Kind::Plt {
-                let mut told = EndianSlice::new(&code[1..], gimli::LittleEndian);
-                assert_eq!(told.read_sleb128().expect("a number"), offset, "{pc:#x}");
+                let mut notified = EndianSlice::new(&code[1..], gimli::LittleEndian);
+                assert_eq!(notified.read_sleb128().expect("a number"), offset, "{pc:#x}");
             }
         }
         Kind::Unsupported => {
@@ -164,7 +164,7 @@ fn frames_of_half_a_megabyte_have_rows_too() {
 }
 
 #[test]
-fn rows_rise_and_end_where_the_outermost_function_says_so() {
+fn rows_rise_and_end_where_the_outermost_function_reports_it() {
     let layout = layout_of(&read("/proc/self/exe"));
     assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc));
     assert!(layout.rows.iter().any(|r| r.kind == Kind::End as u8), "_start has no caller");

@@ -15,7 +15,7 @@ const REASON_BYTES_MAX: usize = 512;
 /// Largest answer, bytes: a full table of rows, or all names.
 pub const ANSWER_BYTES_MAX: usize = ROWS_PER_FILE_MAX * UnwindRow::BYTES + 64 * 1024;
 
-/// An executable part of a file, as its program header says. Bytes and addresses.
+/// An executable part of a file, from its program header. Bytes and addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Segment {
     /// Where it begins in the file.
@@ -26,7 +26,7 @@ pub struct Segment {
     pub address: u64,
 }
 
-/// How a file is laid out.
+/// The layout of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
     /// Executable segments.

@@ -17,7 +17,7 @@ use std::io::Write;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::process::exit;
 
-/// Parsers that may exist at one time; more than the probe asks at once, so that a few that hang do no harm.
+/// Parsers that may exist at one time; more than the probe uses concurrently, so that a few that hang do no harm.
 pub(crate) const PARSERS_MAX: usize = 24;
 /// Address space of a parser, bytes.
 const PARSER_MEMORY_BYTES: u64 = 512 << 20;
@@ -28,7 +28,7 @@ const GUNZIP_CPU_SECONDS: u64 = 300;
 /// Files other than standard error and the control socket that the sandbox holds.
 const STDERR: RawFd = 2;
 
-/// The sandbox's life. Ends with the probe.
+/// The sandbox's main loop. Ends with the probe.
 pub(super) fn run(control: OwnedFd, parent: Pid) -> ! {
     if let Err(e) = drop_privileges(&control, parent) {
         let _ = writeln!(std::io::stderr(), "parser sandbox: {e}; no parser is started");
@@ -82,7 +82,7 @@ fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
         move |e| format!("{what}: {e}")
     }
     // Same user as the probe, so that the kernel may deliver this when the probe dies; and a second line: the socket ends.
-    prctl::set_pdeathsig(Signal::SIGKILL).map_err(step("asking to end with the probe"))?;
+    prctl::set_pdeathsig(Signal::SIGKILL).map_err(step("setting the signal that ends it with the probe"))?;
     if getppid() != parent {
         return Err("the probe is gone already".into());
     }

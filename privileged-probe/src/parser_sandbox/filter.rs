@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 const PARSER: &[(libc::c_long, &str)] = &[
     (libc::SYS_pread64, "the file"),
     (libc::SYS_fstat, "size and kind of the file"),
-    (libc::SYS_newfstatat, "the same, as the C library asks it"),
-    (libc::SYS_statx, "the same, as the standard library asks it"),
+    (libc::SYS_newfstatat, "the same, as the C library calls it"),
+    (libc::SYS_statx, "the same, as the standard library calls it"),
     (libc::SYS_write, "the answer"),
     (libc::SYS_close, "descriptors"),
     (libc::SYS_brk, "memory"),
@@ -61,7 +61,7 @@ fn program(
     if lists.len() > 1 {
         rules.insert(libc::SYS_alarm, vec![]);
     }
-    // The standard library, built for debugging, asks whether a descriptor is open before it closes it.
+    // The standard library, built for debugging, checks whether a descriptor is open before it closes it.
     let getfd = SeccompCondition::new(1, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, libc::F_GETFD as u64)?;
     rules.insert(libc::SYS_fcntl, vec![SeccompRule::new(vec![getfd])?]);
     for call in NOT_EXECUTABLE {

@@ -30,7 +30,7 @@ pub const PARSER_SECONDS: u32 = 10;
 const ANSWER_WITHIN: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
 /// Questions under way at one time.
 const AT_ONCE: usize = 4;
-/// How much is read from a pipe at once, bytes.
+/// How much is read from a pipe at a time, bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// First byte of a [`gzip::Request`].
@@ -39,7 +39,7 @@ const GUNZIP: u8 = 2;
 /// Why there is no answer.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ParseFailure {
-    /// The parser said so: not an ELF file, too large, ...
+    /// The parser rejected the file: not an ELF file, too large, ...
     #[error("{0}")]
     Rejected(String),
     /// The parser died, was ended for time or memory, or wrote what is no answer.
@@ -74,7 +74,7 @@ impl ParserSandbox {
         Ok(ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) })
     }
 
-    /// A sandbox that is gone already, for tests that ask nothing.
+    /// A sandbox that is gone already, for tests that send no request.
     #[cfg(test)]
     pub(crate) fn disconnected() -> ParserSandbox {
         let (control, _) =
@@ -103,8 +103,8 @@ impl ParserSandbox {
         }
     }
 
-    /// Asks about several files, a few at a time; answers in the order of the questions.
-    pub fn ask(&self, jobs: &[(&File, ParseRequest)]) -> Vec<Result<ParseReply, ParseFailure>> {
+    /// Parses several files, a few at a time; results are in the order of the requests.
+    pub fn submit(&self, jobs: &[(&File, ParseRequest)]) -> Vec<Result<ParseReply, ParseFailure>> {
         let mut out: Vec<Result<ParseReply, ParseFailure>> =
             jobs.iter().map(|_| Err(ParseFailure::ParserDied)).collect();
         let mut waiting: VecDeque<usize> = (0..jobs.len()).collect();
@@ -114,7 +114,7 @@ impl ParserSandbox {
                 && let Some(job) = waiting.pop_front()
                 && let Some((file, question)) = jobs.get(job)
             {
-                context.ask(self, job, file, question);
+                context.submit(self, job, file, question);
             }
             for (job, done) in context.wait(self, ANSWER_WITHIN) {
                 if let Some(slot) = out.get_mut(job) {
@@ -193,7 +193,7 @@ impl<T> ParserRequests<T> {
     }
 
     /// Sends a question.
-    pub fn ask(&mut self, sandbox: &ParserSandbox, name: T, file: &File, question: &ParseRequest) {
+    pub fn submit(&mut self, sandbox: &ParserSandbox, name: T, file: &File, question: &ParseRequest) {
         sandbox.run.fetch_add(1, Ordering::Relaxed);
         match sandbox.send(file, &request(question)) {
             Ok(pipe) => self.running.push((name, Running { pipe, bytes: Vec::new(), begun: Instant::now() })),
@@ -208,7 +208,7 @@ impl<T> ParserRequests<T> {
             let left = left.unwrap_or_default().min(at_most);
             let mut fds: Vec<PollFd<'_>> =
                 self.running.iter().map(|(_, r)| PollFd::new(r.pipe.as_fd(), PollFlags::POLLIN)).collect();
-            // Whatever poll says, everybody is looked at again.
+            // Every parser is checked, whatever poll returned.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
         }
         let mut done: Vec<(T, Result<ParseReply, ParseFailure>)> =

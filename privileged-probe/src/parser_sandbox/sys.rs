@@ -1,8 +1,8 @@
 //! Two calls that a type cannot vouch for: a fork, and descriptors that arrive as numbers.
 //!
-//! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the sandbox is started first thing
-//! in `main`, and the sandbox itself never has a second thread. Descriptors in a control message are plain numbers until
-//! somebody owns them; the kernel made them for this process with this message.
+//! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the sandbox is started first thing in `main`, and the
+//! sandbox itself never has a second thread. Descriptors in a control message are plain numbers until an `OwnedFd` owns them; the kernel made them
+//! for this process with this message.
 
 #![allow(unsafe_code)]
 
@@ -30,7 +30,7 @@ pub(super) fn receive(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> Option<(usiz
     let mut fds = Vec::new();
     for part in message.cmsgs().ok()? {
         if let ControlMessageOwned::ScmRights(numbers) = part {
-            // SAFETY: the kernel installed these descriptors for this message; nobody else knows their numbers.
+            // SAFETY: the kernel installed these descriptors for this message; nothing else knows their numbers.
             fds.extend(numbers.into_iter().map(|n| unsafe { OwnedFd::from_raw_fd(n) }));
         }
     }

@@ -168,7 +168,7 @@ impl LogRoot {
     fn wants(&self, level: usize, name: &[u8]) -> bool {
         let Some(pattern) = self.levels.get(level) else { return false };
         match (self.is_pods(), level + 1 == self.levels.len()) {
-            (true, true) => log_base(name).is_some() && !name.ends_with(b".tmp"),
+            (true, true) => ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp"),
             // A folder of a pod may begin with a dot as far as we know; it is named `invalid` later.
             (true, false) => true,
             (false, _) => fits(pattern, name),
@@ -176,27 +176,18 @@ impl LogRoot {
     }
 }
 
-/// `7.log` of `7.log`, `7.log.20260101-101010`, `7.log.20260101-101010.gz`. None: no log of a container.
-pub(super) fn log_base(name: &[u8]) -> Option<&[u8]> {
-    let digits = name.iter().take_while(|b| b.is_ascii_digit()).count();
-    let end = digits + 4;
-    let fits = digits > 0 && name.get(digits..end) == Some(b".log");
-    let ends = name.len() == end || name.get(end) == Some(&b'.');
-    name.get(..end).filter(|_| fits && ends)
-}
-
 /// Walks all places whose roots are open.
 pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
-    let mut census = ScanResult::default();
+    let mut scanned = ScanResult::default();
     for (i, place) in places.iter().enumerate() {
         if place.root.is_some() {
-            walk(&mut census, i, place);
+            walk(&mut scanned, i, place);
         }
     }
-    census
+    scanned
 }
 
-fn walk(census: &mut ScanResult, index: usize, place: &LogRoot) {
+fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
     let Some(root) = &place.root else { return };
     let mut dirs: Vec<(Vec<u8>, usize)> = vec![(Vec::new(), 0)];
     while let Some((dir, level)) = dirs.pop() {
@@ -206,26 +197,26 @@ fn walk(census: &mut ScanResult, index: usize, place: &LogRoot) {
             if !place.wants(level, name) || !is_last && entry == Entry::Other {
                 return;
             }
-            let found = if is_last { census.files.len() } else { census.dirs.len() + dirs.len() };
-            if found + census.refused.len() >= FOUND_MAX {
+            let found = if is_last { scanned.files.len() } else { scanned.dirs.len() + dirs.len() };
+            if found + scanned.refused.len() >= FOUND_MAX {
                 beyond += 1;
                 return;
             }
             let path = join(&dir, name);
             match is_last.then(|| place.find(index, &path)) {
                 None => dirs.push((path, level + 1)),
-                Some(Ok(found)) => census.files.extend(found),
-                Some(Err(refusal)) => census.refused.push(((index, path), refusal)),
+                Some(Ok(found)) => scanned.files.extend(found),
+                Some(Err(refusal)) => scanned.refused.push(((index, path), refusal)),
             }
         });
         if beyond > 0 {
-            census.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
+            scanned.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
         }
         match listed {
-            Ok(()) => census.dirs.push((index, dir)),
+            Ok(()) => scanned.dirs.push((index, dir)),
             // Gone between two looks is no refusal.
             Err(Refusal::Other) => {}
-            Err(refusal) => census.refused.push(((index, dir), refusal)),
+            Err(refusal) => scanned.refused.push(((index, dir), refusal)),
         }
     }
 }

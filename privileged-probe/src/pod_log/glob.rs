@@ -1,7 +1,7 @@
 //! Patterns of plain log files, matched name by name.
 //!
-//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be asked for. The
-//! longest part without a wildcard is the root beneath which files are opened. There is no `**`.
+//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be requested. The longest part
+//! without a wildcard is the root beneath which files are opened. There is no `**`.
 
 use std::path::PathBuf;
 
@@ -47,7 +47,7 @@ pub(super) fn fits(pattern: &[u8], name: &[u8]) -> bool {
         return false;
     }
     let (mut p, mut n) = (0, 0);
-    // Where to go on if what followed the last star did not fit: behind it, one character later.
+    // Where to continue if what followed the last star did not fit: behind it, one character later.
     let mut star: Option<(usize, usize)> = None;
     while n < name.len() {
         let one = match pattern.get(p) {

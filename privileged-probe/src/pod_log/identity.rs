@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 /// Bytes of a file's first line that count.
 pub(crate) const HEAD_BYTES: usize = 1024;
-/// Bytes before a position that must be unchanged for reading to go on there.
+/// Bytes before a position that must be unchanged for reading to continue there.
 pub(crate) const TAIL_BYTES: usize = 4096;
 
 pub(super) type Id = [u8; 16];
@@ -29,7 +29,7 @@ pub(super) fn id_of(parts: &[&[u8]]) -> Id {
 pub(super) struct FileLocation {
     pub(super) device: u64,
     pub(super) inode: u64,
-    /// Unix nanoseconds; 0 where the filesystem does not say.
+    /// Unix nanoseconds; 0 where the filesystem does not record it.
     born: u64,
 }
 

@@ -35,15 +35,15 @@ use watch::{Changes, Watch};
 
 /// Where a container runtime writes; the default root.
 pub const PODS_ROOT: &str = "/var/log/pods";
-/// A walk over all directories, heard or not. Unit: milliseconds.
+/// A walk over all directories, received or not. Unit: milliseconds.
 const WALK_EVERY_MS: u64 = 5_000;
-/// After something was heard of names, a walk follows within this time, and not more often. Unit: milliseconds.
+/// After an event about names, a walk follows within this time, and not more often. Unit: milliseconds.
 const WALK_PACE_MS: u64 = 100;
 /// Walks and saves of positions get at most one part in so many of the time, however many files there are.
 const UPKEEP_ONE_IN: u64 = 10;
-/// A look at every open file, heard or not. Unit: milliseconds.
+/// A look at every open file, received or not. Unit: milliseconds.
 const LOOK_EVERY_MS: u64 = 1_000;
-/// After something was heard of bytes. A pace rather than at once: ten lines in one chunk cost as much as one. Unit: milliseconds.
+/// After an event about contents. Paced: ten lines in one chunk cost as much as one. Unit: milliseconds.
 const LOOK_PACE_MS: u64 = 50;
 /// Positions are written at most this often, and at the latest so long after they changed. Unit: milliseconds.
 const SAVE_EVERY_MS: u64 = 1_000;
@@ -77,7 +77,7 @@ pub enum LogsError {
     Nothing,
 }
 
-/// What this module needs of whoever carries things away; [`Outbox`] is it.
+/// The consumer of log bytes; implemented by [`Outbox`].
 pub trait LogSink {
     /// A file is known; its bytes follow.
     fn opened(&self, opened: Opened);
@@ -173,15 +173,15 @@ impl LogTailer {
                 tracing::warn!(root = %place.path().display(), error = %e, "a log root cannot be opened; waiting for it");
             }
         }
-        let (positions, told) = Positions::load(&options.state, wall_ns_now_s());
-        if let Some(told) = told {
-            tracing::warn!("{told}");
+        let (positions, notified) = Positions::load(&options.state, wall_ns_now_s());
+        if let Some(notified) = notified {
+            tracing::warn!("{notified}");
         }
         let files = OpenFiles::new(places, positions, Decompressor::new(sandbox), files_max());
         Ok(LogTailer { files, watch: Watch::new(), started: Instant::now() })
     }
 
-    /// Reads until the sink says stop. Whatever was not made safe is read again by the next start.
+    /// Reads until the sink signals the stop. Whatever was not made safe is read again by the next start.
     pub fn run(mut self, sink: &impl LogSink) {
         let mut pace = Timers::default();
         let mut changes = Changes::default();
@@ -196,7 +196,7 @@ impl LogTailer {
         }
     }
 
-    /// One round. True: there is more to do at once.
+    /// One round. True: there is more to do immediately.
     fn round(&mut self, sink: &impl LogSink, changes: &mut Changes, pace: &mut Timers) -> bool {
         let now = self.now();
         self.files.apply_acks(sink);
@@ -208,9 +208,9 @@ impl LogTailer {
         }
         if pace.walk.due(now, if changes.has_names { WALK_PACE_MS } else { WALK_EVERY_MS }) {
             self.open_roots();
-            let mut census = find::scan(&self.files.places);
-            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut census.dirs));
-            self.files.apply_scan(census, sink, now);
+            let mut scanned = find::scan(&self.files.places);
+            changes.has_names = self.watch.set(&self.files.places, std::mem::take(&mut scanned.dirs));
+            self.files.apply_scan(scanned, sink, now);
             pace.walk.took(now, self.now());
         }
         if !changes.written.is_empty() && pace.written.due(now, LOOK_PACE_MS) {
@@ -253,7 +253,7 @@ impl LogTailer {
         });
     }
 
-    /// Sleeps until something is heard, became safe, or is due.
+    /// Sleeps until something is received, became safe, or is due.
     fn wait(&self, sink: &impl LogSink, changes: &Changes, busy: bool) {
         let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
         if self.files.has_unacked() {

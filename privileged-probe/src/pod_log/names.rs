@@ -1,8 +1,6 @@
-//! What a path says about a log file. Names are bytes of any kind.
+//! Information in the path of a log file. Names are bytes of any kind.
 //!
 //! Below a pod root the kubelet's naming is assumed: `N.log`, then `N.log.<time>`, then `N.log.<time>.gz`.
-
-use super::find::log_base;
 
 /// Formats that log rotation can produce and that are not read.
 const OTHER_COMPRESSION: [&[u8]; 6] = [b".xz", b".zst", b".bz2", b".lz4", b".zip", b".Z"];
@@ -10,7 +8,7 @@ const OTHER_COMPRESSION: [&[u8]; 6] = [b".xz", b".zst", b".bz2", b".lz4", b".zip
 /// The folder and `N.log` of a container's log.
 pub(super) fn container_log(path: &[u8]) -> &[u8] {
     let name = file_name(path);
-    &path[..path.len() - name.len() + log_base(name).unwrap_or(name).len()]
+    &path[..path.len() - name.len() + ipc::container_log_base(name).unwrap_or(name).len()]
 }
 
 pub(super) fn file_name(path: &[u8]) -> &[u8] {
@@ -43,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_are_told_from_other_logs_by_name() {
+    fn copies_are_distinguished_from_other_logs_by_name() {
         for copy in ["app.log.1", "app.log-20260101", "old/app.log.2.gz", "app.1.log", "app-2026.log", "app.log~"] {
             assert!(is_named_after(copy.as_bytes(), b"app.log"), "{copy}");
         }

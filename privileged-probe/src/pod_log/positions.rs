@@ -36,7 +36,7 @@ const NAME: &str = "positions";
 /// What is remembered of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FilePosition {
-    /// The stream that its bytes belong to at the gateway. A copy goes on with that of its original.
+    /// The stream that its bytes belong to at the gateway. A copy continues with that of its original.
     pub(super) id: Id,
     pub(super) generation: u32,
     /// The highest generation that was ever kept under this key.
@@ -108,7 +108,7 @@ pub(super) struct Positions {
 }
 
 impl Positions {
-    /// Reads them. A file that is damaged or not ours is set aside and told (`Err` beside the empty positions).
+    /// Reads them. A file that is damaged or not ours is set aside and reported (`Err` beside the empty positions).
     pub(super) fn load(folder: &Path, now: u64) -> (Positions, Option<String>) {
         let mut positions = Positions {
             folder: folder.to_owned(),
@@ -122,12 +122,12 @@ impl Positions {
             Ok(stored) => stored,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (positions, None),
             Err(e) => {
-                let told = format!(
+                let notified = format!(
                     "positions in {} cannot be read: {e}; files are read from their beginning, and what the gateway holds is left out",
                     path.display()
                 );
                 let _ = fs::rename(&path, folder.join("positions.damaged"));
-                return (positions, Some(told));
+                return (positions, Some(notified));
             }
         };
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
@@ -236,7 +236,7 @@ impl Positions {
         }
     }
 
-    /// An eighth at once, so that a flood of files does not sort for each of them.
+    /// An eighth at a time, so that a flood of files does not sort for each of them.
     fn forget_oldest(&mut self) {
         let mut seen: Vec<(u64, [u8; 16])> = self.entries.iter().map(|(id, p)| (p.seen, *id)).collect();
         seen.sort_unstable();
@@ -265,7 +265,7 @@ impl Positions {
         let mut bytes = rmp_serde::to_vec_named(&stored).map_err(io::Error::other)?;
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         let temporary = self.folder.join("positions.new");
-        // Names of pods and files are nobody else's business.
+        // Names of pods and files are private.
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
@@ -317,20 +317,20 @@ mod tests {
     #[test]
     fn what_is_saved_is_read_and_what_was_not_seen_for_a_week_is_not() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, told) = Positions::load(folder.path(), 0);
-        assert!(told.is_none() && !positions.is_dirty());
+        let (mut positions, notified) = Positions::load(folder.path(), 0);
+        assert!(notified.is_none() && !positions.is_dirty());
         positions.put([1; 16], position(7, 1_000_000));
         positions.put([2; 16], position(3, 10));
         assert!(positions.is_dirty());
         positions.save().expect("saved");
         assert!(!positions.is_dirty());
-        let (read, told) = Positions::load(folder.path(), 1_000_000);
-        assert_eq!((read.get(&[1; 16]), read.len(), told), (Some(&position(7, 1_000_000)), 1, None));
+        let (read, notified) = Positions::load(folder.path(), 1_000_000);
+        assert_eq!((read.get(&[1; 16]), read.len(), notified), (Some(&position(7, 1_000_000)), 1, None));
         assert_eq!(read.with_content(&[7; 16]).map(|(key, _)| key).collect::<Vec<_>>(), [[1; 16]]);
     }
 
     #[test]
-    fn a_damaged_file_is_told_and_set_aside_at_any_byte() {
+    fn a_damaged_file_is_reported_and_set_aside_at_any_byte() {
         let folder = tempfile::tempdir().expect("a folder");
         let (mut positions, _) = Positions::load(folder.path(), 0);
         positions.put([1; 16], position(7, 0));
@@ -341,8 +341,8 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[at] ^= 0x10;
             fs::write(&path, &bytes).expect("written");
-            let (read, told) = Positions::load(folder.path(), 0);
-            assert!(told.is_some_and(|t| t.contains("positions")) && read.len() == 0, "byte {at}");
+            let (read, notified) = Positions::load(folder.path(), 0);
+            assert!(notified.is_some_and(|t| t.contains("positions")) && read.len() == 0, "byte {at}");
             assert!(!path.exists());
         }
     }

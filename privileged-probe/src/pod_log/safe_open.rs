@@ -32,7 +32,7 @@ pub(super) enum Refusal {
     Compression,
     /// So many names of a folder are beyond the limit of a scan.
     TooMany(usize),
-    /// It was gone, or the system said something else.
+    /// It was gone, or the system returned another error.
     Other,
 }
 
@@ -83,7 +83,7 @@ impl Root {
             ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS;
         let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve);
         let path = if path.is_empty() { OsStr::new(".") } else { OsStr::from_bytes(path) };
-        // EAGAIN: somebody renamed a directory while the kernel was walking; it could not prove the way and asks us to try again.
+        // EAGAIN: a directory was renamed during the kernel's path walk, so the call has to be repeated.
         let attempt = || openat2(self.fd.as_fd(), path, how);
         (0..RETRIES).map(|_| attempt()).find(|r| !matches!(r, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
     }
@@ -165,7 +165,7 @@ impl Root {
 /// How often a walk that the kernel could not prove is repeated.
 const RETRIES: usize = 8;
 
-/// What a name in a directory stands for, as far as the directory says.
+/// The file type in a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     Directory,

@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-/// Bytes handed over at once. Larger chunks make turns longer; smaller ones cost a frame each, which at this size is below a thousandth.
+/// Bytes handed over at a time. Larger chunks make turns longer; smaller ones cost a frame each, which at this size is below a thousandth.
 const CHUNK_BYTES: usize = 256 << 10;
 /// A line longer than this leaves in pieces.
 pub(super) const PIECE_BYTES: usize = 1 << 20;

@@ -17,7 +17,7 @@ pub(super) struct ContainerRef {
     pub(super) container: String,
     /// With dashes, or empty.
     pub(super) pod_uid: String,
-    /// The path that said so.
+    /// The cgroup path that this was parsed from.
     pub(super) path: String,
 }
 

@@ -18,7 +18,7 @@ const FUNCTIONS_MAX: usize = 32_768;
 pub(super) struct FunctionNames {
     /// Start to end and name, ELF virtual addresses.
     functions: BTreeMap<u64, (u64, Arc<str>)>,
-    /// Its parser died: it is not asked again.
+    /// Its parser died: it is not parsed again.
     pub(super) given_up: bool,
 }
 
@@ -79,25 +79,25 @@ impl Executable {
         Some(start.wrapping_sub(segment.address.wrapping_add(offset).wrapping_sub(segment.offset)))
     }
 
-    /// The open file, while somebody runs it.
+    /// The open file, while a process runs it.
     pub(super) fn file(&self) -> Option<Arc<File>> {
         lock(&self.file).clone()
     }
 
-    /// Somebody runs it again.
+    /// A process runs it again.
     pub(super) fn reopen(&self, file: File) {
         lock(&self.file).get_or_insert_with(|| Arc::new(file));
     }
 
-    /// Nobody runs it.
+    /// No process runs it.
     pub(super) fn close(&self) {
         *lock(&self.file) = None;
     }
 
-    /// Name and start of the function around an ELF address, if it was asked for already.
+    /// Name and start of the function around an ELF address, if it was requested already.
     pub(super) fn function(&self, address: u64) -> Option<(u64, Arc<str>)> {
         let names = lock(&self.names);
-        // Functions may lie within each other (cold parts): the one that begins last wins, a few before it are looked at.
+        // Functions may be nested (cold parts): the one that begins last wins, a few before it are looked at.
         names
             .functions
             .range(..=address)
@@ -107,8 +107,8 @@ impl Executable {
             .map(|(s, (_, n))| (*s, n.clone()))
     }
 
-    /// Whether asking for names makes sense.
-    pub(super) fn may_be_asked(&self) -> bool {
+    /// Whether requesting names makes sense.
+    pub(super) fn can_take_request(&self) -> bool {
         !lock(&self.names).given_up
     }
 
@@ -137,7 +137,7 @@ impl Executable {
 mod tests {
     use super::*;
 
-    fn card(segments: Vec<Segment>) -> Executable {
+    fn executable(segments: Vec<Segment>) -> Executable {
         let file = File::open("/dev/null").expect("null");
         Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, (0, 0), file)
     }
@@ -145,18 +145,18 @@ mod tests {
     #[test]
     fn the_bias_comes_from_the_executed_segment_although_its_page_is_shared() {
         // lld: the code segment begins in the middle of a page that also ends the segment before it.
-        let card = card(vec![Segment { offset: 0x1a40, size: 0x5000, address: 0x3a40 }]);
-        assert_eq!(card.bias(0x7f00_0000_2000, 0x7f00_0000_8000, 0x1000), Some(0x7f00_0000_2000 - 0x3000));
-        assert_eq!(card.bias(0x7f00_0000_2000, 0x7f00_0000_3000, 0x9000), None);
-        assert_eq!(card.build_id, "ab01");
+        let executable = executable(vec![Segment { offset: 0x1a40, size: 0x5000, address: 0x3a40 }]);
+        assert_eq!(executable.bias(0x7f00_0000_2000, 0x7f00_0000_8000, 0x1000), Some(0x7f00_0000_2000 - 0x3000));
+        assert_eq!(executable.bias(0x7f00_0000_2000, 0x7f00_0000_3000, 0x9000), None);
+        assert_eq!(executable.build_id, "ab01");
     }
 
     #[test]
     fn a_function_without_a_name_is_called_after_its_file_and_start() {
-        let card = card(vec![]);
+        let executable = executable(vec![]);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
-        card.add_functions(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);
-        let name = |a| card.function(a).map(|(_, n)| n.to_string());
+        executable.add_functions(vec![f(0x10, 0x20, "ten"), f(0x20, 0x30, ""), f(0x12, 0x14, "cold")]);
+        let name = |a| executable.function(a).map(|(_, n)| n.to_string());
         assert_eq!(name(0x1f).as_deref(), Some("ten"));
         assert_eq!(name(0x13).as_deref(), Some("cold"));
         assert_eq!(name(0x15).as_deref(), Some("ten"));

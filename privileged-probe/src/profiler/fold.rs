@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// Longest time one window's names may take.
 const NAMING_AT_MOST: Duration = Duration::from_secs(8);
-/// Files asked about in one go.
+/// Files per batch of requests.
 const FILES_AT_ONCE: usize = 16;
 /// Stacks in one table; Pyroscope takes 16,000 samples a profile.
 const STACKS_MAX: usize = 16_000;
@@ -77,7 +77,7 @@ pub(super) fn fold(
     done
 }
 
-/// An address as it is looked up: for callers the call, which lies before the return address.
+/// An address as it is looked up: for callers the call, which is before the return address.
 fn lookup_address(at: usize, address: u64) -> u64 {
     if at == 0 { address } else { address.wrapping_sub(1) }
 }
@@ -88,10 +88,11 @@ fn resolve_names(raws: &[RawStack], programs: &HashMap<ProcessKey, Arc<Program>>
         let Some(program) = programs.get(&raw.who) else { continue };
         for (at, address) in raw.user.iter().enumerate() {
             let address = lookup_address(at, *address);
-            let Some((card, bias)) = program.part(address).and_then(|(_, p)| p.code.as_ref()) else { continue };
+            let Some((executable, bias)) = program.part(address).and_then(|(_, p)| p.code.as_ref()) else { continue };
             let address = address.wrapping_sub(*bias);
-            if card.function(address).is_none() && card.may_be_asked() {
-                let (_, addresses) = wanted.entry(card.key).or_insert_with(|| (card.clone(), BTreeSet::new()));
+            if executable.function(address).is_none() && executable.can_take_request() {
+                let (_, addresses) =
+                    wanted.entry(executable.key).or_insert_with(|| (executable.clone(), BTreeSet::new()));
                 if addresses.len() < ADDRESSES_MAX {
                     addresses.insert(address);
                 }
@@ -100,7 +101,9 @@ fn resolve_names(raws: &[RawStack], programs: &HashMap<ProcessKey, Arc<Program>>
     }
     let jobs: Vec<(Arc<Executable>, Arc<File>, ParseRequest)> = wanted
         .into_values()
-        .filter_map(|(card, a)| card.file().map(|f| (card, f, ParseRequest::Names(a.into_iter().collect()))))
+        .filter_map(|(executable, a)| {
+            executable.file().map(|f| (executable, f, ParseRequest::Names(a.into_iter().collect())))
+        })
         .collect();
     let begun = Instant::now();
     for some in jobs.chunks(FILES_AT_ONCE) {
@@ -109,11 +112,11 @@ fn resolve_names(raws: &[RawStack], programs: &HashMap<ProcessKey, Arc<Program>>
             return;
         }
         let questions: Vec<(&File, ParseRequest)> = some.iter().map(|(_, f, q)| (&**f, q.clone())).collect();
-        for ((card, _, _), answer) in some.iter().zip(sandbox.ask(&questions)) {
+        for ((executable, _, _), answer) in some.iter().zip(sandbox.submit(&questions)) {
             match answer {
-                Ok(ParseReply::Names(functions)) => card.add_functions(functions),
+                Ok(ParseReply::Names(functions)) => executable.add_functions(functions),
                 Err(ParseFailure::SandboxGone) => return,
-                Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => card.disable_names(),
+                Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => executable.disable_names(),
             }
         }
     }
@@ -152,7 +155,7 @@ impl Builder {
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
         for address in &raw.kernel {
             let name = kernel(*address);
-            // Only the name leaves: addresses of the kernel are nobody's business.
+            // Only the name leaves: addresses of the kernel are confidential.
             let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), Kind::Kernel);
             locations.push(self.location(location));
         }
@@ -185,7 +188,7 @@ impl Builder {
             Some(mapping) => *mapping,
             None => {
                 let file = self.text(&part.path);
-                let build_id = part.code.as_ref().map_or(0, |(card, _)| self.text(&card.build_id));
+                let build_id = part.code.as_ref().map_or(0, |(executable, _)| self.text(&executable.build_id));
                 let (start, limit, offset) = (part.start, part.end, part.offset);
                 self.table.mappings.push(Mapping { start, limit, offset, file, build_id });
                 self.bytes += 32;
@@ -195,9 +198,11 @@ impl Builder {
             }
         };
         let name: Arc<str> = match &part.code {
-            Some((card, bias)) => {
+            Some((executable, bias)) => {
                 let inside = address.wrapping_sub(*bias);
-                card.function(inside).map_or_else(|| format!("{}+{inside:#x}", card.base()).into(), |(_, name)| name)
+                executable
+                    .function(inside)
+                    .map_or_else(|| format!("{}+{inside:#x}", executable.base()).into(), |(_, name)| name)
             }
             // Code made at run time: an address in it means nothing later.
             None if part.path.is_empty() => "[jit]".into(),
@@ -279,13 +284,13 @@ mod tests {
 
     fn program(container: &str) -> Arc<Program> {
         let file = File::open("/dev/null").expect("null");
-        let card = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], (0, 0), file);
+        let executable = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], (0, 0), file);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
-        card.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
-        card.disable_names();
+        executable.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
+        executable.disable_names();
         let part = |start, end, path: &str, code| MappedRange { start, end, offset: 0, path: path.into(), code };
         let parts = vec![
-            part(0x1000, 0x2000, "/bin/work", Some((Arc::new(card), 0x1000))),
+            part(0x1000, 0x2000, "/bin/work", Some((Arc::new(executable), 0x1000))),
             part(0x5000, 0x6000, "", None),
             part(0x7000, 0x8000, "/lib/gone.so", None),
         ];
@@ -306,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_become_functions_leaf_first_and_a_stack_that_broke_off_says_so() {
+    fn frames_become_functions_leaf_first_and_a_stack_that_broke_off_reports_it() {
         let shared = Shared::default();
         shared.put_program((5, 9), 77, program(""));
         let mut window = Window::default();
@@ -349,7 +354,7 @@ mod tests {
         for tgid in [1, 2, 3] {
             add(&mut window, &header(tgid, 0, 1, UnwindEnd::Complete), &[0x1150]);
         }
-        // Gone before it could be looked at: its control group says where it lived.
+        // Gone before it could be looked at: its control group identifies its container.
         let mut gone = header(4, 0, 1, UnwindEnd::NoTable);
         gone.cgroup = 78;
         add(&mut window, &gone, &[0x1150]);

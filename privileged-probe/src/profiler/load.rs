@@ -165,7 +165,7 @@ fn no_clock(cpu: u32, hz: u32, e: &(dyn std::error::Error + 'static)) -> Unavail
         }
         Some(Errno::EINVAL) => off(
             format!("{hz} samples a second are more than kernel.perf_event_max_sample_rate allows"),
-            "ask for fewer with --hz, or raise the limit",
+            "lower the rate with --hz, or raise the limit",
         ),
         _ => off(format!("sampling CPU {cpu}: {e}"), "see `probe doctor`"),
     }

@@ -9,7 +9,7 @@ use std::io::{self, BufRead, Read};
 const LINE_BYTES_MAX: u64 = 32 * 1024;
 /// Most lines that are looked at.
 const LINES_MAX: usize = 100_000;
-/// User addresses end here; the kernel's vsyscall page lies beyond.
+/// User addresses end here; the kernel's vsyscall page is beyond.
 const USER_END: u64 = 1 << 47;
 
 /// One executable mapping.

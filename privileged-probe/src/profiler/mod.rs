@@ -35,12 +35,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Length of a window unless something else is said.
+/// Length of a window unless something else is reported.
 pub const WINDOW: Duration = Duration::from_secs(15);
 /// Calls that the profiler's threads make after the drop, and why; the filter's list holds them all.
 pub const SYSCALLS: &[(&str, &str)] = &[
     ("poll", "waiting for the stop, and for parsers"),
-    ("futex", "locks, and waiting for wishes"),
+    ("futex", "locks, and waiting for requests"),
     ("openat", "/proc/PID/maps, cgroup, root, exe"),
     ("openat2", "executables, inside their process's root"),
     ("readlink", "/proc/PID/exe"),
@@ -59,7 +59,7 @@ pub const SYSCALLS: &[(&str, &str)] = &[
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Most kernel names kept here.
 const KERNEL_NAMES_MAX: usize = 65_536;
-/// Open files the probe asks for; half of what it gets is for executables.
+/// Open files the probe requests; half of what it gets is for executables.
 const OPEN_FILES_WANTED: u64 = 8192;
 /// From this fill of the outbox on, one sample in [`REDUCED_RATE_DIVISOR`] is kept.
 const FILL_THIN: f64 = 0.5;
@@ -226,7 +226,7 @@ impl WindowExporter {
         }
     }
 
-    /// Takes fewer samples while nobody fetches them.
+    /// Takes fewer samples while no gateway fetches them.
     fn adjust_rate(&mut self, fill: f64) {
         let wanted = keep_one_of(fill);
         if wanted != self.keep_one_of && self.control.set(CONTROL_KEEP_ONE_OF, wanted, 0).is_ok() {

@@ -81,8 +81,8 @@ impl Opener {
         if meta.size() > FILE_BYTES_MAX {
             return Err("too_large");
         }
-        // Same device and another inode: the path names another file than the one that is mapped. (Overlay and btrfs show
-        // other device numbers here than there, so an unequal device says nothing.)
+        // Same device and another inode: the path names another file than the one that is mapped. (Overlay and btrfs show other device numbers here
+        // than there, so an unequal device proves nothing.)
         let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
         if !is_exe && meta.dev() == device && meta.ino() != mapped.inode {
             return Err("replaced");

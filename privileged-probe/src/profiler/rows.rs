@@ -50,8 +50,8 @@ impl RowTable {
             "the free list gave rows that do not exist"
         );
         let to = self.memory.cast::<UnwindRow>();
-        // SAFETY: `first + count` rows lie within the mapping (asserted), `Row` is eight plain bytes aligned to four, and the
-        // mapping cannot overlap a slice of ours. The kernel may read these rows only once a process entry points at them.
+        // SAFETY: `first + count` rows are within the mapping (asserted), `Row` is eight plain bytes aligned to four, and the mapping cannot overlap
+        // a slice of ours. The kernel may read these rows only once a process entry points at them.
         unsafe { to.add(first as usize).copy_from_nonoverlapping(NonNull::from(rows).cast(), rows.len()) };
         Some((first, count))
     }
@@ -69,7 +69,7 @@ impl RowTable {
 
 impl Drop for RowTable {
     fn drop(&mut self) {
-        // SAFETY: mapped by `map` with this length, and nobody holds a pointer into it.
+        // SAFETY: mapped by `map` with this length, and nothing holds a pointer into it.
         let _ = unsafe { munmap(self.memory, self.rows as usize * UnwindRow::BYTES) };
     }
 }

@@ -54,16 +54,16 @@ struct PendingProcess {
     files: Vec<(Mapped, Option<Key>)>,
 }
 
-/// A file nobody has asked about before.
+/// A file that has not been parsed yet.
 struct UnparsedFile {
     file: File,
     /// As its first process sees it.
     path: String,
-    asked: bool,
+    requested: bool,
 }
 
 struct CachedExecutable {
-    card: Arc<Executable>,
+    executable: Arc<Executable>,
     used: Instant,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct ProcessScanner {
     pub(super) sandbox: Arc<ParserSandbox>,
     pub(super) files_open_max: usize,
     live: HashMap<u32, KnownProcess>,
-    cards: HashMap<Key, CachedExecutable>,
+    executables: HashMap<Key, CachedExecutable>,
     pending: Vec<PendingProcess>,
     /// Files that wait for a parser.
     unknown: HashMap<Key, UnparsedFile>,
@@ -94,7 +94,7 @@ impl ProcessScanner {
         files_open_max: usize,
     ) -> ProcessScanner {
         let vdso = vdso::copy().inspect_err(|e| tracing::warn!("the vdso has no unwind rows: {e}")).ok();
-        let (live, cards) = (HashMap::new(), HashMap::new());
+        let (live, executables) = (HashMap::new(), HashMap::new());
         let (pending, unknown) = (Vec::new(), HashMap::new());
         let context = ParserRequests::default();
         ProcessScanner {
@@ -105,7 +105,7 @@ impl ProcessScanner {
             sandbox,
             files_open_max,
             live,
-            cards,
+            executables,
             pending,
             unknown,
             context,
@@ -117,11 +117,11 @@ impl ProcessScanner {
     pub(super) fn run(mut self, outbox: &Outbox) {
         let mut swept = Instant::now();
         while !outbox.stopping() {
-            let patience = if self.context.in_flight() == 0 { SLEEP } else { Duration::ZERO };
-            for (tgid, request) in self.shared.clone().take_requests(patience) {
+            let max_wait = if self.context.in_flight() == 0 { SLEEP } else { Duration::ZERO };
+            for (tgid, request) in self.shared.clone().take_requests(max_wait) {
                 self.handle_request(tgid, request);
             }
-            self.ask_some();
+            self.send_requests();
             self.take_answers();
             self.finish_ready();
             if swept.elapsed() >= SWEEP_EVERY {
@@ -181,8 +181,8 @@ impl ProcessScanner {
             .files
             .into_iter()
             .map(|(m, key)| {
-                let card = key.and_then(|k| self.cards.get(&k)).map(|s| s.card.clone());
-                let code = card.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
+                let executable = key.and_then(|k| self.executables.get(&k)).map(|s| s.executable.clone());
+                let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
                 let path = String::from_utf8_lossy(&m.path).into_owned();
                 MappedRange { start: m.start, end: m.end, offset: m.offset, path, code }
             })
@@ -207,7 +207,7 @@ impl ProcessScanner {
         }
     }
 
-    /// What the kernel's walker is told; files before memory without a file when there is not room for all.
+    /// The mappings for the BPF unwinder; files before memory without a file when there is not room for all.
     fn mappings(&self, parts: &[MappedRange]) -> Vec<Mapping> {
         let mut chosen: Vec<&MappedRange> = parts.iter().collect();
         if chosen.len() > MAPPINGS_MAX {
@@ -219,14 +219,14 @@ impl ProcessScanner {
         chosen
             .iter()
             .map(|p| {
-                let (first_row, rows) = p.code.as_ref().map_or((0, 0), |(card, _)| card.rows);
+                let (first_row, rows) = p.code.as_ref().map_or((0, 0), |(executable, _)| executable.rows);
                 let bias = p.code.as_ref().map_or(0, |(_, bias)| *bias);
                 Mapping { start: p.start, end: p.end, bias, first_row, rows }
             })
             .collect()
     }
 
-    /// The file of each mapping, opened; those nobody has seen before wait for a parser.
+    /// The file of each mapping, opened; new ones wait for a parser.
     fn keys_of(&mut self, proc: &Path, mapped: &[Mapped]) -> Vec<Option<Key>> {
         let opener = Opener::new(proc).inspect_err(|reason| self.shared.refuse(reason)).ok();
         let mut keys: HashMap<&[u8], Option<Key>> = HashMap::new();
@@ -247,27 +247,27 @@ impl ProcessScanner {
     }
 
     fn known(&mut self, key: Key, file: File, path: &[u8]) -> Key {
-        match self.cards.get_mut(&key) {
+        match self.executables.get_mut(&key) {
             Some(cache) => {
                 cache.used = Instant::now();
-                cache.card.reopen(file);
+                cache.executable.reopen(file);
             }
             None => {
                 let path = String::from_utf8_lossy(path).into_owned();
-                self.unknown.entry(key).or_insert(UnparsedFile { file, path, asked: false });
+                self.unknown.entry(key).or_insert(UnparsedFile { file, path, requested: false });
             }
         }
         key
     }
 
-    /// Asks about a few files, the smallest first: nobody waits for a compiler's 200 MiB because it came earlier.
-    fn ask_some(&mut self) {
+    /// Parses a few files, the smallest first, so that a 200 MiB compiler does not delay the others.
+    fn send_requests(&mut self) {
         while self.context.has_room() {
-            let idle = self.unknown.iter().filter(|(_, u)| !u.asked);
+            let idle = self.unknown.iter().filter(|(_, u)| !u.requested);
             let Some(key) = idle.map(|(key, _)| *key).min_by_key(Key::size) else { return };
             if let Some(unknown) = self.unknown.get_mut(&key) {
-                unknown.asked = true;
-                self.context.ask(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
+                unknown.requested = true;
+                self.context.submit(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
             }
         }
     }
@@ -303,20 +303,20 @@ impl ProcessScanner {
             true => self.fill(&layout.rows),
             false => (0, 0),
         };
-        let open = self.cards.values().filter(|s| s.card.file().is_some()).count();
+        let open = self.executables.values().filter(|s| s.executable.file().is_some()).count();
         let known = !layout.segments.is_empty();
-        let card = Executable::new(key, path, &layout.build_id, layout.segments, rows, file);
+        let executable = Executable::new(key, path, &layout.build_id, layout.segments, rows, file);
         if !known {
-            card.disable_names();
-            card.close();
+            executable.disable_names();
+            executable.close();
         } else if open >= self.files_open_max {
             self.shared.refuse("too_many_files_open");
-            card.close();
+            executable.close();
         }
-        if self.cards.len() >= CARDS_MAX {
+        if self.executables.len() >= CARDS_MAX {
             self.evict_one();
         }
-        self.cards.insert(key, CachedExecutable { card: Arc::new(card), used: Instant::now() });
+        self.executables.insert(key, CachedExecutable { executable: Arc::new(executable), used: Instant::now() });
     }
 
     fn fill(&mut self, rows: &[ebpf_abi::UnwindRow]) -> super::rows::Range {
@@ -332,17 +332,17 @@ impl ProcessScanner {
         }
     }
 
-    /// Lets go of the file that nobody has run for longest; `false` when all are in use.
+    /// Releases the file that has been unused for longest; `false` when all are in use.
     fn evict_one(&mut self) -> bool {
-        let unused = self.cards.iter().filter(|(_, s)| Arc::strong_count(&s.card) == 1);
+        let unused = self.executables.iter().filter(|(_, s)| Arc::strong_count(&s.executable) == 1);
         let Some(key) = unused.min_by_key(|(_, s)| s.used).map(|(k, _)| *k) else { return false };
-        if let Some(cache) = self.cards.remove(&key) {
-            self.table.release(cache.card.rows);
+        if let Some(cache) = self.executables.remove(&key) {
+            self.table.release(cache.executable.rows);
         }
         true
     }
 
-    /// Strikes off processes that ended, and closes files that nobody runs any more.
+    /// Removes processes that ended, and closes files that no process runs any more.
     fn remove_exited(&mut self) {
         let (shared, processes) = (&self.shared, &mut self.processes);
         self.live.retain(|tgid, live| {
@@ -354,8 +354,8 @@ impl ProcessScanner {
             }
             lives
         });
-        for cache in self.cards.values().filter(|s| Arc::strong_count(&s.card) == 1) {
-            cache.card.close();
+        for cache in self.executables.values().filter(|s| Arc::strong_count(&s.executable) == 1) {
+            cache.executable.close();
         }
     }
 }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Most wishes waiting.
-const WISHES_MAX: usize = 4096;
+/// Maximum number of queued requests.
+const REQUESTS_MAX: usize = 4096;
 /// Most control groups remembered by inode.
 const HOMES_MAX: usize = 8192;
 
@@ -45,7 +45,7 @@ impl Program {
     }
 }
 
-/// Somebody was sampled whose mappings are not known, or no longer right.
+/// A process was sampled whose mappings are not known, or no longer right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScanRequest {
     pub(super) space: u64,
@@ -63,7 +63,7 @@ struct ProgramEntry {
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     window: Mutex<Window>,
-    wishes: Mutex<HashMap<u32, ScanRequest>>,
+    requests: Mutex<HashMap<u32, ScanRequest>>,
     request_added: Condvar,
     programs: Mutex<HashMap<ProcessKey, ProgramEntry>>,
     containers: Mutex<HashMap<u64, ContainerRef>>,
@@ -102,21 +102,21 @@ impl Shared {
     }
 
     pub(super) fn request_scan(&self, tgid: u32, request: ScanRequest) {
-        let mut wishes = lock(&self.wishes);
-        if wishes.len() < WISHES_MAX || wishes.contains_key(&tgid) {
-            wishes.insert(tgid, request);
+        let mut requests = lock(&self.requests);
+        if requests.len() < REQUESTS_MAX || requests.contains_key(&tgid) {
+            requests.insert(tgid, request);
             self.request_added.notify_one();
         }
     }
 
-    /// All wishes; waits for one, at most this long.
+    /// All requests; waits for one, at most this long.
     pub(super) fn take_requests(&self, at_most: Duration) -> HashMap<u32, ScanRequest> {
-        let wishes = lock(&self.wishes);
-        let (mut wishes, _) = self
+        let requests = lock(&self.requests);
+        let (mut requests, _) = self
             .request_added
-            .wait_timeout_while(wishes, at_most, |w| w.is_empty())
+            .wait_timeout_while(requests, at_most, |w| w.is_empty())
             .unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut wishes)
+        std::mem::take(&mut requests)
     }
 
     pub(super) fn put_program(&self, who: ProcessKey, cgroup: u64, program: Arc<Program>) {

@@ -25,8 +25,8 @@ pub(super) fn copy() -> io::Result<File> {
     if len > BYTES_MAX {
         return Err(io::Error::other("a vdso of absurd size"));
     }
-    // SAFETY: the kernel has just said that these bytes are mapped; the vdso is readable, never changes and is never unmapped
-    // by us. Its two ends come from one line of the kernel.
+    // SAFETY: the kernel has just reported that these bytes are mapped; the vdso is readable, never changes and is never unmapped by us. Its two ends
+    // come from one line of the kernel.
     let bytes = unsafe { std::slice::from_raw_parts(ours.start as *const u8, len as usize) };
     let mut file = File::from(memfd_create(c"vdso", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(bytes)?;

@@ -16,7 +16,7 @@ const PROCESSES_MAX: usize = 16_384;
 /// Which program: process id and address space.
 pub(super) type ProcessKey = (u32, u64);
 
-/// What the samples themselves said about a program.
+/// What the samples themselves reported about a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProcessInfo {
     /// Process name.

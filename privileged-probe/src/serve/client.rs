@@ -33,7 +33,7 @@ pub(super) enum Disconnect {
 pub(super) struct Client<'a> {
     stream: UnixStream,
     outbox: &'a Outbox,
-    judge: &'a mut AckValidator,
+    validator: &'a mut AckValidator,
     limits: Limits,
     /// Being written, how much of it is, and since when.
     out: Option<(OutgoingFrame, usize, Instant)>,
@@ -49,7 +49,7 @@ impl<'a> Client<'a> {
     pub(super) fn new(
         stream: UnixStream,
         outbox: &'a Outbox,
-        judge: &'a mut AckValidator,
+        validator: &'a mut AckValidator,
         limits: Limits,
     ) -> std::io::Result<Client<'a>> {
         stream.set_nonblocking(true)?;
@@ -58,7 +58,7 @@ impl<'a> Client<'a> {
         Ok(Client {
             stream,
             outbox,
-            judge,
+            validator,
             limits,
             out: None,
             partial,
@@ -75,7 +75,7 @@ impl<'a> Client<'a> {
             if self.outbox.stopping() {
                 return Disconnect::Stopping;
             }
-            if !open && self.judge.is_synchronised() {
+            if !open && self.validator.is_synchronised() {
                 open = true;
                 self.outbox.connected();
             }
@@ -108,7 +108,7 @@ impl<'a> Client<'a> {
         } else if !open {
             let left = (self.greeted + self.limits.first).saturating_duration_since(now);
             if left.is_zero() {
-                return Err(format!("it did not say what it holds within {:?}", self.limits.first));
+                return Err(format!("it did not report what it holds within {:?}", self.limits.first));
             }
             soonest = soonest.min(left);
         }
@@ -153,10 +153,10 @@ impl<'a> Client<'a> {
 
     fn gone(&self, why: String) -> Disconnect {
         // Coming and going without a word is what a scanner does.
-        if self.judge.is_synchronised() {
+        if self.validator.is_synchronised() {
             Disconnect::Closed(why)
         } else {
-            Disconnect::ProtocolError(format!("{why} before it said what it holds"))
+            Disconnect::ProtocolError(format!("{why} before it reported what it holds"))
         }
     }
 
@@ -196,7 +196,7 @@ impl<'a> Client<'a> {
                 )));
             }
             let (index, seq) = self
-                .judge
+                .validator
                 .validate(Ack::from_bytes(record))
                 .map_err(|lie| Disconnect::ProtocolError(lie.to_string()))?;
             self.outbox.durable(index, seq);
@@ -212,7 +212,7 @@ impl<'a> Client<'a> {
             };
             if rest.is_empty() {
                 if let Some((index, seq)) = item.number {
-                    self.judge.sent(index, seq);
+                    self.validator.sent(index, seq);
                 }
                 self.out = None;
                 break;

@@ -78,7 +78,7 @@ fn remove_stale_socket(path: &Path) -> Result<(), ListenError> {
     match UnixStream::connect(path) {
         Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path)
             .map_err(|why| ListenError::Io { path: path.to_owned(), what: "removing a dead one", why }),
-        // Connected, or not allowed to: somebody is there.
+        // Connected, or not allowed to: another process listens.
         _ => Err(ListenError::Taken(path.to_owned())),
     }
 }

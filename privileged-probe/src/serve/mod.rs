@@ -29,7 +29,7 @@ pub struct SocketServer {
     pub listener: UnixListener,
     /// Who may come in.
     pub rule: PeerPolicy,
-    /// What each client is told first.
+    /// The first message to each client.
     pub hello: Hello,
     /// Times and sizes.
     pub limits: Limits,
@@ -58,13 +58,13 @@ impl SocketServer {
     pub fn run(self, outbox: &Outbox) -> std::io::Result<()> {
         self.listener.set_nonblocking(true)?;
         let began = Instant::now();
-        let (mut judge, mut pace) = (AckValidator::default(), ReconnectDelay::new(self.limits));
+        let (mut validator, mut pace) = (AckValidator::default(), ReconnectDelay::new(self.limits));
         loop {
             let pause = pace.pause(began.elapsed());
             let listen = if pause.is_zero() { PollFlags::POLLIN } else { PollFlags::empty() };
             let mut fds =
                 [PollFd::new(self.listener.as_fd(), listen), PollFd::new(outbox.stop_fd(), PollFlags::POLLIN)];
-            // Nobody is there to see it, but the numbers stay fresh for whoever comes.
+            // The status is kept current for the next client.
             wait(&mut fds, if pause.is_zero() { Duration::from_secs(60) } else { pause })?;
             if outbox.stopping() {
                 return Ok(());
@@ -87,7 +87,7 @@ impl SocketServer {
                     continue;
                 }
             };
-            let ended = self.client(stream, outbox, &mut judge);
+            let ended = self.client(stream, outbox, &mut validator);
             pace.ended(&ended, began.elapsed());
             match ended {
                 Disconnect::ProtocolError(why) => tracing::warn!(
@@ -100,7 +100,7 @@ impl SocketServer {
         }
     }
 
-    fn client(&self, stream: UnixStream, outbox: &Outbox, judge: &mut AckValidator) -> Disconnect {
+    fn client(&self, stream: UnixStream, outbox: &Outbox, validator: &mut AckValidator) -> Disconnect {
         let peer = match Peer::of(&stream) {
             Ok(peer) => peer,
             Err(e) => return Disconnect::ProtocolError(format!("its credentials cannot be read: {e}")),
@@ -111,8 +111,8 @@ impl SocketServer {
                 peer.uid, peer.pid
             ));
         }
-        judge.connected();
-        let mut client = match Client::new(stream, outbox, judge, self.limits) {
+        validator.connected();
+        let mut client = match Client::new(stream, outbox, validator, self.limits) {
             Ok(client) => client,
             Err(e) => return Disconnect::ProtocolError(e.to_string()),
         };

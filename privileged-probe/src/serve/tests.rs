@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 
 /// Nothing in these tests takes this long unless it is broken.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct TestServer {
     outbox: Outbox,
@@ -32,18 +32,18 @@ impl TestServer {
     }
 
     fn connect(&self) -> TestClient {
-        let stream = UnixStream::connect(&self.path).expect("the door listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
-        stream.set_write_timeout(Some(PATIENCE)).expect("set");
+        let stream = UnixStream::connect(&self.path).expect("the probe socket listens");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("set");
         TestClient { stream, decoder: Decoder::new(), bytes: vec![] }
     }
 
     /// Whether a well-behaved client gets in.
     fn serves(&self) -> bool {
-        let mut guest = self.connect();
-        matches!(guest.next(), Some(Frame { message: Message::Hello(_), .. }))
-            && guest.says(0, 0)
-            && matches!(guest.next(), Some(Frame { message: Message::Status(_), .. }))
+        let mut client = self.connect();
+        matches!(client.next(), Some(Frame { message: Message::Hello(_), .. }))
+            && client.reports(0, 0)
+            && matches!(client.next(), Some(Frame { message: Message::Status(_), .. }))
     }
 }
 
@@ -95,7 +95,7 @@ impl TestClient {
         }
     }
 
-    fn says(&mut self, logs: u64, profiles: u64) -> bool {
+    fn reports(&mut self, logs: u64, profiles: u64) -> bool {
         self.sends(&Ack::new(StreamId::Logs, logs).to_bytes())
             && self.sends(&Ack::new(StreamId::Profiles, profiles).to_bytes())
     }
@@ -149,27 +149,27 @@ fn hello_comes_first_then_what_the_client_says_decides_what_follows() {
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
     fixture.outbox.log_bytes(1, 4, b"two\n".to_vec());
-    let mut guest = fixture.connect();
-    let Some(Frame { message: Message::Hello(hello), seq: 0, .. }) = guest.next() else { panic!("hello") };
+    let mut client = fixture.connect();
+    let Some(Frame { message: Message::Hello(hello), seq: 0, .. }) = client.next() else { panic!("hello") };
     assert_eq!(hello.start, [3; 16]);
-    assert!(guest.says(0, 0));
-    let Some(Frame { message: Message::Status(status), .. }) = guest.next() else { panic!("status") };
+    assert!(client.reports(0, 0));
+    let Some(Frame { message: Message::Status(status), .. }) = client.next() else { panic!("status") };
     assert_eq!(status.uid, nix::unistd::geteuid().as_raw());
     assert_eq!(status.log.waiting, 8);
-    assert!(matches!(guest.next_but_status(), Some(Frame { message: Message::Opened(o), .. }) if o.file == 1));
-    assert_eq!(bytes(guest.next_but_status()), (1, LogBytes { file: 1, offset: 0 }, b"one\n".to_vec()));
-    assert_eq!(bytes(guest.next_but_status()), (2, LogBytes { file: 1, offset: 4 }, b"two\n".to_vec()));
-    assert!(guest.sends(&Ack::new(StreamId::Logs, 1).to_bytes()));
+    assert!(matches!(client.next_but_status(), Some(Frame { message: Message::Opened(o), .. }) if o.file == 1));
+    assert_eq!(bytes(client.next_but_status()), (1, LogBytes { file: 1, offset: 0 }, b"one\n".to_vec()));
+    assert_eq!(bytes(client.next_but_status()), (2, LogBytes { file: 1, offset: 4 }, b"two\n".to_vec()));
+    assert!(client.sends(&Ack::new(StreamId::Logs, 1).to_bytes()));
     let mut fds = [PollFd::new(fixture.outbox.durable_fd(), PollFlags::POLLIN)];
-    wait(&mut fds, PATIENCE).expect("poll");
+    wait(&mut fds, TIMEOUT).expect("poll");
     assert_eq!(fixture.outbox.take_durable(), [(1, 4)]);
-    drop(guest);
+    drop(client);
 
     // A second connection of the same probe start: it holds frame 2 already.
-    let mut guest = fixture.connect();
-    guest.next().expect("hello");
-    assert!(guest.says(2, 0));
-    let Some(Frame { message: Message::Opened(o), .. }) = guest.next_but_status() else { panic!("announced again") };
+    let mut client = fixture.connect();
+    client.next().expect("hello");
+    assert!(client.reports(2, 0));
+    let Some(Frame { message: Message::Opened(o), .. }) = client.next_but_status() else { panic!("announced again") };
     assert_eq!(o.position, 8);
     assert_eq!(fixture.outbox.take_durable(), [(1, 8)]);
 }
@@ -185,16 +185,16 @@ fn no_bytes_move_a_position_and_the_next_client_is_served() {
         (state >> 33) as u8
     };
     for round in 0..500 {
-        let mut guest = fixture.connect();
-        guest.next().expect("hello");
-        // Half of them begin well. The last record is always one that nobody may send.
+        let mut client = fixture.connect();
+        client.next().expect("hello");
+        // Half of them begin well. The last record is always invalid.
         if round % 2 == 0 {
-            guest.says(0, 0);
+            client.reports(0, 0);
         }
         let noise: Vec<u8> = (0..usize::from(random())).map(|_| random()).collect();
-        guest.sends(&noise);
-        guest.sends(&[0xff; 2 * ACK_BYTES]);
-        assert!(guest.expect_disconnect());
+        client.sends(&noise);
+        client.sends(&[0xff; 2 * ACK_BYTES]);
+        assert!(client.expect_disconnect());
     }
     assert!(fixture.outbox.take_durable().is_empty(), "nothing became durable");
     assert_eq!(fixture.outbox.snapshot().log.waiting, 4);
@@ -206,15 +206,15 @@ fn a_number_ahead_of_what_was_sent_ends_the_connection_and_moves_nothing() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
     for first in [true, false] {
-        let mut guest = fixture.connect();
-        guest.next().expect("hello");
+        let mut client = fixture.connect();
+        client.next().expect("hello");
         if first {
-            assert!(guest.says(1, 0));
+            assert!(client.reports(1, 0));
         } else {
-            assert!(guest.says(0, 0));
-            guest.sends(&Ack::new(StreamId::Logs, 1).to_bytes());
+            assert!(client.reports(0, 0));
+            client.sends(&Ack::new(StreamId::Logs, 1).to_bytes());
         }
-        assert!(guest.expect_disconnect());
+        assert!(client.expect_disconnect());
     }
     assert!(fixture.outbox.take_durable().is_empty());
     assert!(fixture.serves());
@@ -224,21 +224,21 @@ fn a_number_ahead_of_what_was_sent_ends_the_connection_and_moves_nothing() {
 fn a_descriptor_that_is_passed_is_not_kept_and_ends_the_connection() {
     let fixture = TestServer::new(quick(), own());
     let (mut ours, theirs) = UnixStream::pair().expect("a pair");
-    ours.set_read_timeout(Some(PATIENCE)).expect("set");
-    let mut guest = fixture.connect();
-    guest.next().expect("hello");
-    assert!(guest.says(0, 0));
+    ours.set_read_timeout(Some(TIMEOUT)).expect("set");
+    let mut client = fixture.connect();
+    client.next().expect("hello");
+    assert!(client.reports(0, 0));
     let zero = Ack::new(StreamId::Logs, 0).to_bytes();
     let many = [theirs.as_raw_fd(); 50];
     sendmsg::<()>(
-        guest.stream.as_raw_fd(),
+        client.stream.as_raw_fd(),
         &[IoSlice::new(&zero)],
         &[ControlMessage::ScmRights(&many)],
         MsgFlags::empty(),
         None,
     )
     .expect("sent");
-    assert!(guest.expect_disconnect());
+    assert!(client.expect_disconnect());
     drop(theirs);
     assert_eq!(ours.read(&mut [0]).expect("closed on the other side"), 0, "no copy of the descriptor lives");
     assert!(fixture.serves());
@@ -248,15 +248,15 @@ fn a_descriptor_that_is_passed_is_not_kept_and_ends_the_connection() {
 fn ten_thousand_connections_leave_the_socket_as_it_was() {
     let fixture = TestServer::new(quick(), own());
     for _ in 0..10_000 {
-        drop(UnixStream::connect(&fixture.path).expect("the door listens"));
+        drop(UnixStream::connect(&fixture.path).expect("the probe socket listens"));
     }
     assert!(fixture.serves());
 }
 
 #[test]
 fn the_wrong_user_hears_nothing() {
-    let stranger = PeerPolicy { uid: Some(nix::unistd::geteuid().as_raw() + 1), group: None };
-    let fixture = TestServer::new(quick(), stranger);
+    let foreign = PeerPolicy { uid: Some(nix::unistd::geteuid().as_raw() + 1), group: None };
+    let fixture = TestServer::new(quick(), foreign);
     assert!(fixture.connect().next().is_none());
     assert!(fixture.connect().next().is_none());
 }
@@ -266,20 +266,20 @@ fn a_client_that_takes_a_byte_now_and_then_is_closed_after_the_send_deadline() {
     let fixture = TestServer::new(Limits { send: Duration::from_millis(300), ..quick() }, own());
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, vec![b'x'; 2 * 1024 * 1024]);
-    let mut guest = fixture.connect();
-    guest.next().expect("hello");
-    assert!(guest.says(0, 0));
+    let mut client = fixture.connect();
+    client.next().expect("hello");
+    assert!(client.reports(0, 0));
     // A stream that is not read fills the socket's buffer, far below 2 MiB; single bytes do not empty it in time.
     let began = Instant::now();
     let mut byte = [0];
-    while matches!(guest.stream.write(&[]), Ok(0)) && began.elapsed() < Duration::from_millis(900) {
-        guest.stream.read_exact(&mut byte).expect("still bytes in the buffer");
-        guest.decoder.feed(&mut &byte[..]).expect("well formed");
+    while matches!(client.stream.write(&[]), Ok(0)) && began.elapsed() < Duration::from_millis(900) {
+        client.stream.read_exact(&mut byte).expect("still bytes in the buffer");
+        client.decoder.feed(&mut &byte[..]).expect("well formed");
         // The guest's own slowness is what is tested; how long it takes decides nothing.
         std::thread::sleep(Duration::from_millis(30));
     }
     let mut got = 0;
-    while let Some(frame) = guest.next() {
+    while let Some(frame) = client.next() {
         got += frame.bulk.len();
     }
     assert!(got < 2 * 1024 * 1024, "it was closed before all was taken");
@@ -290,8 +290,8 @@ fn a_client_that_takes_a_byte_now_and_then_is_closed_after_the_send_deadline() {
 #[test]
 fn a_client_that_says_nothing_is_closed() {
     let fixture = TestServer::new(Limits { first: Duration::from_millis(100), ..quick() }, own());
-    let guest = fixture.connect();
-    assert!(guest.expect_disconnect());
+    let client = fixture.connect();
+    assert!(client.expect_disconnect());
     let mut half = fixture.connect();
     half.next().expect("hello");
     assert!(half.sends(&Ack::new(StreamId::Logs, 0).to_bytes()));
@@ -302,13 +302,13 @@ fn a_client_that_says_nothing_is_closed() {
 #[test]
 fn a_flood_of_true_numbers_is_a_flood() {
     let fixture = TestServer::new(Limits { records_per_second: 100, ..quick() }, own());
-    let mut guest = fixture.connect();
-    guest.next().expect("hello");
+    let mut client = fixture.connect();
+    client.next().expect("hello");
     for _ in 0..200 {
-        guest.sends(&Ack::new(StreamId::Logs, 0).to_bytes());
-        guest.sends(&Ack::new(StreamId::Profiles, 0).to_bytes());
+        client.sends(&Ack::new(StreamId::Logs, 0).to_bytes());
+        client.sends(&Ack::new(StreamId::Profiles, 0).to_bytes());
     }
-    assert!(guest.expect_disconnect());
+    assert!(client.expect_disconnect());
     assert!(fixture.serves());
 }
 
@@ -317,7 +317,7 @@ fn a_second_client_waits_until_the_first_has_left() {
     let fixture = TestServer::new(quick(), own());
     let mut first = fixture.connect();
     first.next().expect("hello");
-    assert!(first.says(0, 0));
+    assert!(first.reports(0, 0));
     assert!(first.next().is_some());
     let mut second = fixture.connect();
     second.stream.set_nonblocking(true).expect("set");

@@ -1,4 +1,4 @@
-//! A gateway that lives in the test: it keeps what it is given by file, trims what it holds, and says so when told to.
+//! A gateway that runs in the test: it keeps what it is given by file, trims what it holds, and reports it on request.
 
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of it")]
 
@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Longest wait for anything.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One generation of one file.
 pub type Key = ([u8; 16], u32);
@@ -54,7 +54,7 @@ struct Inner {
     durable: EventFd,
     stop: EventFd,
     stopping: AtomicBool,
-    /// Receipts are given at once.
+    /// Acknowledges immediately.
     prompt: AtomicBool,
 }
 
@@ -89,7 +89,7 @@ impl FakeGateway {
         self
     }
 
-    /// Signs for everything that came.
+    /// Acknowledges everything that came.
     pub fn ack(&self) {
         let mut held = self.0.held.lock().unwrap();
         let waiting = std::mem::take(&mut held.waiting);
@@ -104,13 +104,13 @@ impl FakeGateway {
 
     /// Waits until `holds`; panics with what there is when it never does.
     pub fn until(&self, what: &str, mut holds: impl FnMut(&Received) -> bool) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut held = self.0.held.lock().unwrap();
         while !holds(&held) {
             let left = end.saturating_duration_since(Instant::now());
             assert!(
                 !left.is_zero(),
-                "{what}: not after {PATIENCE:?}; last events: {:?}; status {:?}",
+                "{what}: not after {TIMEOUT:?}; last events: {:?}; status {:?}",
                 held.events.iter().rev().take(4).collect::<Vec<_>>(),
                 held.status
             );
@@ -132,7 +132,7 @@ impl FakeGateway {
 
     pub fn until_text(&self, path: &str, text: &str) {
         let all = || self.text(path);
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while all() != text {
             assert!(Instant::now() < end, "{path}: {:?} instead of {text:?}", all());
             let held = self.0.held.lock().unwrap();

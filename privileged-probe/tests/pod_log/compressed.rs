@@ -78,7 +78,7 @@ fn a_cut_archive_gives_its_readable_part_and_is_reported() {
 }
 
 #[test]
-fn an_archive_of_logrotate_goes_on_where_its_plain_file_was_left() {
+fn an_archive_of_logrotate_continues_where_its_plain_file_was_left() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let (live, options) = (node.path("plain/app.log"), node.options_for("plain/app.log*"));
     append(&live, "one\ntwo\n");

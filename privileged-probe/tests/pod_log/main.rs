@@ -37,7 +37,7 @@ fn two_rotations_between_two_looks_lose_nothing_and_keep_the_order() {
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&node.shown("0.log"), "a1\n");
     reader.stop();
-    // Nobody looks.
+    // The probe is stopped.
     append(&live, "a2\n");
     fs::rename(&live, node.container().join("0.log.20260101-000000")).expect("renamed");
     append(&live, "b1\n");
@@ -88,7 +88,7 @@ fn a_shortened_file_is_a_new_generation_and_begins_again() {
         let ids: Vec<_> = held.opened().map(|o| (o.id, o.generation)).collect();
         assert_eq!((ids[0].0, ids[0].1, ids[1].1), (ids[1].0, 0, 1), "it begins as before, so it is the same file");
     });
-    // Shortened while nobody looks.
+    // Shortened while the probe is stopped.
     fs::write(&file, "header\n").expect("rewritten");
     let gateway = gateway.reconnect();
     let reader = Reader::start(&gateway, &node.options());
@@ -135,7 +135,7 @@ fn a_replaced_file_is_another_file_even_with_the_same_inode() {
     let reader = Reader::start(&gateway, &node.options());
     gateway.until_text(&node.shown("0.log"), "same\nold\n");
     reader.stop();
-    // With nobody holding it, the inode is free; ext4 gives it to the next file.
+    // With no process holding it, the inode is free; ext4 gives it to the next file.
     let inode = |path: &Path| std::os::unix::fs::MetadataExt::ino(&fs::metadata(path).expect("a file"));
     let before = inode(&file);
     fs::remove_file(&file).expect("removed");
@@ -170,7 +170,7 @@ fn lost_positions_lose_nothing_and_repeat_nothing_that_is_held() {
 }
 
 #[test]
-fn without_receipts_reading_stops_at_the_outbox_and_goes_on_with_them() {
+fn without_receipts_reading_stops_at_the_outbox_and_continues_with_them() {
     let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
     let line = "x".repeat(999) + "\n";
     append(&node.container().join("0.log"), &line.repeat(12_000));

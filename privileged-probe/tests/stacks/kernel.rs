@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Samples of each program that are enough to judge one percent.
+/// Samples of each program that are enough to measure one percent.
 const ENOUGH: u64 = 300;
 /// What is waited at most, seconds; eight programs share the processors, and others may share them too.
 const AT_MOST: Duration = Duration::from_secs(150);
@@ -77,7 +77,7 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
         complete_ever: BTreeSet::new(),
     };
     watch(&mut observed, &outbox, &mut waiting, &mut running);
-    // Only now: it would ask for every file a second time while the programs wait for their tables.
+    // Only now: it would request every file a second time while the programs wait for their tables.
     threads.extend(spawn(plain, &plain_outbox));
     without_tables(&mut observed, &plain_outbox);
     drop(running);
@@ -165,7 +165,7 @@ fn add(
     let text = |n: u32| table.strings[n as usize].clone();
     for stack in &table.stacks {
         let process = &stacks.processes[stack.process as usize];
-        // Other people run node and python too.
+        // Other users run node and python too.
         if !running.iter().any(|r| r.pid() == process.tgid && r.comm == process.comm) {
             continue;
         }

@@ -1,8 +1,8 @@
 //! Stacks on a real kernel, and parsers in real processes.
 //!
-//! A program of its own, like the probe: the sandboxes are forked before any thread exists, the profilers are loaded, every
-//! capability but SYS_PTRACE is given up, and only then do the programs start whose stacks must be complete: what is proven is what
-//! holds after the drop. Without BPF, PERFMON or root the kernel's part is skipped and says so; the parsers' part never is.
+//! A program of its own, like the probe: the sandboxes are forked before any thread exists, the profilers are loaded, every capability but SYS_PTRACE
+//! is given up, and only then do the programs start whose stacks must be complete: what is proven is what holds after the drop. Without BPF, PERFMON
+//! or root the kernel's part is skipped and reports it; the parsers' part never is.
 
 mod kernel;
 mod parsers;
@@ -29,10 +29,10 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let filter: Vec<&String> = args.iter().filter(|a| !a.starts_with('-')).collect();
-    let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("a nursery"));
-    let doomed = ParserSandbox::start().expect("a second nursery");
+    let sandbox = std::sync::Arc::new(ParserSandbox::start().expect("a sandbox"));
+    let killed = ParserSandbox::start().expect("a second sandbox");
     let seen = kernel::observe(&sandbox, filter.is_empty() || filter.iter().any(|f| "kernel".contains(f.as_str())));
-    let mut tests = parsers::tests(&sandbox, doomed);
+    let mut tests = parsers::tests(&sandbox, killed);
     match &seen {
         Ok(seen) => tests.extend(kernel::tests(seen)),
         Err((missing, fix)) => skip("stacks on this kernel", missing, fix),

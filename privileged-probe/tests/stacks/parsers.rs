@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// Mutations that go through a real process; ten thousand go through the same code in the unit tests.
 const MUTATIONS: usize = 300;
 
-pub(crate) fn tests<'a>(sandbox: &'a ParserSandbox, doomed: ParserSandbox) -> Vec<Test<'a>> {
+pub(crate) fn tests<'a>(sandbox: &'a ParserSandbox, killed: ParserSandbox) -> Vec<Test<'a>> {
     vec![
         ("a_system_library_comes_back_with_rows_and_names", Box::new(|| honest(sandbox))),
         ("mutated_executables_never_end_the_nursery", Box::new(|| mutated(sandbox))),
@@ -22,12 +22,12 @@ pub(crate) fn tests<'a>(sandbox: &'a ParserSandbox, doomed: ParserSandbox) -> Ve
         ("a_file_that_would_take_for_ever_is_given_up_after_its_seconds", Box::new(|| endless(sandbox))),
         ("a_parser_and_its_nursery_hold_no_right_and_no_file_of_ours", Box::new(|| bare(sandbox))),
         ("what_is_no_regular_file_is_not_read", Box::new(|| irregular(sandbox))),
-        ("a_dead_nursery_is_noticed_and_answers_nothing", Box::new(move || death(doomed))),
+        ("a_dead_nursery_is_noticed_and_answers_nothing", Box::new(move || death(killed))),
     ]
 }
 
 fn layout(sandbox: &ParserSandbox, file: &File) -> Result<ParseReply, ParseFailure> {
-    sandbox.ask(&[(file, ParseRequest::Layout)]).remove(0)
+    sandbox.submit(&[(file, ParseRequest::Layout)]).remove(0)
 }
 
 fn temp(bytes: &[u8]) -> File {
@@ -47,7 +47,7 @@ fn honest(sandbox: &ParserSandbox) {
     let Ok(ParseReply::Layout(layout)) = layout(sandbox, &file) else { panic!("no layout of libc") };
     assert!(layout.rows.len() > 10_000, "{} rows", layout.rows.len());
     let middle = u64::from(layout.rows[layout.rows.len() / 2].pc);
-    let Ok(ParseReply::Names(names)) = sandbox.ask(&[(&file, ParseRequest::Names(vec![middle]))]).remove(0) else {
+    let Ok(ParseReply::Names(names)) = sandbox.submit(&[(&file, ParseRequest::Names(vec![middle]))]).remove(0) else {
         panic!("no names")
     };
     assert!(names.iter().all(|f| f.start <= middle && middle < f.end));
@@ -77,7 +77,7 @@ fn mutated(sandbox: &ParserSandbox) {
         .collect();
     let before = sandbox.counts();
     let jobs: Vec<(&File, ParseRequest)> = files.iter().map(|f| (f, ParseRequest::Layout)).collect();
-    let answers = sandbox.ask(&jobs);
+    let answers = sandbox.submit(&jobs);
     let after = sandbox.counts();
     assert!(after.alive, "the parser sandbox must outlive every file");
     assert_eq!(after.parsers_run - before.parsers_run, MUTATIONS as u64);
@@ -94,7 +94,7 @@ fn absurd(sandbox: &ParserSandbox) {
     let cut = temp(&original[..original.len() / 3]);
     let empty = temp(b"");
     let begun = Instant::now();
-    let answers = sandbox.ask(&[
+    let answers = sandbox.submit(&[
         (&endless, ParseRequest::Layout),
         (&cut, ParseRequest::Layout),
         (&empty, ParseRequest::Names(vec![1, 2, 3])),
@@ -173,7 +173,7 @@ fn children(parent: u32) -> Vec<u32> {
         .collect()
 }
 
-fn nurseries() -> Vec<u32> {
+fn sandboxes() -> Vec<u32> {
     let named = |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|c| c.trim() == "nursery");
     children(std::process::id()).into_iter().filter(named).collect()
 }
@@ -184,12 +184,12 @@ fn parsers_at_work() -> usize {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.contains("(parser)") && !stat.contains("(parser) Z")
     };
-    nurseries().into_iter().flat_map(children).filter(works).count()
+    sandboxes().into_iter().flat_map(children).filter(works).count()
 }
 
 fn bare(sandbox: &ParserSandbox) {
     assert!(sandbox.alive());
-    let found = nurseries();
+    let found = sandboxes();
     assert!(!found.is_empty());
     for pid in found {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("status");
@@ -216,16 +216,16 @@ fn irregular(sandbox: &ParserSandbox) {
     assert_eq!(&first, b"\x7fELF", "a parser has no call to write to a file with");
 }
 
-fn death(doomed: ParserSandbox) {
-    assert!(doomed.alive());
+fn death(killed: ParserSandbox) {
+    assert!(killed.alive());
     // The second that was started is the younger one.
-    let pid = nurseries().into_iter().max().expect("a nursery");
+    let pid = sandboxes().into_iter().max().expect("a sandbox");
     kill(Pid::from_raw(pid as i32), Signal::SIGKILL).expect("killed");
-    let mut fds = [PollFd::new(doomed.exit_fd(), PollFlags::empty())];
+    let mut fds = [PollFd::new(killed.exit_fd(), PollFlags::empty())];
     let woken = poll(&mut fds, PollTimeout::from(10_000u16)).expect("poll");
     assert_eq!(woken, 1, "the descriptor hangs up when the parser sandbox is gone");
-    assert!(!doomed.alive());
+    assert!(!killed.alive());
     let file = temp(&victim());
-    assert_eq!(layout(&doomed, &file), Err(ParseFailure::SandboxGone));
-    assert!(!doomed.counts().alive);
+    assert_eq!(layout(&killed, &file), Err(ParseFailure::SandboxGone));
+    assert!(!killed.counts().alive);
 }

@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 /// Argument that turns this test into one of the busy programs: this project's own code, built as everything else is.
 pub(crate) const BUSY: &str = "--busy";
 
-/// Twenty nested calls, the last with a frame of half a megabyte; with an argument it ends by itself after that many rounds, with a second it becomes that program.
+/// Twenty nested calls, the last with a frame of half a megabyte; with an argument it ends after that many rounds, with a second it becomes that
+/// program.
 const DEEP: &str = r"
 #include <stdint.h>
 #include <stdlib.h>
@@ -48,7 +49,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -73,7 +74,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Starts it; `None`, and says so, where this machine does not have it.
+    /// Starts it; `None`, and reports it, where this machine does not have it.
     pub(crate) fn start(mut self) -> Option<Running> {
         let quiet = self.command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match quiet.spawn() {
@@ -113,7 +114,7 @@ pub(crate) fn all(folder: &Path) -> Vec<Waiting> {
             // Sampled as another program first, under the same number and, without randomisation, at the same addresses.
             let (before, exec) = (before.to_string_lossy(), exec.to_string_lossy());
             add("bhexec", Path::new("setarch"), &["x86_64", "-R", &before, "5000", &exec]);
-            // Ends by itself in the middle of a window.
+            // Exits in the middle of a window.
             add("bhshort", &short, &["20000"]);
         }
         _ => skip("stacks of C programs", "gcc", "apt-get install gcc"),

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 
-/// A refusal of the API: a status and a sentence that says what to do. Printed as `{"error":"..."}`.
+/// An error of the API: a status and a message with the remedy. Printed as `{"error":"..."}`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
@@ -55,7 +55,7 @@ pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     }
 }
 
-/// Text for people and probes; ends in a line end.
+/// Text for users and probes; ends in a line end.
 pub(super) fn text(status: StatusCode, text: &str) -> Response {
     typed(status, "text/plain; charset=utf-8", format!("{}\n", text.trim_end()).into_bytes())
 }

@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use crate::query_string::Query;
 
-/// Paths that need no key: what an orchestrator asks, and the listeners for members of the cluster, which look at the seal of what is brought.
+/// Paths that need no credential: health checks, and the cluster's endpoints, whose messages are authenticated by the cluster key.
 const OPEN: [&str; 6] = ["/-/ready", "/-/healthy", "/-/live", "/metrics", PACKET_PATH, EXCHANGE_PATH];
 /// Open on loopback only (Alloy's peer lists).
 const OPEN_ON_LOOPBACK: &str = "/api/v0/web/";
-/// Open to whoever asks from this machine: a process here can as well send the signal.
+/// Open to any client on this machine: a process here can as well send the signal.
 pub(super) const RELOAD_PATH: &str = "/-/reload";
 /// How long a credential that was read from its file is used before it is read again.
 const REREAD: Duration = Duration::from_secs(1);
@@ -35,11 +35,11 @@ pub(super) struct Connection {
     pub(super) certified: bool,
 }
 
-/// What the gate says.
+/// The result of an authorization check.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Decision {
     Pass,
-    /// The token came in the URL of a page: keep it as a cookie, and go on to the URL without it.
+    /// The token came in the URL of a page: keep it as a cookie, and continue to the URL without it.
     SetCookie {
         cookie: String,
         to: String,
@@ -59,7 +59,7 @@ impl Decision {
 
 pub(super) struct Authorizer {
     auth: Auth,
-    /// Asked for when `auth` is unset.
+    /// Required when `auth` is unset.
     token: Secret,
     /// `http.hosts`, lower-case.
     hosts: Vec<String>,
@@ -114,8 +114,8 @@ impl Authorizer {
             return Some(Decision::refuse(StatusCode::BAD_REQUEST, "a request must name one Host"));
         }
         let authority = uri.authority().map(|authority| authority.as_str());
-        let stranger = [Some(host), authority].into_iter().flatten().find(|name| !self.is_ours(name, connection))?;
-        let shown: String = stranger.chars().filter(|c| !c.is_control()).take(100).collect();
+        let foreign = [Some(host), authority].into_iter().flatten().find(|name| !self.is_ours(name, connection))?;
+        let shown: String = foreign.chars().filter(|c| !c.is_control()).take(100).collect();
         let message = format!(
             "the name \"{shown}\" is not one of this gateway's: use localhost or its address, or add the name to http.hosts"
         );
@@ -206,16 +206,16 @@ impl Authorizer {
     }
 }
 
-/// The credential cannot be checked, so nobody comes in; the cause is for the log, not for the stranger.
+/// The credential cannot be checked, so the request is refused; the cause is logged and not sent to the client.
 fn credentials_unavailable(error: &SecretError) -> Decision {
-    tracing::error!(%error, "the credential of http.auth cannot be read: nobody is let in");
+    tracing::error!(%error, "the credential of http.auth cannot be read: all requests are refused");
     Decision::refuse(
         StatusCode::SERVICE_UNAVAILABLE,
-        "this gateway cannot check credentials at the moment; its log says why",
+        "this gateway cannot check credentials at the moment; its log has the reason",
     )
 }
 
-/// A browser that sends Origin must have loaded the page from the very host it asks now.
+/// A browser that sends Origin must have loaded the page from the very host it requests now.
 fn is_cross_origin(headers: &HeaderMap) -> Option<Decision> {
     let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or("?");
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();

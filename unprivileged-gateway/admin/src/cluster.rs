@@ -1,7 +1,6 @@
 //! `/api/v0/web/peers` and `/api/v0/web/cluster`, the questions below `/api/v1/cluster`, and the listeners of `transport: http`.
 //!
-//! What peers bring is sealed with the cluster's key, which is all that these two listeners ask for; where the cluster has its own port, they are
-//! walled up.
+//! Messages of peers are authenticated by the cluster key alone; where the cluster has its own port, these two endpoints are disabled.
 
 use crate::api_error::{ApiError, json};
 use crate::authorization::Connection;
@@ -46,7 +45,7 @@ pub(super) async fn packet(
     body: Body,
 ) -> Result<StatusCode, ApiError> {
     let bytes = to_bytes(body, PACKET_BYTES_MAX).await.map_err(|_| too_long())?;
-    app.parts.cluster.posted_packet(from.peer, &bytes).map(|()| StatusCode::NO_CONTENT).ok_or_else(walled_up)
+    app.parts.cluster.posted_packet(from.peer, &bytes).map(|()| StatusCode::NO_CONTENT).ok_or_else(no_cluster)
 }
 
 pub(super) async fn exchange(
@@ -55,14 +54,14 @@ pub(super) async fn exchange(
     body: Body,
 ) -> Result<Vec<u8>, ApiError> {
     let bytes = to_bytes(body, EXCHANGE_BYTES_MAX).await.map_err(|_| too_long())?;
-    app.parts.cluster.posted_exchange(from.peer, &bytes).ok_or_else(walled_up)
+    app.parts.cluster.posted_exchange(from.peer, &bytes).ok_or_else(no_cluster)
 }
 
 fn too_long() -> ApiError {
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "no member of a cluster sends so much")
 }
 
-/// The same for a stranger and for a gateway without a cluster: neither is told more.
-fn walled_up() -> ApiError {
+/// The same response for an unauthenticated client and for a gateway without a cluster.
+fn no_cluster() -> ApiError {
     ApiError::missing("there is no cluster for you here")
 }

@@ -41,7 +41,7 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let place = place.map_err(|_| ApiError::busy("too many pages are open on this gateway; close one"))?;
     let traces_seen = app.traces_seen();
     let status = app.beat.subscribe();
-    // The newest status at once: a page must not wait a second for its first numbers.
+    // The newest status immediately: a page must not wait a second for its first numbers.
     let newest = app.beat.borrow().clone();
     let first = (!newest.is_empty()).then(|| Event::default().event("status").data(&*newest));
     let ready = first.into_iter().collect();

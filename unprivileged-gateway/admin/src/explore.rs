@@ -19,7 +19,7 @@ const TRACES: usize = 100;
 const NAMES: usize = 500;
 const POINTS: usize = 300;
 /// How long a question waits for others to finish.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<Response, ApiError>;
 
@@ -34,11 +34,11 @@ fn view(app: &App) -> Result<View, ApiError> {
 
 /// One of the few places for work that walks the whole view.
 async fn place(app: &App) -> Result<SemaphorePermit<'_>, ApiError> {
-    let place = tokio::time::timeout(PATIENCE, app.searches.acquire()).await;
+    let place = tokio::time::timeout(TIMEOUT, app.searches.acquire()).await;
     place
         .ok()
         .and_then(Result::ok)
-        .ok_or_else(|| ApiError::busy("too many searches are running; ask again in a moment"))
+        .ok_or_else(|| ApiError::busy("too many searches are running; try again in a moment"))
 }
 
 /// The part of a query that a tail takes too. Errors: a time that is no number.
@@ -64,9 +64,9 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
         ),
     };
     let limit = query.number("limit")?.unwrap_or(LINES).min(LINES_MAX);
-    let asked = LogQuery { filter: filter(&query)?, limit, before };
+    let requested = LogQuery { filter: filter(&query)?, limit, before };
     let _place = place(&app).await?;
-    let answer = blocking(move || view.search(&asked)).await?;
+    let answer = blocking(move || view.search(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
         "error" => true,
         _ => return Err(ApiError::bad("status is error, or left out")),
     };
-    let asked = TraceQuery {
+    let requested = TraceQuery {
         service: query.text("service").to_owned(),
         q: query.text("q").to_owned(),
         failed,
@@ -92,7 +92,7 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
         limit: query.number("limit")?.unwrap_or(TRACES).min(TRACES_MAX),
     };
     let _place = place(&app).await?;
-    let answer = blocking(move || view.list_traces(&asked)).await?;
+    let answer = blocking(move || view.list_traces(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> Answer
         "1" => true,
         _ => return Err(ApiError::bad("rate is 1 or 0")),
     };
-    let asked = RangeQuery {
+    let requested = RangeQuery {
         selector: Selector::parse(query.text("query")).map_err(|e| ApiError::bad(e.to_string()))?,
         from_ms: query.number("from_ms")?,
         to_ms: query.number("to_ms")?,
@@ -133,7 +133,7 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> Answer
         rate,
     };
     let _place = place(&app).await?;
-    let answer = blocking(move || view.range(&asked)).await?;
+    let answer = blocking(move || view.range(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
 }
 
@@ -149,16 +149,16 @@ fn stacks(query: &Query) -> Result<ProfileQuery, ApiError> {
 
 pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let view = view(&app)?;
-    let asked = stacks(&Query::parse(uri.query()))?;
+    let requested = stacks(&Query::parse(uri.query()))?;
     let _place = place(&app).await?;
-    let answer = blocking(move || view.processes(&asked)).await?;
+    let answer = blocking(move || view.processes(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
 }
 
 pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let view = view(&app)?;
-    let asked = stacks(&Query::parse(uri.query()))?;
+    let requested = stacks(&Query::parse(uri.query()))?;
     let _place = place(&app).await?;
-    let answer = blocking(move || view.profile(&asked)).await?;
+    let answer = blocking(move || view.profile(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
 }

@@ -48,7 +48,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
 /// Reads the configuration again; 400 with what `gateway check` prints if it is refused.
 pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
     match app.parts.reloads.reload().await {
-        Ok(told) => text(StatusCode::OK, &told),
+        Ok(notified) => text(StatusCode::OK, &notified),
         Err(why) => text(StatusCode::BAD_REQUEST, &why),
     }
 }

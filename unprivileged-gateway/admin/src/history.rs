@@ -49,32 +49,32 @@ impl History {
     /// Draws one sample. Two in one second: the later one stays.
     pub(super) fn sample(&self, now_ms: u64, telemetry: &Telemetry, snapshot: &StatusSnapshot) {
         let totals = Totals { at_ms: now_ms, by_series: totals(telemetry, snapshot) };
-        let mut drum = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut values = levels(telemetry, snapshot);
-        if let Some(last) = &drum.last {
+        if let Some(last) = &buffer.last {
             values.extend(rates(last, &totals));
         }
-        drum.last = Some(totals);
+        buffer.last = Some(totals);
         let at_s = now_ms / 1000;
-        while drum.samples.back().is_some_and(|newest| newest.at_s >= at_s) {
-            drum.samples.pop_back();
+        while buffer.samples.back().is_some_and(|newest| newest.at_s >= at_s) {
+            buffer.samples.pop_back();
         }
-        if drum.samples.len() == SAMPLES_MAX {
-            drum.samples.pop_front();
+        if buffer.samples.len() == SAMPLES_MAX {
+            buffer.samples.pop_front();
         }
-        drum.samples.push_back(Sample { at_s, values });
+        buffer.samples.push_back(Sample { at_s, values });
     }
 
     /// The last `window_s` seconds up to the newest sample, at most [`SAMPLES_MAX`].
     pub(super) fn answer(&self, window_s: u64) -> HistoryAnswer {
-        let drum = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (Some(oldest), Some(newest)) = (drum.samples.front(), drum.samples.back()) else {
+        let buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (Some(oldest), Some(newest)) = (buffer.samples.front(), buffer.samples.back()) else {
             return HistoryAnswer { step_s: 1, t0_ms: 0, series: BTreeMap::new() };
         };
         let width = window_s.clamp(1, SAMPLES_MAX as u64).min(newest.at_s - oldest.at_s + 1);
         let first = newest.at_s + 1 - width;
         let mut series: BTreeMap<Arc<str>, Vec<Option<f64>>> = BTreeMap::new();
-        for sample in drum.samples.iter().filter(|sample| sample.at_s >= first) {
+        for sample in buffer.samples.iter().filter(|sample| sample.at_s >= first) {
             for (name, value) in &sample.values {
                 let column = series.entry(name.clone()).or_insert_with(|| vec![None; width as usize]);
                 if let Some(place) = column.get_mut((sample.at_s - first) as usize) {

@@ -114,7 +114,7 @@ impl ConfigPage {
     }
 }
 
-/// The same with what the files say and this process does not do.
+/// The same with the settings of the files that are not in force.
 #[derive(Serialize)]
 struct ConfigAnswer<'a> {
     #[serde(flatten)]
@@ -123,7 +123,7 @@ struct ConfigAnswer<'a> {
     needs_restart: &'a [&'static str],
 }
 
-/// Everything the front office shows.
+/// The state that the admin API serves.
 pub struct AdminContext {
     pub telemetry: Telemetry,
     pub status: Arc<dyn StatusSource>,
@@ -136,10 +136,10 @@ pub struct AdminContext {
     pub cluster: Cluster,
     pub wal: Arc<dyn WalAdmin>,
     pub node: NodeInfo,
-    /// What is in force, and the way to ask for another.
+    /// The configuration in force, and the handle that requests a reload.
     pub reloads: ReloadHandle,
     pub http: Http,
-    /// Of [`token()`]; asked for while `http.auth` is unset.
+    /// Of [`token()`]; required while `http.auth` is unset.
     pub token: Secret,
     /// For `gateway leave`.
     pub leave: LeaveSignal,
@@ -153,11 +153,11 @@ struct App {
     streams: Arc<Semaphore>,
     /// The newest status as JSON text; empty before the first.
     beat: watch::Sender<Arc<str>>,
-    /// True once the listener closes: event streams end, they would outlast any patience.
+    /// True once the listener closes: event streams end, they would outlast any timeout.
     ended: watch::Sender<bool>,
 }
 
-/// The front office. Cheap to clone.
+/// The server of the web UI and the admin API. Cheap to clone.
 #[derive(Clone)]
 pub struct Admin {
     app: Arc<App>,
@@ -289,11 +289,10 @@ async fn current_status(State(app): State<Arc<App>>) -> Result<Response, ApiErro
     Ok(json(StatusCode::OK, &status::status(&app.parts, &snapshot)))
 }
 
-/// This gateway hands over and ends. Errors: 409 when there is nobody to take anything.
+/// This gateway hands over and ends. Errors: 409 when no other member could take over.
 async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     if app.parts.cluster.is_alone() {
-        let why =
-            "this gateway has no `cluster`, so nobody could take what it holds: end the process instead; its log stays";
+        let why = "this gateway has no `cluster`, so no member could take what it holds: end the process instead; its log stays";
         return Err(ApiError::new(StatusCode::CONFLICT, why));
     }
     app.parts.leave.trigger();
@@ -310,7 +309,7 @@ async fn config(State(app): State<Arc<App>>) -> Response {
     json(StatusCode::OK, &ConfigAnswer { page, refused, needs_restart })
 }
 
-/// What this program said of itself lately, and how much it says.
+/// The recent lines of the process log, and its level.
 async fn own_log() -> Response {
     json(StatusCode::OK, &serde_json::json!({ "level": logging::filter(), "lines": logging::last_lines() }))
 }
@@ -375,7 +374,7 @@ fn refuse(request: &Request, status: StatusCode, message: String, challenge: Opt
     let mut response = if is_api(request.uri().path()) {
         ApiError::new(status, message).into_response()
     } else if status == StatusCode::UNAUTHORIZED && header("accept").contains("text/html") {
-        // A link on a foreign page brings no strict cookie; loading once more from here does.
+        // A link on a foreign page brings no strict cookie; loading again from here does.
         let again =
             if header("sec-fetch-site") == "cross-site" { "<meta http-equiv=\"refresh\" content=\"0\">" } else { "" };
         let page = format!(

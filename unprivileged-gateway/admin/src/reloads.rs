@@ -6,12 +6,12 @@ use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Reloads that may be asked for while one is under way.
+/// Reloads that may be requested while one is under way.
 const WAITING: usize = 16;
 
-/// The text for whoever asked. `Err`: nothing was changed.
+/// The text for the client. `Err`: nothing was changed.
 pub type Answer = Result<String, String>;
-/// The office's end of the bell.
+/// The admin API's handle for requesting reloads.
 pub type ReloadRequests = mpsc::Receiver<oneshot::Sender<Answer>>;
 
 /// A configuration that was not taken.
@@ -35,17 +35,17 @@ pub struct ConfigStatus {
     pub needs_restart: Vec<&'static str>,
 }
 
-/// Notice and bell. Cheap to clone.
+/// The status and the request channel. Cheap to clone.
 #[derive(Clone)]
 pub struct ReloadHandle {
     shown: Arc<ArcSwap<ConfigStatus>>,
-    bell: mpsc::Sender<oneshot::Sender<Answer>>,
+    requests: mpsc::Sender<oneshot::Sender<Answer>>,
 }
 
 impl ReloadHandle {
     pub fn new(shown: ConfigStatus) -> (ReloadHandle, ReloadRequests) {
-        let (bell, asked) = mpsc::channel(WAITING);
-        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), bell }, asked)
+        let (requests, requested) = mpsc::channel(WAITING);
+        (ReloadHandle { shown: Arc::new(ArcSwap::from_pointee(shown)), requests }, requested)
     }
 
     pub fn shown(&self) -> Arc<ConfigStatus> {
@@ -56,7 +56,7 @@ impl ReloadHandle {
     pub async fn reload(&self) -> Answer {
         let (reply, answer) = oneshot::channel();
         let gone = || "this gateway is about to end and reads no configuration".to_owned();
-        self.bell.send(reply).await.map_err(|_| gone())?;
+        self.requests.send(reply).await.map_err(|_| gone())?;
         answer.await.map_err(|_| gone())?
     }
 

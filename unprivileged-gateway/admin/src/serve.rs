@@ -27,15 +27,15 @@ pub const CONNECTIONS_MAX: usize = 256;
 /// Request line and headers, in bytes.
 pub const HEADER_BYTES_MAX: usize = 16 << 10;
 /// Time for a TLS handshake, and for a request's headers, silence between two requests included.
-const SPEAK: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a client to take the next bytes of an answer.
 const TAKE: Duration = Duration::from_secs(30);
 /// Time for open requests at the end.
 const DRAIN: Duration = Duration::from_secs(1);
-/// Pause after a failed accept: no descriptors left is not cured by trying at once.
+/// Pause after a failed accept: an immediate retry does not help when descriptors are exhausted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves until `shutdown`, then gives open requests [`DRAIN`]; event streams end at once.
+/// Serves until `shutdown`, then gives open requests [`DRAIN`]; event streams end immediately.
 pub(super) async fn serve(
     admin: Admin,
     listener: TcpListener,
@@ -58,7 +58,7 @@ pub(super) async fn serve(
                 tracing::trace!(%peer, "page connection");
             }
             (Ok((_, peer)), Err(_)) => {
-                tracing::debug!(%peer, "turned away: {CONNECTIONS_MAX} connections to the page are open")
+                tracing::debug!(%peer, "rejected: {CONNECTIONS_MAX} connections to the page are open")
             }
             (Err(error), _) => {
                 tracing::warn!(%error, "http.listen: a connection could not be accepted");
@@ -86,7 +86,7 @@ async fn connection(
         return serve_connection(router, socket, Connection { local, peer, tls: false, certified: false }, closed)
             .await;
     };
-    if let Ok(Ok(stream)) = timeout(SPEAK, tls.accept(socket)).await {
+    if let Ok(Ok(stream)) = timeout(REQUEST_TIMEOUT, tls.accept(socket)).await {
         let certified = stream.get_ref().1.peer_certificates().is_some_and(|chain| !chain.is_empty());
         serve_connection(router, stream, Connection { local, peer, tls: true, certified }, closed).await;
     }
@@ -104,7 +104,7 @@ async fn serve_connection(
         router.call(request)
     });
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(SPEAK).max_buf_size(HEADER_BYTES_MAX);
+    http.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     let mut connection = std::pin::pin!(http.serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -120,7 +120,7 @@ async fn serve_connection(
 
 /// Waits for the word that the listener closes.
 async fn wait_for_shutdown(closed: &mut watch::Receiver<bool>) {
-    // A sender that is gone says the same.
+    // A sender that is gone means the same.
     let _ = closed.wait_for(|closed| *closed).await;
 }
 
@@ -136,7 +136,7 @@ impl<S> WriteTimeoutStream<S> {
     }
 
     /// A write that is pending starts the clock, one that went through stops it.
-    fn judge<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn evaluate<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
@@ -160,16 +160,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.judge(context, written)
+        self.evaluate(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
-        self.judge(context, flushed)
+        self.evaluate(context, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let shut = Pin::new(&mut self.stream).poll_shutdown(context);
-        self.judge(context, shut)
+        self.evaluate(context, shut)
     }
 }

@@ -5,11 +5,12 @@
 use crate::AdminContext;
 use crate::summary::{given_up, summary};
 use model::signal::Signal;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use telemetry::source::Source;
 use telemetry::{
-    Condition, DestinationStatus, LedgerSnapshot, LogStatus, Rejection, StatusSnapshot, Suspects, THRESHOLDS,
-    Telemetry, memory_bytes, unix_ms,
+    Condition, DestinationStatus, DestinationTotals, LastError, LogStatus, Rejection, StatusSnapshot, Suspects,
+    THRESHOLDS, Telemetry, memory_bytes, unix_ms,
 };
 use view::View;
 
@@ -97,7 +98,7 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
             Source::Probe => parts.probe.is_some(),
             Source::SelfMetrics | Source::HandOver => false,
             Source::Edge => !parts.telemetry.edges().peers().is_empty(),
-            Source::Scrape => !parts.targets.roll.watched().is_empty(),
+            Source::Scrape => !parts.targets.loop_status.watched().is_empty(),
             Source::OtlpGrpc | Source::OtlpHttp | Source::Journal | Source::Host => true,
         };
         let listener = here && row.source.can_carry(row.signal) && log_of(snapshot, row.signal).is_some();
@@ -115,36 +116,43 @@ fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
     .collect()
 }
 
-fn destination(status: &DestinationStatus, now_ms: u64) -> Value {
-    let sum = |of: &dyn Fn(&LedgerSnapshot) -> u64| status.ledgers.iter().map(of).sum::<u64>();
-    let oldest = status.ledgers.iter().map(|ledger| ledger.waiting.oldest_age_s).fold(0.0, f64::max);
-    json!({
-        "kind": status.info.kind,
-        "name": status.info.name,
-        "signals": status.info.signals.iter().map(|signal| signal.name()).collect::<Vec<_>>(),
-        "configured": status.configured,
-        "url": status.info.url,
-        "state": status.state.name(),
-        "accepted": sum(&|ledger| ledger.accepted),
-        "sent": sum(&|ledger| ledger.sent),
-        "waiting": {
-            "records": sum(&|ledger| ledger.waiting.records),
-            "bytes": sum(&|ledger| ledger.waiting.bytes),
-            "oldest_age_s": oldest,
-        },
-        "quarantined": sum(&LedgerSnapshot::quarantined_records),
-        "dropped": sum(&|ledger| ledger.dropped_records() + ledger.processed_records()),
-        "damaged": sum(&|ledger| ledger.damaged),
-        "sent_bytes": sum(&|ledger| ledger.sent_bytes),
-        "retries": sum(&|ledger| ledger.retries),
-        "last_error": status.last_error.as_ref().map(|error| json!({ "at_ms": error.at_ms, "text": error.text })),
-        "next_try_ms": status.next_try_ms,
-        "summary": summary(status, now_ms),
-        "rejections": rejections(&status.condition),
-        "suspects": status.condition.suspects.as_ref().map(suspects),
-        "limited": status.condition.limited,
-        "given_up": given_up(status),
-    })
+/// An element of `destinations`; `DestinationStatus` in `ui/src/api/types.ts`.
+#[derive(Serialize)]
+struct DestinationRow<'a> {
+    kind: &'a str,
+    name: &'a str,
+    signals: Vec<&'static str>,
+    configured: bool,
+    url: &'a str,
+    state: &'static str,
+    #[serde(flatten)]
+    totals: DestinationTotals,
+    last_error: Option<&'a LastError>,
+    next_try_ms: Option<u64>,
+    summary: String,
+    rejections: Vec<Value>,
+    suspects: Option<&'a Suspects>,
+    limited: &'a [String],
+    given_up: u64,
+}
+
+fn destination(status: &DestinationStatus, now_ms: u64) -> DestinationRow<'_> {
+    DestinationRow {
+        kind: &status.info.kind,
+        name: &status.info.name,
+        signals: status.info.signals.iter().map(|signal| signal.name()).collect(),
+        configured: status.configured,
+        url: &status.info.url,
+        state: status.state.name(),
+        totals: status.totals(),
+        last_error: status.last_error.as_ref(),
+        next_try_ms: status.next_try_ms,
+        summary: summary(status, now_ms),
+        rejections: rejections(&status.condition),
+        suspects: status.condition.suspects.as_ref(),
+        limited: &status.condition.limited,
+        given_up: given_up(status),
+    }
 }
 
 fn rejections(condition: &Condition) -> Vec<Value> {
@@ -153,11 +161,6 @@ fn rejections(condition: &Condition) -> Vec<Value> {
         json!({ "reason": reason, "records": records, "text": text, "from": from, "at_ms": at_ms })
     };
     condition.rejections.iter().map(row).collect()
-}
-
-fn suspects(suspects: &Suspects) -> Value {
-    let Suspects { records, from, text, since_ms, others_accepted } = suspects;
-    json!({ "records": records, "from": from, "text": text, "since_ms": since_ms, "others_accepted": others_accepted })
 }
 
 fn view(view: Option<&View>) -> Value {

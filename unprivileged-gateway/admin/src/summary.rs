@@ -1,7 +1,7 @@
 //! What a destination is doing, in one line of words: the bottleneck first.
 //!
-//! Pure: made of the same [`DestinationStatus`] that the numbers of `/api/v1/status` come from, so that the web UI, `gateway top` and
-//! scripts read the same sentence. A backend's words are cut; escaping them is left to whoever shows them.
+//! Pure: made of the same [`DestinationStatus`] that the numbers of `/api/v1/status` come from, so that the web UI, `gateway top` and scripts read
+//! the same sentence. A backend's error text is cut; escaping it is left to the client.
 
 use model::signal::Signal;
 use store::{AT_MOST, VIEW};
@@ -19,12 +19,12 @@ pub(super) fn summary(status: &DestinationStatus, now_ms: u64) -> String {
     let mut parts = vec![state(status, now_ms)];
     let gone = given_up(status);
     if gone > 0 {
-        parts.push(format!("{} dropped for good", counted(gone, "record")));
+        parts.push(format!("{} dropped permanently", counted(gone, "record")));
     }
     parts.join("; ")
 }
 
-/// Records that the destination should have got and nobody holds any more: it dropped them itself, or more waited than `at_most`.
+/// Records that the destination should have got and that are no longer stored: it dropped them itself, or more waited than `at_most`.
 pub(super) fn given_up(status: &DestinationStatus) -> u64 {
     let is_given_up =
         |rule: &String| rule == AT_MOST || rule == REJECTED_AGAIN || status.condition.rejections.contains_key(rule);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_is_said_whatever_failed_before_and_lost_records_are_not_hidden() {
+    fn nothing_waits_is_reported_whatever_failed_before_and_lost_records_are_not_hidden() {
         let calm = |s: &mut DestinationStatus| {
             s.ledgers[0].waiting = Waiting::default();
             s.state = DestinationState::Retrying;
@@ -227,14 +227,14 @@ mod tests {
                 s.ledgers[0].dropped = [("blocked".to_owned(), 1_200), ("intake_off".to_owned(), 5)].into();
                 s.condition.rejections.insert("blocked".to_owned(), Rejection::default());
             }),
-            "nothing waits; 1,200 records dropped for good"
+            "nothing waits; 1,200 records dropped permanently"
         );
         assert_eq!(
             of(|s| {
                 calm(s);
                 s.ledgers[0].dropped = [(AT_MOST.to_owned(), 1)].into();
             }),
-            "nothing waits; 1 record dropped for good"
+            "nothing waits; 1 record dropped permanently"
         );
     }
 }

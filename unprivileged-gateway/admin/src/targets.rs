@@ -1,7 +1,7 @@
-//! `/api/v1/targets`: who is asked for metrics, how it went, and who is not asked and why.
+//! `/api/v1/targets`: scrape targets, their last results, and dropped targets with the reason.
 //!
-//! The shape is Prometheus', so that its readers work here; `jobs`, `total` and `owner` are ours. With `limit` a page of ten thousand
-//! targets is answered in milliseconds: the list is filtered as it lies, and only what is shown is written out.
+//! The shape is Prometheus', so that its readers work here; `jobs`, `total` and `owner` are ours. With `limit` a page of ten thousand targets is
+//! answered in milliseconds: the list is filtered unchanged, and only what is shown is written out.
 
 use crate::api_error::{ApiError, json};
 use crate::query_string::Query;
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most rows without `limit`: as many as anybody has.
+/// Maximum number of rows without `limit`.
 const ROWS_MAX: usize = 100_000;
 
 #[derive(serde::Serialize)]
@@ -55,7 +55,7 @@ struct Active {
     health: &'static str,
     scrape_interval: String,
     scrape_timeout: String,
-    /// The node that asks it.
+    /// The node that scrapes it.
     owner: Arc<str>,
 }
 
@@ -77,7 +77,7 @@ struct Summary {
     up: usize,
     down: usize,
     unknown: usize,
-    /// Of those found, targets that another node asks.
+    /// Of those found, targets that another node scrapes.
     elsewhere: usize,
     dropped: usize,
 }
@@ -95,7 +95,7 @@ impl Serialize for LabelsJson {
     }
 }
 
-/// What is asked for; everything is optional.
+/// What is requested; everything is optional.
 struct TargetsQuery {
     /// `active`, `dropped` or `any`.
     state: String,
@@ -136,10 +136,10 @@ fn health(last: &LastScrape) -> &'static str {
 }
 
 fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
-    let jobs = targets.board.jobs();
+    let jobs = targets.registry.jobs();
     let mut summaries: BTreeMap<Arc<str>, Summary> = jobs.values().map(|job| (job.id.clone(), summary(job))).collect();
     let (mut active, mut total) = (Vec::new(), 0);
-    for watched in targets.roll.watched().iter() {
+    for watched in targets.loop_status.watched().iter() {
         let last = watched.last();
         let health = health(&last);
         if let Some(summary) = summaries.get_mut(&watched.job) {
@@ -164,14 +164,14 @@ fn answer(targets: &Targets, question: &TargetsQuery, node: &Arc<str>) -> Data {
         let listed = jobs.get(id).map_or(0, |job| job.targets.len());
         summary.elsewhere = listed.saturating_sub(summary.up + summary.down + summary.unknown);
     }
-    let asked = |job: &&Arc<Job>| question.pool.is_empty() || *question.pool == *job.id;
+    let requested = |job: &&Arc<Job>| question.pool.is_empty() || *question.pool == *job.id;
     let lost = |job: &Arc<Job>| {
         let job = job.clone();
         (0..job.dropped.len()).map(move |at| lost(&job.id, &job.dropped[at]))
     };
     let dropped_targets = match question.state.as_str() {
         "active" => Vec::new(),
-        _ => jobs.values().filter(asked).flat_map(lost).take(question.limit).collect(),
+        _ => jobs.values().filter(requested).flat_map(lost).take(question.limit).collect(),
     };
     let counts = jobs.values().filter(|job| job.dropped_total > 0).map(|job| (job.id.clone(), job.dropped_total));
     Data {
@@ -200,7 +200,7 @@ fn lost(job: &Arc<str>, dropped: &Dropped) -> DroppedTarget {
 fn matches(watched: &ActiveTarget, last: &LastScrape, words: &[String]) -> bool {
     let target = &watched.target;
     let contains = |text: &str, word: &str| match text.is_ascii() {
-        // Most texts are ASCII: no lower-case copy of ten thousand label sets for each letter that is typed.
+        // Most texts are ASCII: no lower-case copy of ten thousand label sets for each character that is typed.
         true => text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes())),
         false => text.to_lowercase().contains(word),
     };

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use telemetry::now_ns;
 use wal::DestinationId;
 
-/// Rows of one page of the quarantine list, unless asked otherwise, and at most.
+/// Rows of one page of the quarantine list, by default, and at most.
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
 
@@ -35,12 +35,12 @@ pub trait WalAdmin: Send + Sync + 'static {
         let _ = destination;
         Err(closed())
     }
-    /// Sends held records to a destination once more. Slow. Errors: 404 unknown, 409 while something else is sent again.
+    /// Sends held records to a destination again. Slow. Errors: 404 unknown, 409 while something else is sent again.
     fn replay(&self, destination: &DestinationId, wanted: Option<Signal>, span: TimeRange) -> Result<Value, ApiError> {
         let _ = (destination, wanted, span);
         Err(closed())
     }
-    /// Sends quarantined records to their destinations once more. Slow. Errors: 409 while something else is sent again.
+    /// Sends quarantined records to their destinations again. Slow. Errors: 409 while something else is sent again.
     fn replay_quarantine(&self, request: &ReplayFilter) -> Result<Value, ApiError> {
         let _ = request;
         Err(closed())
@@ -56,36 +56,39 @@ pub trait WalAdmin: Send + Sync + 'static {
 
 type Answer = Result<Response, ApiError>;
 
-async fn ask(app: &App, work: impl FnOnce(&dyn WalAdmin) -> Result<Value, ApiError> + Send + 'static) -> Answer {
+async fn send_request(
+    app: &App,
+    work: impl FnOnce(&dyn WalAdmin) -> Result<Value, ApiError> + Send + 'static,
+) -> Answer {
     let service = app.parts.wal.clone();
     let value = blocking(move || work(&*service)).await??;
     Ok(json(StatusCode::OK, &value))
 }
 
 pub(super) async fn stats(State(app): State<Arc<App>>) -> Answer {
-    ask(&app, |service| service.stats()).await
+    send_request(&app, |service| service.stats()).await
 }
 
 pub(super) async fn quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let query = Query::parse(uri.query());
     let limit = query.number("limit")?.unwrap_or(ROWS).clamp(1, ROWS_MAX);
     let before = query.number("before")?;
-    ask(&app, move |service| service.quarantine(limit, before)).await
+    send_request(&app, move |service| service.quarantine(limit, before)).await
 }
 
 pub(super) async fn quarantined(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let id = last(&uri).parse().map_err(|_| ApiError::missing("a quarantined record is named by its number"))?;
-    ask(&app, move |service| service.quarantined(id)).await
+    send_request(&app, move |service| service.quarantined(id)).await
 }
 
 pub(super) async fn forget(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let (kind, name) = (part(&uri, 1), last(&uri));
-    ask(&app, move |service| service.forget(&kind, &name)).await
+    send_request(&app, move |service| service.forget(&kind, &name)).await
 }
 
 pub(super) async fn set_aside(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let id = DestinationId::new(&part(&uri, 1), &last(&uri));
-    ask(&app, move |service| service.set_aside(&id)).await
+    send_request(&app, move |service| service.set_aside(&id)).await
 }
 
 pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
@@ -100,7 +103,7 @@ pub(super) async fn replay(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let at =
         |key, absent| Ok::<u64, ApiError>(query.number(key)?.map_or(absent, |ms: u64| ms.saturating_mul(1_000_000)));
     let span = TimeRange { from: at("from", 0)?, to: at("to", now_ns())? };
-    ask(&app, move |service| service.replay(&id, wanted, span)).await
+    send_request(&app, move |service| service.replay(&id, wanted, span)).await
 }
 
 pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> Answer {
@@ -114,7 +117,7 @@ pub(super) async fn replay_quarantine(State(app): State<Arc<App>>, uri: Uri) -> 
         }
     };
     let request = ReplayFilter { destination, id: query.number("id")? };
-    ask(&app, move |service| service.replay_quarantine(&request)).await
+    send_request(&app, move |service| service.replay_quarantine(&request)).await
 }
 
 /// A segment of the path, counted from its end.
@@ -129,11 +132,11 @@ fn last(uri: &Uri) -> String {
 pub(super) async fn export(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let log = last(&uri);
     let from = Query::parse(uri.query()).number("from")?.unwrap_or(0);
-    ask(&app, move |service| service.export(&log, from)).await
+    send_request(&app, move |service| service.export(&log, from)).await
 }
 
 pub(super) async fn verify(State(app): State<Arc<App>>) -> Answer {
-    ask(&app, |service| service.verify()).await
+    send_request(&app, |service| service.verify()).await
 }
 
 /// For a gateway without logs, and for tests.

@@ -128,7 +128,7 @@ impl Reader {
         waited.unwrap_or_else(PoisonError::into_inner).0.synced - self.position
     }
 
-    /// Hands over whole records, about `limit` bytes of them or to the end of what lies together.
+    /// Hands over whole records, about `limit` bytes of them or to the end of a contiguous range.
     pub(crate) fn read(&mut self, limit: u64, mut each: impl FnMut(&[u8], u64)) -> io::Result<()> {
         let mut chunk = self.chunk(limit)?;
         while chunk.len() >= HEADER {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// OTLP bytes that make a push worth its fixed cost.
 const BATCH: u64 = 1 << 20;
-/// Records already lie on disk and their senders have their answers: nobody notices the wait.
+/// Records already are on disk and their senders have their answers: no client notices the wait.
 const LINGER: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_millis(250);
 const ANSWER: Duration = Duration::from_secs(120);

@@ -1,8 +1,8 @@
 //! OTLP gRPC on hyper's HTTP/2, request bodies kept as the bytes that came.
 //!
-//! One thread does all of it, commit included. Tokio says when it has run out of work (`on_thread_park`): by then all that lay in
-//! the sockets has been appended, so that is the moment to commit, inline. While the sync runs, the next group gathers in the
-//! socket buffers. No channel, no second thread, no timer.
+//! One thread does all of it, commit included. Tokio reports when it has run out of work (`on_thread_park`): by then all that was in the sockets has
+//! been appended, so that is the moment to commit, inline. While the sync runs, the next group gathers in the socket buffers. No channel, no second
+//! thread, no timer.
 
 use crate::log::Writer;
 use bytes::{Bytes, BytesMut};

@@ -1,9 +1,9 @@
-//! Simulates clusters in virtual time and says how soon things are known, and what idling costs.
+//! Simulates clusters in virtual time and prints convergence times, and what idling costs.
 //!
 //!     cargo run --profile ci -p cluster --example simulate -- --seeds 10000 [--from 0]
 //!     cargo run --profile ci -p cluster --example simulate -- --seed 7        one story, told step by step
 //!
-//! `--estates N` and `--estate S` do the same for members that hold something when they leave.
+//! `--hand-overs N` and `--hand-over S` do the same for members that hold something when they leave.
 
 #[path = "../tests/simulated/hand_over/mod.rs"]
 mod hand_over;
@@ -32,16 +32,16 @@ fn main() -> ExitCode {
             Err(broken) => fail(&broken),
         };
     }
-    if let Some(seed) = number("--estate") {
-        let told = hand_over::run(seed, hand_over::InjectedBug::None, true);
-        println!("{}", told.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
-        return if told.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    if let Some(seed) = number("--hand-over") {
+        let notified = hand_over::run(seed, hand_over::InjectedBug::None, true);
+        println!("{}", notified.as_ref().map_or_else(Clone::clone, |report| format!("{report:?}")));
+        return if notified.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    if let Some(seeds) = number("--estates") {
-        return estates(number("--from").unwrap_or(0), seeds);
+    if let Some(seeds) = number("--hand-overs") {
+        return hand_overs(number("--from").unwrap_or(0), seeds);
     }
     let Some(seeds) = number("--seeds") else {
-        eprintln!("say --seeds N or --estates N to run stories 0 to N, --seed S or --estate S to read one");
+        eprintln!("give --seeds N or --hand-overs N to run stories 0 to N, --seed S or --hand-over S to read one");
         return ExitCode::from(2);
     };
     let from = number("--from").unwrap_or(0);
@@ -60,9 +60,9 @@ fn main() -> ExitCode {
     let time: Duration = reports.iter().map(|report| report.time).sum();
     println!("{seeds} stories, {broken} broken promises, {:.1} s", took.as_secs_f64());
     println!("{:.0} cluster-hours an hour", time.as_secs_f64() / took.as_secs_f64());
-    say("crash known to all", &reports, |report| report.crash);
-    say("leave known to all", &reports, |report| report.leave);
-    say("one ring after a split", &reports, |report| report.heal);
+    emit("crash known to all", &reports, |report| report.crash);
+    emit("leave known to all", &reports, |report| report.leave);
+    emit("one ring after a split", &reports, |report| report.heal);
     for (size, loss) in [(2, 0), (3, 0), (6, 0), (6, 50), (30, 0), (30, 50)] {
         let runs = (from..from + seeds.min(200)).map(|seed| scenarios::crash_in(seed, size, loss));
         let (known, lost): (Vec<_>, Vec<_>) = runs.partition(Result::is_ok);
@@ -71,16 +71,16 @@ fn main() -> ExitCode {
             broken += 1;
         }
         let known: Vec<Report> = known.into_iter().map(|run| Report { crash: run.ok(), ..Report::default() }).collect();
-        say(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
+        emit(&format!("crash, {size} nodes, {} % loss", loss / 10), &known, |report| report.crash);
     }
     for what in
         [scenarios::MembershipChange::Joins, scenarios::MembershipChange::Leaves, scenarios::MembershipChange::Crashes]
     {
         let runs: Vec<_> = (from..from + seeds.min(200)).filter_map(|seed| scenarios::moved(seed, what).ok()).collect();
         let worst = |side: fn(&(Duration, Duration)) -> Duration| runs.iter().map(side).max().unwrap_or_default();
-        let (neglected, shared) = (worst(|run| run.0), worst(|run| run.1));
+        let (unowned, shared) = (worst(|run| run.0), worst(|run| run.1));
         println!(
-            "one {what:?}: a target has no owner for {neglected:.3?}, two for {shared:.3?} at worst, {} times",
+            "one {what:?}: a target has no owner for {unowned:.3?}, two for {shared:.3?} at worst, {} times",
             runs.len()
         );
     }
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn estates(from: u64, seeds: u64) -> ExitCode {
+fn hand_overs(from: u64, seeds: u64) -> ExitCode {
     let started = Instant::now();
     let (mut sum, mut broken) = (hand_over::Report::default(), 0);
     for seed in from..from + seeds {
@@ -113,7 +113,7 @@ fn estates(from: u64, seeds: u64) -> ExitCode {
     println!("{:.0} cluster-hours an hour", sum.time.as_secs_f64() / took);
     let hand_over::Report { records, handed_over, twice, left: (clean, rest), .. } = sum;
     println!("{records} records acknowledged, {handed_over} handed over, {twice} arrived twice with an excuse");
-    println!("{clean} members left with nothing, {rest} with a rest that nobody could take in time");
+    println!("{clean} members left with nothing, {rest} with a rest that no member could take in time");
     if broken == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -122,7 +122,7 @@ fn fail(broken: &scenarios::InvariantViolation) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn say(what: &str, reports: &[Report], figure: impl Fn(&Report) -> Option<Duration>) {
+fn emit(what: &str, reports: &[Report], figure: impl Fn(&Report) -> Option<Duration>) {
     let mut all: Vec<Duration> = reports.iter().filter_map(figure).collect();
     all.sort_unstable();
     if let (Some(worst), Some(median)) = (all.last(), all.get(all.len() / 2)) {

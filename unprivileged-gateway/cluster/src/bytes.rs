@@ -1,4 +1,4 @@
-//! Reading foreign bytes: each step says what it got, or that there is nothing sensible here. Little-endian.
+//! A bounds-checked reader of untrusted bytes. Little-endian.
 
 use std::net::{IpAddr, SocketAddr};
 

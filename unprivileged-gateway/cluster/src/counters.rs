@@ -19,13 +19,13 @@ pub enum Refused {
     Seal,
     /// It has been here before.
     Replay,
-    /// Its sender has not joined, or this node has not heard of it yet.
-    Stranger,
+    /// Its sender has not joined, or this node has not learned of it yet.
+    Foreign,
     /// Well sealed, but invalid data inside: a member of another version, or a broken one.
     Malformed,
     /// The cluster has as many members as it may.
     Full,
-    /// Too many newcomers at once; they will try again.
+    /// Too many newcomers at a time; they will try again.
     Rate,
     /// This node has left the cluster.
     Left,
@@ -40,7 +40,7 @@ impl Refused {
         Refused::Stale,
         Refused::Seal,
         Refused::Replay,
-        Refused::Stranger,
+        Refused::Foreign,
         Refused::Malformed,
         Refused::Full,
         Refused::Rate,
@@ -57,7 +57,7 @@ impl Refused {
             Refused::Stale => "stale",
             Refused::Seal => "seal",
             Refused::Replay => "replay",
-            Refused::Stranger => "stranger",
+            Refused::Foreign => "stranger",
             Refused::Malformed => "malformed",
             Refused::Full => "full",
             Refused::Rate => "rate",
@@ -78,10 +78,10 @@ impl fmt::Display for Refused {
             Refused::Stale => "meant for an earlier start of this node",
             Refused::Seal => "the seal does not fit; compare the contents of `cluster.key_file`",
             Refused::Replay => "it has been here before",
-            Refused::Stranger => "its sender has not joined this cluster",
+            Refused::Foreign => "its sender has not joined this cluster",
             Refused::Malformed => "well sealed, but it makes no sense; do all members run the same version?",
             Refused::Full => "the cluster is full; raise `cluster.members_max` on every member",
-            Refused::Rate => "too many newcomers at once; it will try again",
+            Refused::Rate => "too many newcomers at a time; it will try again",
             Refused::Left => "this node has left the cluster",
         })
     }
@@ -89,7 +89,7 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Totals since the start, unless a field says otherwise. Bytes are those handed over, without the headers of UDP or TCP.
+/// Totals since the start, unless a field states otherwise. Bytes are those handed over, without the headers of UDP or TCP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     pub packets_in: u64,
@@ -115,11 +115,11 @@ pub struct Counters {
     pub conflicts: u64,
     /// News put out for others.
     pub broadcasts: u64,
-    /// Now: 0 is well; rises by one with each probe that nobody answered in time, up to 8.
+    /// Now: 0 is well; rises by one with each probe that was not answered in time, up to 8.
     pub health: u64,
     /// Now: the cluster's logical clock.
     pub lamport: u64,
-    /// What the failure detector should never say. Always 0, or there is a mistake in here.
+    /// Unexpected errors of the failure detector. Always 0, or there is a mistake in here.
     pub faults: u64,
     refused: [u64; Refused::ALL.len()],
 }

@@ -1,4 +1,4 @@
-//! One member as members tell each other: alive or not, and its card.
+//! A member as it is gossiped: its liveness and its record.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::ring::Name;
 /// A [`MemberInfo`] without the identity, and when it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberRecord {
-    /// Lamport time: of two cards of one session the later holds.
+    /// Lamport time: of two records of one session the later holds.
     pub(crate) time: u64,
     pub(crate) state: MemberState,
     pub(crate) http: SocketAddr,
@@ -23,19 +23,19 @@ pub(crate) struct MemberRecord {
 
 impl MemberRecord {
     /// Cuts a name that is too long, between characters.
-    pub(crate) fn new(card: &MemberInfo) -> MemberRecord {
-        let cut = (0..=NAME_BYTES_MAX.min(card.name.len())).rev().find(|at| card.name.is_char_boundary(*at));
+    pub(crate) fn new(info: &MemberInfo) -> MemberRecord {
+        let cut = (0..=NAME_BYTES_MAX.min(info.name.len())).rev().find(|at| info.name.is_char_boundary(*at));
         MemberRecord {
             time: 1,
-            state: card.state,
-            http: card.http,
-            hand_over: card.hand_over,
-            config_hash: card.config_hash,
-            name: card.name[..cut.unwrap_or(0)].into(),
+            state: info.state,
+            http: info.http,
+            hand_over: info.hand_over,
+            config_hash: info.config_hash,
+            name: info.name[..cut.unwrap_or(0)].into(),
         }
     }
 
-    pub(crate) fn card(&self, id: Id) -> MemberInfo {
+    pub(crate) fn info(&self, id: Id) -> MemberInfo {
         MemberInfo {
             name: self.name.clone(),
             addr: id.addr,
@@ -77,16 +77,16 @@ impl MemberRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member<Id>,
-    /// `None`: dead, or not heard yet.
-    pub(crate) card: Option<MemberRecord>,
+    /// `None`: dead, or not received yet.
+    pub(crate) info: Option<MemberRecord>,
 }
 
 impl Entry {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         write_member(&self.member, out);
-        out.bytes(&[u8::from(self.card.is_some())]);
-        if let Some(card) = &self.card {
-            card.write(out);
+        out.bytes(&[u8::from(self.info.is_some())]);
+        if let Some(info) = &self.info {
+            info.write(out);
         }
     }
 
@@ -95,12 +95,12 @@ impl Entry {
         let mut all = Vec::new();
         while !r.is_empty() {
             let member = read_member(&mut r)?;
-            let card = match r.u8()? {
+            let info = match r.u8()? {
                 0 => None,
                 1 => Some(MemberRecord::read(&mut r)?),
                 _ => return None,
             };
-            all.push(Entry { member, card });
+            all.push(Entry { member, info });
         }
         Some(all)
     }

@@ -12,9 +12,9 @@ use crate::ring::Name;
 
 /// How long a member that has got a part is waited for before another one gets the same.
 pub const PARTIAL_WAIT: Duration = Duration::from_secs(5);
-/// Pause before somebody who could not be reached, or could take no more, is asked again.
+/// Pause before a member that was unreachable or full is tried again.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long after its time a member may still look for somebody whom it can tell what stays.
+/// How long after the deadline a leaving node may still look for a member to report its orphaned WAL to.
 const INFORM_GRACE: Duration = Duration::from_secs(3);
 /// Members on a note; the newest stay.
 pub const NOTED_MAX: usize = 16;
@@ -25,7 +25,7 @@ pub struct Successor {
     pub name: Name,
     /// Its entrance for members that leave.
     pub at: SocketAddr,
-    /// It is about to leave too: better than nobody, and asked once.
+    /// It is about to leave too: a last resort that is tried once.
     pub is_leaving: bool,
 }
 
@@ -33,9 +33,9 @@ pub struct Successor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOverOutcome {
     All,
-    /// It has said that it takes no more for now; what it has signed for is all that it has.
+    /// It has reported that it takes no more for now; what it has acknowledged is all that it has.
     Refused,
-    /// The connection has ended: it may have more than it could sign for.
+    /// The connection has ended: it may have more than it could acknowledge.
     Broken,
 }
 
@@ -46,11 +46,11 @@ pub enum LeaveStep {
     Meet(Successor),
     /// Have the note on the disk; then [`LeavePlan::record_saved`].
     Note(HandOverRecord),
-    /// Cross off what it says it has got before, and hand over until nothing waits; then [`LeavePlan::finished_attempt`].
+    /// Mark what the successor already has as delivered, and hand over until nothing waits; then [`LeavePlan::finished_attempt`].
     Give,
-    /// Nobody is there now.
+    /// No successor is available now.
     Wait(Duration),
-    /// Say goodbye to whoever was met last, and end. `rest`: something stays, and he is told how much.
+    /// Close the last connection, and end. `rest`: data stays behind, and its amount is reported to that member.
     End { rest: bool },
 }
 
@@ -58,11 +58,11 @@ struct Candidate {
     successor: Successor,
     /// None: never again.
     again_at: Option<Duration>,
-    /// It may have more than it could sign for, since then.
+    /// It may have more than it could acknowledge, since then.
     confirmed_at: Option<Duration>,
-    /// It was there when it was asked last.
+    /// It was reachable at the last attempt.
     there: bool,
-    /// It was asked only to be told what stays.
+    /// It was contacted only to report the orphaned WAL.
     informed: bool,
 }
 
@@ -71,7 +71,7 @@ pub struct LeavePlan {
     all: Vec<Candidate>,
     until: Duration,
     note: HandOverRecord,
-    /// Whoever is connected, and whether he stands on the note.
+    /// The connected candidate, and whether it is in the hand-over record.
     with: Option<(usize, bool)>,
     /// Nothing survives on this disk, so that no note is worth stopping for.
     ephemeral: bool,
@@ -79,11 +79,11 @@ pub struct LeavePlan {
 }
 
 impl LeavePlan {
-    /// `successors`: the best first. `note`: as it lies on the disk. All times are on one clock.
+    /// `successors`: the best first. `note`: as it is on the disk. All times are on one clock.
     pub fn new(successors: Vec<Successor>, note: HandOverRecord, ephemeral: bool, until: Duration) -> LeavePlan {
         let (now, later): (Vec<Successor>, Vec<Successor>) =
             successors.into_iter().partition(|successor| !successor.is_leaving);
-        let asked = |successor| Candidate {
+        let requested = |successor| Candidate {
             successor,
             again_at: Some(Duration::ZERO),
             confirmed_at: None,
@@ -91,7 +91,7 @@ impl LeavePlan {
             informed: false,
         };
         LeavePlan {
-            all: now.into_iter().chain(later).map(asked).collect(),
+            all: now.into_iter().chain(later).map(requested).collect(),
             until,
             note,
             with: None,
@@ -100,7 +100,7 @@ impl LeavePlan {
         }
     }
 
-    /// Whether somebody may have more than he could sign for: then the note stays, whatever is on the disk beside it.
+    /// Whether a successor may have more than it acknowledged; if so, the hand-over record is kept.
     pub fn has_unconfirmed(&self) -> bool {
         let interrupted = !self.given && self.with.is_some_and(|(_, noted)| noted);
         interrupted || self.all.iter().any(|one| one.confirmed_at.is_some())
@@ -112,11 +112,13 @@ impl LeavePlan {
             return LeaveStep::End { rest: false };
         }
         if self.given || now >= self.until {
-            return self.tell(now);
+            return self.notify(now);
         }
         if let Some((at, noted)) = self.with {
             if noted {
-                // It has just said what it has.
+                let to = self.all[at].successor.at;
+                assert!(self.note.0.iter().any(|(recorded, _)| *recorded == to), "hand-over to {to} was not recorded");
+                // The successor has just reported what it has.
                 self.all[at].confirmed_at = None;
                 return LeaveStep::Give;
             }
@@ -132,7 +134,7 @@ impl LeavePlan {
             all.min().map(|(_, at)| at)
         };
         let Some((at, again_at)) = waited_for.or_else(soonest).and_then(|at| Some((at, self.all[at].again_at?))) else {
-            return self.tell(now);
+            return self.notify(now);
         };
         if again_at > now {
             return LeaveStep::Wait((again_at - now).min(self.until - now));
@@ -141,10 +143,10 @@ impl LeavePlan {
         LeaveStep::Meet(self.all[at].successor.clone())
     }
 
-    /// Something stays, and somebody should know.
-    fn tell(&mut self, now: Duration) -> LeaveStep {
+    /// Finds a member to report the orphaned WAL to.
+    fn notify(&mut self, now: Duration) -> LeaveStep {
         let who = |there| self.all.iter().position(|one| !one.informed && one.there == there);
-        // Whoever does not answer costs all the time that there is.
+        // An unreachable member would use up the remaining time.
         let next = who(true).or_else(|| who(false)).filter(|_| self.with.is_none() && now < self.until + INFORM_GRACE);
         if let Some(at) = next {
             self.all[at].informed = true;
@@ -154,7 +156,7 @@ impl LeavePlan {
         LeaveStep::End { rest: true }
     }
 
-    /// `false`: it could not be reached, or let nobody in.
+    /// `false`: it could not be reached, or refused the connection.
     pub fn connected(&mut self, now: Duration, there: bool) {
         if let Some((at, _)) = self.with {
             self.all[at].there = there;
@@ -168,12 +170,12 @@ impl LeavePlan {
     pub fn record_saved(&mut self, now: Duration, written: bool) {
         match &mut self.with {
             Some((_, noted)) if written || self.ephemeral => *noted = true,
-            // What stays is sent by whoever starts here again; what was given without a note would be sent twice.
+            // What stays is sent by the next start on this volume; what was given without a note would be sent twice.
             _ => self.part(now, false),
         }
     }
 
-    /// Not to be said when the time was over before the other side had an answer: then it is still there.
+    /// Not to be reported when the time was over before the other side had an answer: then it is still there.
     pub fn finished_attempt(&mut self, now: Duration, how: HandOverOutcome) {
         match how {
             HandOverOutcome::All => self.given = true,
@@ -186,19 +188,19 @@ impl LeavePlan {
         let Some(one) = self.with.take().and_then(|(at, _)| self.all.get_mut(at)) else { return };
         one.again_at = (!one.successor.is_leaving).then_some(now + RETRY_AFTER);
         if knows {
-            // At once: connections break for small reasons.
+            // Immediately: connections break for small reasons.
             one.again_at = one.again_at.map(|_| now);
             (one.confirmed_at, one.there) = (Some(now), false);
         }
     }
 }
 
-/// Who was given something, as it lies on the disk: an address and a name a line.
+/// Who was given something, as it is on the disk: an address and a name a line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandOverRecord(Vec<(SocketAddr, String)>);
 
 impl HandOverRecord {
-    /// Lines that say nothing are passed over.
+    /// Invalid lines are skipped.
     pub fn read(text: &str) -> HandOverRecord {
         let line = |line: &str| {
             let (at, name) = line.split_once(' ').unwrap_or((line, ""));
@@ -227,8 +229,8 @@ impl HandOverRecord {
 /// What a member does after a start, before it sends anything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReturnStep {
-    /// Ask this one what it has, and cross that off; then [`ReturnPlan::step`].
-    Ask { name: String, at: SocketAddr },
+    /// Query what this successor has and mark it as delivered; then [`ReturnPlan::step`].
+    Query { name: String, at: SocketAddr },
     /// Have the cursors on the disk; then [`ReturnPlan::cursors_saved`].
     Keep,
     /// Take the note down.
@@ -239,7 +241,7 @@ pub enum ReturnStep {
 
 /// A member that comes back to its disk.
 pub struct ReturnPlan {
-    ask: VecDeque<(SocketAddr, String)>,
+    query: VecDeque<(SocketAddr, String)>,
     kept: Option<bool>,
     ended: bool,
 }
@@ -247,16 +249,16 @@ pub struct ReturnPlan {
 impl ReturnPlan {
     pub fn new(note: HandOverRecord) -> ReturnPlan {
         let ended = note.is_empty();
-        // Whoever was asked last has most.
-        ReturnPlan { ask: note.0.into_iter().rev().collect(), kept: None, ended }
+        // The last successor has the most.
+        ReturnPlan { query: note.0.into_iter().rev().collect(), kept: None, ended }
     }
 
     pub fn step(&mut self) -> ReturnStep {
         if self.ended {
             return ReturnStep::Begin;
         }
-        if let Some((at, name)) = self.ask.pop_front() {
-            return ReturnStep::Ask { name, at };
+        if let Some((at, name)) = self.query.pop_front() {
+            return ReturnStep::Query { name, at };
         }
         match self.kept {
             None => ReturnStep::Keep,
@@ -264,7 +266,7 @@ impl ReturnPlan {
                 self.ended = true;
                 ReturnStep::Forget
             }
-            // What was crossed off is known in memory only: the next start must ask again.
+            // What was marked as delivered is known in memory only: the next start must query again.
             Some(false) => ReturnStep::Begin,
         }
     }
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_note_comes_before_the_first_thing_and_whoever_has_a_part_is_waited_for() {
+    fn the_record_is_written_first_and_a_successor_with_a_part_is_waited_for() {
         let mut leaving = leaving(&["goes-too", "a", "b"]);
         assert_eq!(meets(&mut leaving, SECOND).as_deref(), Some("a"), "who stays comes first");
         leaving.connected(SECOND, true);
@@ -314,7 +316,7 @@ mod tests {
         leaving.finished_attempt(2 * SECOND, HandOverOutcome::Broken);
         assert_eq!(meets(&mut leaving, 2 * SECOND).as_deref(), Some("a"), "at once");
         leaving.connected(2 * SECOND, false);
-        assert_eq!(leaving.step(2 * SECOND, true), LeaveStep::Wait(RETRY_AFTER), "nobody else gets the same");
+        assert_eq!(leaving.step(2 * SECOND, true), LeaveStep::Wait(RETRY_AFTER), "no other member gets the same");
         assert_eq!(meets(&mut leaving, 3 * SECOND).as_deref(), Some("a"));
         leaving.connected(6 * SECOND, false);
         assert_eq!(meets(&mut leaving, 7 * SECOND).as_deref(), Some("b"), "but not for ever");
@@ -324,12 +326,12 @@ mod tests {
         assert_eq!(meets(&mut leaving, 8 * SECOND).as_deref(), Some("a"), "in turn, as long as there is time");
         leaving.connected(8 * SECOND, false);
         assert_eq!(leaving.step(9 * SECOND, false), LeaveStep::End { rest: false });
-        assert_eq!(meets(&mut leaving, 25 * SECOND).as_deref(), Some("a"), "somebody should know what stays");
+        assert_eq!(meets(&mut leaving, 25 * SECOND).as_deref(), Some("a"), "a member should know what stays");
         leaving.connected(26 * SECOND, false);
         assert_eq!(meets(&mut leaving, 26 * SECOND).as_deref(), Some("b"));
         leaving.connected(26 * SECOND, true);
         assert_eq!(leaving.step(26 * SECOND, true), LeaveStep::End { rest: true });
-        assert!(leaving.has_unconfirmed(), "nobody knows how much `a` has");
+        assert!(leaving.has_unconfirmed(), "it is unknown how much `a` has");
     }
 
     #[test]
@@ -359,11 +361,11 @@ mod tests {
             [(true, [ReturnStep::Forget, ReturnStep::Begin]), (false, [ReturnStep::Begin, ReturnStep::Begin])]
         {
             let mut returning = ReturnPlan::new(HandOverRecord::read("127.0.0.1:1 a\n127.0.0.1:2 b\n"));
-            let asked = [returning.step(), returning.step()].map(|back| match back {
-                ReturnStep::Ask { name, .. } => name,
+            let requested = [returning.step(), returning.step()].map(|back| match back {
+                ReturnStep::Query { name, .. } => name,
                 other => panic!("{other:?}"),
             });
-            assert_eq!((asked, returning.step()), (["b".to_owned(), "a".to_owned()], ReturnStep::Keep));
+            assert_eq!((requested, returning.step()), (["b".to_owned(), "a".to_owned()], ReturnStep::Keep));
             returning.cursors_saved(kept);
             assert_eq!([returning.step(), returning.step()], then);
         }

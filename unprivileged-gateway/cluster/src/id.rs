@@ -7,10 +7,10 @@ use rand_core::TryRng;
 
 use crate::bytes::{Put, Reader};
 
-/// One life of one node. Of two at one address the later start is the living one.
+/// One incarnation of one node. Of two at one address the later start is the living one.
 ///
-/// `start` rises by one when a node that was wrongly declared dead comes back; `session` stays the same for the life of
-/// the process, so that whoever still knows the old identity can read what the new one says.
+/// `start` rises by one when a node that was wrongly declared dead comes back; `session` stays the same for the lifetime of the process, so that
+/// members that still know the old identity can read the new one's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
     pub(crate) addr: SocketAddr,

@@ -1,11 +1,11 @@
-//! What everybody knows of a member.
+//! The gossiped state of a member.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::ring::Name;
 
-/// What a member does in the cluster. The order is a life: it only moves down, except that a viewer may stay one.
+/// What a member does in the cluster. The state only moves down, except that a viewer may stay one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum MemberState {
     /// Joined, but takes no work: its configuration is still loading, or it never will.
@@ -27,7 +27,7 @@ impl MemberState {
     }
 }
 
-/// What a member says of itself.
+/// What a member announces of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
     /// Unique in the cluster; at most [`NAME_BYTES_MAX`] bytes, longer ones are cut. Its place on the ring follows from it.
@@ -52,7 +52,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 /// A member as this node sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    pub card: MemberInfo,
+    pub info: MemberInfo,
     pub is_self: bool,
     /// The way there and back, smoothed. `None`: itself, or not measured yet.
     pub rtt: Option<Duration>,
@@ -60,7 +60,7 @@ pub struct Member {
     pub since: Duration,
 }
 
-/// What a peer's last exchange said that it sees.
+/// A peer's view of the cluster at its last exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerView {
     /// The peer.

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 /// Members on the list; the key holder who names more is wrong.
 pub const ORPHANS_MAX: usize = 1_000;
 
-/// What lies on a volume that nobody has mounted.
+/// What is on a volume that no member has mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrphanedLog {
     pub records: u64,
     pub bytes: u64,
     /// When it left, Unix milliseconds.
     pub since_ms: u64,
-    /// Which life of the member that was: the `incarnation` of its card.
+    /// Which start of the member that was: the `incarnation` of its record.
     pub incarnation: u64,
 }
 
@@ -24,7 +24,7 @@ pub struct OrphanedLog {
 pub struct OrphanedLogs(BTreeMap<String, OrphanedLog>);
 
 impl OrphanedLogs {
-    /// A member says what it leaves behind. `false`: the list is full.
+    /// A member reports what it leaves behind. `false`: the list is full.
     pub fn note(&mut self, member: &str, orphan: OrphanedLog) -> bool {
         let room = self.0.len() < ORPHANS_MAX || self.0.contains_key(member);
         if room {
@@ -33,7 +33,7 @@ impl OrphanedLogs {
         room
     }
 
-    /// A member is here, in this life. `true`: that has changed the list.
+    /// A member is present with this incarnation. `true`: that has changed the list.
     pub fn owner_returned(&mut self, member: &str, life: u64) -> bool {
         let back = self.0.get(member).is_some_and(|orphan| orphan.incarnation != life);
         if back {

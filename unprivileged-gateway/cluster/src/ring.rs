@@ -39,14 +39,14 @@ impl Ring {
         Ring { names, tokens }
     }
 
-    /// Whose key this is: the first token at or after it, round the circle. `None`: nobody takes part.
+    /// Whose key this is: the first token at or after it, round the circle. `None`: the ring is empty.
     pub fn owner(&self, key: u64) -> Option<&str> {
         let at = self.tokens.partition_point(|(token, _)| *token < key);
         let (_, place) = self.tokens.get(at).or(self.tokens.first())?;
         self.names.get(*place as usize).map(|name| &**name)
     }
 
-    /// The part of all possible keys that `name` owns. Unit: 0 to 1; 0 for a stranger.
+    /// The part of all possible keys that `name` owns. Unit: 0 to 1; 0 for an unknown name.
     pub fn share(&self, name: &str) -> f64 {
         let Some(mut before) = self.tokens.last().map(|(token, _)| *token) else { return 0.0 };
         if self.names.len() == 1 {

@@ -33,9 +33,9 @@ pub(crate) const OVERHEAD: usize = HEAD + TAG;
 pub(crate) enum Kind {
     /// Packet: failure detection and its news.
     Swim = 1,
-    /// Packet: cards that have changed.
+    /// Packet: member records that have changed.
     News = 2,
-    /// Request of somebody who does not know the other's session.
+    /// Request of a node that does not know the other's session.
     Hello = 16,
     /// Request: a digest of what the sender knows.
     Compare = 17,
@@ -79,7 +79,7 @@ pub(crate) struct SessionKey(Option<LessSafeKey>);
 pub(crate) struct Seal {
     key: Option<hmac::Key>,
     cluster: String,
-    /// Tells clusters apart before anything is computed.
+    /// Distinguishes clusters before anything is computed.
     mark: u16,
 }
 
@@ -104,7 +104,7 @@ impl Seal {
         }))
     }
 
-    /// `key` is that of `head.from`; a number is used once in the life of a session.
+    /// `key` is that of `head.from`; a number is used once in the lifetime of a session.
     pub(crate) fn close(&self, key: &SessionKey, head: MessageHeader, to: Recipient, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(OVERHEAD + body.len());
         out.bytes(&[VERSION, head.kind as u8 | if self.key.is_some() { SEALED } else { 0 }]);
@@ -238,7 +238,7 @@ impl ReplayWindow {
         ReplayWindow { newest: number, seen: [u64::MAX; WORDS] }
     }
 
-    /// Ticks a number off. `false`: it was, or it is too old to tell.
+    /// Ticks a number off. `false`: it was, or it is too old to decide.
     pub(crate) fn accept(&mut self, number: u64) -> bool {
         if number > self.newest {
             if number - self.newest >= SPAN {
@@ -298,12 +298,12 @@ mod tests {
     /// Against a set that forgets nothing.
     #[test]
     fn a_number_passes_once_whatever_the_order() {
-        let mut dice = crate::id::Prng(3);
+        let mut rng = crate::id::Prng(3);
         let (mut window, mut seen, mut top) = (ReplayWindow::around(1), BTreeSet::new(), 1);
         for _ in 0..200_000 {
-            let number = match dice.next_u64() % 100 {
-                0 => top + dice.next_u64() % 3000,
-                _ => (top + 3).saturating_sub(dice.next_u64() % 1100).max(1),
+            let number = match rng.next_u64() % 100 {
+                0 => top + rng.next_u64() % 3000,
+                _ => (top + 3).saturating_sub(rng.next_u64() % 1100).max(1),
             };
             top = top.max(number);
             let expected = top - number < SPAN && seen.insert(number);

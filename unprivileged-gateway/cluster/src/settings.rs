@@ -9,7 +9,7 @@ pub const PACKET_BYTES_MAX: usize = 1_100;
 /// Largest request or answer of an exchange. Unit: bytes.
 pub const EXCHANGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Most members that [`Settings::members_max`] may ask for: their cards fit one exchange.
+/// Upper limit of [`Settings::members_max`]: the records of so many members fit one exchange.
 pub const MEMBERS_MAX: usize = 1_000;
 
 /// The defaults were chosen by simulation: `docs/performance.md` has the figures.
@@ -21,9 +21,9 @@ pub struct Settings {
     pub key: Option<Secret>,
     /// Newcomers beyond it are refused. At most [`MEMBERS_MAX`].
     pub members_max: usize,
-    /// A member, chosen in turn, is asked for a sign of life this often.
+    /// Interval between probes; members are probed in turn.
     pub probe_every: Duration,
-    /// How long it may take to answer before others, and the stream, are asked to try. Below half of `probe_every`.
+    /// Timeout of a direct probe, after which indirect probes and a stream are tried. Below half of `probe_every`.
     pub probe_rtt: Duration,
     /// How long a suspect may take to object before it is declared dead.
     pub suspect_for: Duration,

@@ -34,7 +34,7 @@ impl Swim {
     pub(crate) fn unpack(body: &[u8], from: Id, me: Id) -> Option<Swim> {
         let mut r = Reader(body);
         let src = Id { start: r.u48()?, ..from };
-        // What was meant for an earlier life must not end this one.
+        // What was meant for an earlier incarnation must not end this one.
         let dst = if r.u8()? == me.start as u8 { me } else { Id { start: me.start.wrapping_sub(1), ..me } };
         let header = Header { src, src_incarnation: r.u16()?, dst, message: read_message(&mut r)? };
         let mut updates = Vec::new();

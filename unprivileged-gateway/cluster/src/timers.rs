@@ -32,7 +32,7 @@ impl<T: Ord> TimerQueue<T> {
         self.items.peek().map(|Reverse((at, ..))| *at + self.suspended_for)
     }
 
-    /// To be said first whenever the process does anything: what is added afterwards is not put off.
+    /// To be reported first whenever the process does anything: what is added afterwards is not put off.
     pub(crate) fn resumed(&mut self, now: Duration) {
         let late = self.next().map_or(Duration::ZERO, |next| now.saturating_sub(next));
         if late > LATE {
@@ -58,17 +58,17 @@ mod tests {
 
     #[test]
     fn time_that_was_slept_through_is_not_held_against_others() {
-        let mut agenda = TimerQueue::new();
-        agenda.add(SECOND, "probe");
-        agenda.add(3 * SECOND, "bury");
-        assert_eq!(agenda.due(SECOND - SECOND / 10), None);
+        let mut timers = TimerQueue::new();
+        timers.add(SECOND, "probe");
+        timers.add(3 * SECOND, "bury");
+        assert_eq!(timers.due(SECOND - SECOND / 10), None);
         // 59 s late.
-        agenda.resumed(60 * SECOND);
-        agenda.add(61 * SECOND, "new");
-        agenda.resumed(60 * SECOND);
-        assert_eq!(agenda.due(60 * SECOND), Some("probe"));
-        assert_eq!(agenda.due(60 * SECOND), None);
-        assert_eq!(agenda.due(61 * SECOND), Some("new"));
-        assert_eq!(agenda.due(62 * SECOND), Some("bury"));
+        timers.resumed(60 * SECOND);
+        timers.add(61 * SECOND, "new");
+        timers.resumed(60 * SECOND);
+        assert_eq!(timers.due(60 * SECOND), Some("probe"));
+        assert_eq!(timers.due(60 * SECOND), None);
+        assert_eq!(timers.due(61 * SECOND), Some("new"));
+        assert_eq!(timers.due(62 * SECOND), Some("bury"));
     }
 }

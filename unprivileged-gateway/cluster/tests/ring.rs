@@ -1,4 +1,4 @@
-//! The ring says what Grafana Alloy's says, everywhere the same, and moves no key that need not move.
+//! The ring assigns keys as Grafana Alloy's does, everywhere the same, and moves no key that need not move.
 
 use std::collections::BTreeSet;
 
@@ -22,15 +22,15 @@ fn owners_are_those_that_alloys_rule_gives() {
     assert_eq!(owners, 192);
 }
 
-/// With one participant beside a node, a token is a key whose successor belongs to somebody else only by chance; so each
-/// token is found as the place where ownership ends.
+/// With one participant beside a node, a token is a key whose successor belongs to another node only by chance; so each token is found as the place
+/// where ownership ends.
 #[test]
 fn tokens_are_those_that_alloys_rule_gives() {
     let mut tokens = 0;
     for line in include_str!("vectors/ring.txt").lines().filter(|l| l.starts_with("token ")) {
         let words: Vec<&str> = line.split(' ').collect();
         let token = u64::from_str_radix(words[3], 16).expect("a token");
-        let both = ring([words[1], "somebody else"]);
+        let both = ring([words[1], "another member"]);
         assert_eq!(both.owner(token), Some(words[1]), "{line}");
         tokens += 1;
     }
@@ -38,7 +38,7 @@ fn tokens_are_those_that_alloys_rule_gives() {
 }
 
 #[test]
-fn nobody_owns_anything_on_an_empty_ring() {
+fn an_empty_ring_has_no_owner() {
     assert_eq!(Ring::default().owner(7), None);
     assert_eq!(Ring::default().share("a"), 0.0);
 }
@@ -51,13 +51,13 @@ proptest! {
     #[test]
     fn every_node_computes_the_same_owner(names in some_names(), seed in any::<u64>(), keys in prop::collection::vec(any::<u64>(), 50)) {
         let sorted = ring(names.iter().map(String::as_str));
-        let mut told: Vec<&str> = names.iter().map(String::as_str).chain(names.first().map(String::as_str)).collect();
-        let turn = seed as usize % told.len();
-        told.rotate_left(turn);
-        let heard = ring(told);
-        prop_assert_eq!(sorted.version_hash(), heard.version_hash());
+        let mut notified: Vec<&str> = names.iter().map(String::as_str).chain(names.first().map(String::as_str)).collect();
+        let turn = seed as usize % notified.len();
+        notified.rotate_left(turn);
+        let received_at = ring(notified);
+        prop_assert_eq!(sorted.version_hash(), received_at.version_hash());
         for key in keys {
-            prop_assert_eq!(sorted.owner(key), heard.owner(key));
+            prop_assert_eq!(sorted.owner(key), received_at.owner(key));
         }
     }
 

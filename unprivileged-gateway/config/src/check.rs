@@ -30,33 +30,33 @@ pub(super) const CONNECTION_AGE_MIN: Duration = Duration::from_secs(1);
 pub(super) const VIEW_WINDOW_MIN: Duration = Duration::from_secs(1);
 pub(super) const VIEW_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The configuration, with defaults that depend on other values filled in, and what was said about it.
+/// The configuration, with defaults that depend on other values filled in, and what was reported about it.
 pub(super) struct Checked {
     pub(super) config: Config,
     pub(super) findings: Vec<Finding>,
 }
 
-/// Judges the whole. Paths that are tainted were spoken of already.
+/// Checks the whole. Paths that are tainted were spoken of already.
 pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>, sources: &Sources) -> Checked {
-    let mut judge = Checker { tree, tainted, sources, findings: Vec::new() };
-    fit_request(&mut config, &mut judge);
-    storage(&config, &mut judge);
-    memory(&config, &mut judge);
-    page(&config, &mut judge);
-    receive(&config, &mut judge);
-    crate::edge::receive(&config, &mut judge);
-    ports(&config, &mut judge);
-    view(&config, &mut judge);
-    check_local_sources::collect(&config, &mut judge);
-    crate::kubernetes::check(&config, &mut judge);
-    crate::cluster::check(&config, &mut judge);
-    crate::process::check(&config, &mut judge);
-    check_send::send(&config.send, &mut judge);
-    check_send::at_most(&config, &mut judge);
-    forwarding_loops(&config, &mut judge);
-    has_input_and_output(&config, &mut judge);
-    in_the_store(tree, "", &mut judge);
-    Checked { config, findings: judge.findings }
+    let mut checker = Checker { tree, tainted, sources, findings: Vec::new() };
+    fit_request(&mut config, &mut checker);
+    storage(&config, &mut checker);
+    memory(&config, &mut checker);
+    page(&config, &mut checker);
+    receive(&config, &mut checker);
+    crate::edge::receive(&config, &mut checker);
+    ports(&config, &mut checker);
+    view(&config, &mut checker);
+    check_local_sources::collect(&config, &mut checker);
+    crate::kubernetes::check(&config, &mut checker);
+    crate::cluster::check(&config, &mut checker);
+    crate::process::check(&config, &mut checker);
+    check_send::send(&config.send, &mut checker);
+    check_send::at_most(&config, &mut checker);
+    forwarding_loops(&config, &mut checker);
+    has_input_and_output(&config, &mut checker);
+    in_the_store(tree, "", &mut checker);
+    Checked { config, findings: checker.findings }
 }
 
 /// Collects findings and knows where each path was written.
@@ -98,16 +98,16 @@ impl Checker<'_> {
         place.is_some_and(|(place, _)| self.sources.layer_of(place) > Layer::Default)
     }
 
-    /// True if the text of this path stands in a file as it is, rather than coming from a variable.
+    /// True if the text of this path is in a file as it is, rather than coming from a variable.
     pub(super) fn is_inline(&self, path: &str) -> bool {
         self.is_written(path) && !self.tree.is_expanded(path)
     }
 
-    /// A secret that stands in the configuration itself.
+    /// A secret that is in the configuration itself.
     pub(super) fn inline_secret(&mut self, path: &str, file_form: &str) {
         if self.is_inline(path) {
             let help = format!("put it into a file and write `{file_form}`");
-            self.warning(path, format!("`{path}` stands in the configuration itself"), help);
+            self.warning(path, format!("`{path}` is written in the configuration itself"), help);
         }
     }
 
@@ -128,17 +128,17 @@ impl Checker<'_> {
 }
 
 /// Half of a small budget is less than the default request: then the default gives way, and only the default.
-fn fit_request(config: &mut Config, judge: &mut Checker<'_>) {
+fn fit_request(config: &mut Config, checker: &mut Checker<'_>) {
     let half = config.memory.budget / 2;
     let Some(otlp) = &mut config.receive.otlp else { return };
-    if !judge.is_written("receive.otlp.max_request") && otlp.max_request > half {
+    if !checker.is_written("receive.otlp.max_request") && otlp.max_request > half {
         otlp.max_request = half;
         let message = format!(
             "requests over {} are refused: half of `memory.budget` is less than the usual {}",
             print_size(half),
             print_size(REQUEST_BYTES_DEFAULT)
         );
-        judge.warning(
+        checker.warning(
             "memory.budget",
             message,
             "raise the memory limit or `memory.budget`, or set `receive.otlp.max_request`",
@@ -146,16 +146,16 @@ fn fit_request(config: &mut Config, judge: &mut Checker<'_>) {
     }
 }
 
-fn storage(config: &Config, judge: &mut Checker<'_>) {
-    judge.at_least("storage.max", config.storage.max, STORAGE_BYTES_MIN);
-    judge.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
+fn storage(config: &Config, checker: &mut Checker<'_>) {
+    checker.at_least("storage.max", config.storage.max, STORAGE_BYTES_MIN);
+    checker.within("storage.commit_window", config.storage.commit_window, Duration::ZERO, COMMIT_WINDOW_MAX);
 }
 
-fn memory(config: &Config, judge: &mut Checker<'_>) {
-    judge.at_least("memory.budget", config.memory.budget, BUDGET_BYTES_MIN);
+fn memory(config: &Config, checker: &mut Checker<'_>) {
+    checker.at_least("memory.budget", config.memory.budget, BUDGET_BYTES_MIN);
     let Some(otlp) = &config.receive.otlp else { return };
     let (request, half) = (otlp.max_request, config.memory.budget / 2);
-    if request > half && config.memory.budget >= BUDGET_BYTES_MIN && !judge.is_tainted("memory.budget") {
+    if request > half && config.memory.budget >= BUDGET_BYTES_MIN && !checker.is_tainted("memory.budget") {
         let message = format!(
             "`receive.otlp.max_request` is {}, more than half of `memory.budget` ({})",
             print_size(request),
@@ -166,45 +166,45 @@ fn memory(config: &Config, judge: &mut Checker<'_>) {
             print_size(half),
             print_size(request.saturating_mul(2))
         );
-        judge.error("receive.otlp.max_request", message, help);
+        checker.error("receive.otlp.max_request", message, help);
     }
 }
 
-fn page(config: &Config, judge: &mut Checker<'_>) {
-    listener_auth(judge, "http", "http.listen", config.http.listen, &config.http.auth, config.http.tls.as_ref());
+fn page(config: &Config, checker: &mut Checker<'_>) {
+    listener_auth(checker, "http", "http.listen", config.http.listen, &config.http.auth, config.http.tls.as_ref());
     for (at, host) in config.http.hosts.iter().enumerate() {
         let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
         if host.is_empty() || !host.chars().all(fine) {
             let path = format!("http.hosts.{at}");
-            judge.error(&path, format!("`{path}` is not a host name"), "write the name alone: no scheme, no path");
+            checker.error(&path, format!("`{path}` is not a host name"), "write the name alone: no scheme, no path");
         }
     }
-    credentials(judge, "http.auth", &config.http.auth);
+    credentials(checker, "http.auth", &config.http.auth);
 }
 
-fn receive(config: &Config, judge: &mut Checker<'_>) {
+fn receive(config: &Config, checker: &mut Checker<'_>) {
     let Some(otlp) = &config.receive.otlp else { return };
     let Otlp { grpc, http, auth, tls, .. } = otlp;
     for (path, address) in [("receive.otlp.grpc", grpc), ("receive.otlp.http", http)] {
         if let Some(address) = address {
-            listener_auth(judge, "receive.otlp", path, *address, auth, tls.as_ref());
+            listener_auth(checker, "receive.otlp", path, *address, auth, tls.as_ref());
         }
     }
     if grpc.is_none() && http.is_none() {
         let message = "`receive.otlp` has both listeners off".to_owned();
-        judge.error("receive.otlp", message, "open `grpc` or `http`, or remove `receive.otlp`");
+        checker.error("receive.otlp", message, "open `grpc` or `http`, or remove `receive.otlp`");
     }
-    judge.at_least("receive.otlp.max_request", otlp.max_request, REQUEST_BYTES_MIN);
+    checker.at_least("receive.otlp.max_request", otlp.max_request, REQUEST_BYTES_MIN);
     let age = "receive.otlp.max_connection_age";
     if otlp.max_connection_age < CONNECTION_AGE_MIN {
-        judge.within(age, otlp.max_connection_age, CONNECTION_AGE_MIN, Duration::from_secs(86_400));
+        checker.within(age, otlp.max_connection_age, CONNECTION_AGE_MIN, Duration::from_secs(86_400));
     }
-    credentials(judge, "receive.otlp.auth", auth);
+    credentials(checker, "receive.otlp.auth", auth);
 }
 
-/// Who may reach a listener must have been said, unless only this machine can.
+/// Who may reach a listener must have been reported, unless only this machine can.
 fn listener_auth(
-    judge: &mut Checker<'_>,
+    checker: &mut Checker<'_>,
     section: &str,
     path: &str,
     address: SocketAddr,
@@ -213,36 +213,40 @@ fn listener_auth(
 ) {
     let off_loopback = !address.ip().to_canonical().is_loopback();
     match auth {
-        Auth::Unset if off_loopback && !judge.is_tainted(&format!("{section}.auth")) => {
+        Auth::Unset if off_loopback && !checker.is_tainted(&format!("{section}.auth")) => {
             let message = format!("`{path}` is {address}, which others can reach, and `{section}` has no `auth`");
             let help = format!(
-                "add `auth: {{ bearer_file: PATH }}` below `{section}`; or `auth: none` if everybody who reaches this port may use it"
+                "add `auth: {{ bearer_file: PATH }}` below `{section}`; or `auth: none` if every client that reaches this port may use it"
             );
-            judge.error(path, message, help);
+            checker.error(path, message, help);
         }
         Auth::Bearer(_) | Auth::Basic(_) if off_loopback && tls.is_none() => {
             let message = format!("credentials for `{path}` cross the network in the clear");
-            judge.warning(path, message, format!("add `tls: {{ cert_file: PATH, key_file: PATH }}` below `{section}`"));
+            checker.warning(
+                path,
+                message,
+                format!("add `tls: {{ cert_file: PATH, key_file: PATH }}` below `{section}`"),
+            );
         }
         Auth::Mtls if tls.is_none_or(|tls| tls.client_ca_file.is_none()) => {
             let message = format!("`{section}.auth` is mtls, but `{section}.tls` names no `client_ca_file`");
             let help = "add `client_ca_file: PATH`, the authority that signs the clients' certificates";
-            judge.error(&format!("{section}.auth"), message, help);
+            checker.error(&format!("{section}.auth"), message, help);
         }
         _ => {}
     }
 }
 
-fn credentials(judge: &mut Checker<'_>, path: &str, auth: &Auth) {
+fn credentials(checker: &mut Checker<'_>, path: &str, auth: &Auth) {
     match auth {
-        Auth::Bearer(_) => judge.inline_secret(&format!("{path}.bearer"), "bearer_file"),
-        Auth::Basic(_) => judge.inline_secret(&format!("{path}.basic.password"), "password_file"),
+        Auth::Bearer(_) => checker.inline_secret(&format!("{path}.bearer"), "bearer_file"),
+        Auth::Basic(_) => checker.inline_secret(&format!("{path}.basic.password"), "password_file"),
         Auth::Unset | Auth::Open | Auth::Mtls => {}
     }
 }
 
 /// Two listeners cannot share a port, and an unspecified address takes the port of every address.
-fn ports(config: &Config, judge: &mut Checker<'_>) {
+fn ports(config: &Config, checker: &mut Checker<'_>) {
     let otlp = config.receive.otlp.as_ref();
     let cluster = config.cluster.as_ref().filter(|cluster| cluster.enabled && cluster.transport == Transport::UdpTcp);
     let listeners = [
@@ -259,13 +263,13 @@ fn ports(config: &Config, judge: &mut Checker<'_>) {
         };
         if let Some((other, _)) = taken[..at].iter().filter(|_| address.port() != 0).find(clash) {
             let message = format!("`{path}` and `{other}` are both on port {}", address.port());
-            judge.error(path, message, "give each listener a port of its own");
+            checker.error(path, message, "give each listener a port of its own");
         }
     }
 }
 
 /// A destination that is one of our own listeners sends every record round again, for ever.
-fn forwarding_loops(config: &Config, judge: &mut Checker<'_>) {
+fn forwarding_loops(config: &Config, checker: &mut Checker<'_>) {
     let Some(otlp) = &config.receive.otlp else { return };
     let listeners: Vec<SocketAddr> =
         [otlp.grpc, otlp.http].into_iter().flatten().filter(|listener| listener.port() != 0).collect();
@@ -282,24 +286,27 @@ fn forwarding_loops(config: &Config, judge: &mut Checker<'_>) {
             let message = format!("`send.otlp.{name}` sends to {listener}, which is this gateway's own listener");
             let help =
                 "every record would come round again; give the backend's address, or move the listener to another port";
-            judge.warning(&format!("send.otlp.{name}.endpoint"), message, help);
+            checker.warning(&format!("send.otlp.{name}.endpoint"), message, help);
         }
     }
 }
 
-fn view(config: &Config, judge: &mut Checker<'_>) {
+fn view(config: &Config, checker: &mut Checker<'_>) {
     let Some(view) = &config.local_view else { return };
-    judge.at_least("local_view.max", view.max, VIEW_BYTES_MIN);
-    judge.within("local_view.window", view.window, VIEW_WINDOW_MIN, VIEW_WINDOW_MAX);
+    checker.at_least("local_view.max", view.max, VIEW_BYTES_MIN);
+    checker.within("local_view.window", view.window, VIEW_WINDOW_MIN, VIEW_WINDOW_MAX);
 }
 
 /// Keys that name a file with a secret.
 const SECRET_FILES: [&str; 5] = ["bearer_file", "password_file", "client_secret_file", "key_file", "file"];
 
 /// Nix copies a file that a configuration names into its store, where every user of the machine may read it.
-fn in_the_store(node: &Node, path: &str, judge: &mut Checker<'_>) {
+fn in_the_store(node: &Node, path: &str, checker: &mut Checker<'_>) {
     if let Value::List(items) = &node.value {
-        items.iter().enumerate().for_each(|(number, item)| in_the_store(item, &join(path, &number.to_string()), judge));
+        items
+            .iter()
+            .enumerate()
+            .for_each(|(number, item)| in_the_store(item, &join(path, &number.to_string()), checker));
     }
     let Value::Map(entries) = &node.value else { return };
     for entry in entries {
@@ -309,28 +316,28 @@ fn in_the_store(node: &Node, path: &str, judge: &mut Checker<'_>) {
                 if SECRET_FILES.contains(&entry.key.as_str()) && file.text.starts_with("/nix/store/") =>
             {
                 let message =
-                    format!("the secret in `{at}` lies in the Nix store, which everybody on this machine can read");
+                    format!("the secret in `{at}` is in the Nix store, which every user on this machine can read");
                 let help = "keep it elsewhere, hand it over with systemd's LoadCredential=NAME:PATH, and write ${CREDENTIALS_DIRECTORY}/NAME";
-                judge.error(&at, message, help);
+                checker.error(&at, message, help);
             }
-            _ => in_the_store(&entry.node, &at, judge),
+            _ => in_the_store(&entry.node, &at, checker),
         }
     }
 }
 
-/// A gateway that takes in nothing, or has nowhere to put it, runs; but nobody can want it.
-fn has_input_and_output(config: &Config, judge: &mut Checker<'_>) {
+/// A gateway that takes in nothing, or has nowhere to put it, runs; but it is certainly a mistake.
+fn has_input_and_output(config: &Config, checker: &mut Checker<'_>) {
     let sends = config.send.all().next().is_some();
     let collects = !check_local_sources::sources(config).is_empty();
-    let doubtful = ["receive", "logs", "scrape", "profiles"].iter().any(|path| judge.is_tainted(path));
+    let doubtful = ["receive", "logs", "scrape", "profiles"].iter().any(|path| checker.is_tainted(path));
     let keeps = sends || config.local_view.is_some();
     let receives = config.receive.otlp.is_some() || config.receive.edge.is_some();
     if !receives && !collects && !doubtful {
         let message = "nothing is received: there is no `receive.otlp`".to_owned();
-        judge.warning("receive", message, "add `receive: { otlp: {} }` for OTLP on the usual loopback ports");
-    } else if receives && !keeps && !judge.is_tainted("send") {
+        checker.warning("receive", message, "add `receive: { otlp: {} }` for OTLP on the usual loopback ports");
+    } else if receives && !keeps && !checker.is_tainted("send") {
         let message = "nothing is kept: there is neither a destination below `send` nor a `local_view`".to_owned();
-        judge.warning(
+        checker.warning(
             "receive",
             message,
             "add a destination, or `local_view: {}`; until then every request is refused",

@@ -20,33 +20,33 @@ const PULL_MIN: Duration = Duration::from_secs(2);
 /// Longest name of a unit, in bytes: systemd's own limit.
 const UNIT_BYTES_MAX: usize = 255;
 
-pub(super) fn collect(config: &Config, judge: &mut Checker<'_>) {
-    probe(config, judge);
+pub(super) fn collect(config: &Config, checker: &mut Checker<'_>) {
+    probe(config, checker);
     if let Some(logs) = &config.logs {
-        log_rules(logs, judge);
+        log_rules(logs, checker);
     }
     let scrape = config.scrape.as_ref();
     for (path, every) in [("scrape.self", scrape.and_then(|s| s.own)), ("scrape.host", scrape.and_then(|s| s.host))] {
         if let Some(every) = every {
-            judge.within(&join(path, "interval"), every.interval, INTERVAL_MIN, INTERVAL_MAX);
+            checker.within(&join(path, "interval"), every.interval, INTERVAL_MIN, INTERVAL_MAX);
         }
     }
     if let Some(scrape) = scrape {
-        check_scrape::jobs(scrape, judge);
+        check_scrape::jobs(scrape, checker);
     }
     if let Some(cpu) = config.profiles.as_ref().and_then(|profiles| profiles.cpu) {
-        judge.within("profiles.cpu.window", cpu.window, WINDOW_MIN, WINDOW_MAX);
+        checker.within("profiles.cpu.window", cpu.window, WINDOW_MIN, WINDOW_MAX);
     }
     if let Some(pull) = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref()) {
-        judge.within("profiles.pull.interval", pull.interval, PULL_MIN, INTERVAL_MAX);
+        checker.within("profiles.pull.interval", pull.interval, PULL_MIN, INTERVAL_MAX);
         for (name, programs) in &pull.listed {
             let path = format!("profiles.pull.static.{name}");
             for (at, target) in programs.targets.iter().enumerate() {
-                check_scrape::address(judge, &format!("{path}.targets.{at}"), target);
+                check_scrape::address(checker, &format!("{path}.targets.{at}"), target);
             }
             for label in programs.labels.keys().filter(|label| !is_label(label)) {
                 let message = format!("`{label}` cannot be the name of a label");
-                judge.error(
+                checker.error(
                     &format!("{path}.labels.{label}"),
                     message,
                     "use letters, digits and `_`, not two at the start",
@@ -55,7 +55,7 @@ pub(super) fn collect(config: &Config, judge: &mut Checker<'_>) {
         }
     }
     for (path, signal) in sources(config) {
-        taken(config, judge, path, signal);
+        taken(config, checker, path, signal);
     }
 }
 
@@ -80,46 +80,46 @@ pub(super) fn sources(config: &Config) -> Vec<(&'static str, Signal)> {
 }
 
 /// What only the probe can give needs one.
-fn probe(config: &Config, judge: &mut Checker<'_>) {
+fn probe(config: &Config, checker: &mut Checker<'_>) {
     if let Some(probe) = &config.probe {
         let length = probe.socket.as_os_str().as_bytes().len();
         if length > SOCKET_PATH_BYTES_MAX {
             let message = format!("`probe.socket` has {length} bytes; a Unix socket takes {SOCKET_PATH_BYTES_MAX}");
-            judge.error("probe.socket", message, "put the socket into a folder with a shorter name");
+            checker.error("probe.socket", message, "put the socket into a folder with a shorter name");
         }
         return;
     }
     for path in ["logs.pods", "logs.files", "profiles.cpu"] {
-        if sources(config).iter().any(|(source, _)| *source == path) && !judge.is_tainted("probe") {
+        if sources(config).iter().any(|(source, _)| *source == path) && !checker.is_tainted("probe") {
             let message = format!("`{path}` comes from the probe, and there is no `probe`");
-            judge.warning(path, message, "add `probe: {}`, or remove this section");
+            checker.warning(path, message, "add `probe: {}`, or remove this section");
         }
     }
 }
 
-fn log_rules(logs: &Logs, judge: &mut Checker<'_>) {
+fn log_rules(logs: &Logs, checker: &mut Checker<'_>) {
     for (name, files) in &logs.files {
         if let (Some(unknown), None) = (&files.encoding, files.encoding()) {
             let fix = "use a name that web browsers know, such as utf-16le, iso-8859-1, windows-1251, shift_jis, gbk or euc-kr";
-            judge.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), fix);
+            checker.error(&format!("logs.files.{name}.encoding"), format!("there is no encoding `{unknown}`"), fix);
         }
     }
     if let Some(pods) = &logs.pods {
         let mut seen = BTreeSet::new();
         for (at, label) in pods.labels.iter().enumerate().filter(|(_, label)| !seen.insert(*label)) {
             let message = format!("`logs.pods.labels` names {label} twice");
-            judge.error(&format!("logs.pods.labels.{at}"), message, "keep one of them");
+            checker.error(&format!("logs.pods.labels.{at}"), message, "keep one of them");
         }
         if pods.labels.is_empty() {
             let message = "`logs.pods.labels` is empty: a stream without a label cannot be sent".to_owned();
-            judge.error("logs.pods.labels", message, "name at least one, or remove the line for the usual six");
+            checker.error("logs.pods.labels", message, "name at least one, or remove the line for the usual six");
         }
     }
     for (name, files) in &logs.files {
         let path = format!("logs.files.{name}");
         if !is_name(name) {
             let message = format!("`{name}` cannot be the name of a set of files");
-            judge.error(
+            checker.error(
                 &path,
                 message,
                 "use the NAME of the probe's `--files NAME=GLOB`: letters, digits, `-` and `_`",
@@ -128,7 +128,7 @@ fn log_rules(logs: &Logs, judge: &mut Checker<'_>) {
         for label in files.labels.keys().filter(|label| !is_label(label)) {
             let message = format!("`{label}` cannot be the name of a label");
             let help = "use letters, digits and `_`, not two at the start";
-            judge.error(&format!("{path}.labels.{label}"), message, help);
+            checker.error(&format!("{path}.labels.{label}"), message, help);
         }
     }
     let units = logs.journal.iter().flat_map(|journal| &journal.units);
@@ -137,7 +137,7 @@ fn log_rules(logs: &Logs, judge: &mut Checker<'_>) {
         let fine = |c: char| c.is_ascii_alphanumeric() || ":_.\\@-*?[]".contains(c);
         if unit.is_empty() || unit.len() > UNIT_BYTES_MAX || unit.starts_with('-') || !unit.chars().all(fine) {
             let path = format!("logs.journal.units.{at}");
-            judge.error(
+            checker.error(
                 &path,
                 format!("`{path}` is not the name of a unit"),
                 "write it as systemctl does: ssh.service",
@@ -146,8 +146,8 @@ fn log_rules(logs: &Logs, judge: &mut Checker<'_>) {
     }
 }
 
-/// What is collected and taken by nobody is read for nothing.
-fn taken(config: &Config, judge: &mut Checker<'_>, path: &str, signal: Signal) {
+/// What is collected and taken by no destination is read for nothing.
+fn taken(config: &Config, checker: &mut Checker<'_>, path: &str, signal: Signal) {
     // What is scraped are series, and OTLP backends take no series.
     let otlp = signal != Signal::Metrics && config.send.otlp.values().any(|to| to.signals.contains(&signal));
     let takers = match signal {
@@ -157,7 +157,7 @@ fn taken(config: &Config, judge: &mut Checker<'_>, path: &str, signal: Signal) {
         Signal::Metrics => !config.send.remote_write.is_empty(),
         Signal::Traces => false,
     };
-    if otlp || takers || config.local_view.is_some() || judge.is_tainted("send") || judge.is_tainted("local_view") {
+    if otlp || takers || config.local_view.is_some() || checker.is_tainted("send") || checker.is_tainted("local_view") {
         return;
     }
     let message = match signal {
@@ -170,5 +170,5 @@ fn taken(config: &Config, judge: &mut Checker<'_>, path: &str, signal: Signal) {
         Signal::Metrics => "add a destination below `send.remote_write`, or `local_view: {}`",
         Signal::Traces => "add `local_view: {}`, which shows them on the page",
     };
-    judge.warning(path, message, help);
+    checker.warning(path, message, help);
 }

@@ -14,14 +14,14 @@ pub const CLUSTER_PORT: u16 = 7946;
 pub const HAND_OVER_PORT: u16 = 7947;
 /// Longest `cluster.name`: it goes into every packet. Unit: bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// Most members that `wait_for_size` may ask for.
+/// Upper limit of `wait_for_size`.
 const SIZE_MAX: u32 = 1000;
 
 /// Gateways that share their targets out among each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cluster {
-    /// False: this gateway works by itself, and owns every target.
+    /// False: this gateway works standalone, and owns every target.
     pub enabled: bool,
     /// Gateways with another name are refused, so that two clusters in one network stay two.
     #[schemars(with = "FreeText")]
@@ -33,20 +33,20 @@ pub struct Cluster {
     /// `udp-tcp`: on `cluster.listen`; `http`: everything on `http.listen`, where a network policy opens only that port. With `http.tls` that
     /// is HTTPS on every member.
     pub transport: Transport,
-    /// Port on the same address, UDP (QUIC): a member that leaves for good hands what it still holds to another one there. 0, or a port that
-    /// is taken: any free one; the others are told.
+    /// Port on the same address, UDP (QUIC): a member that leaves permanently hands what it still holds to another one there. 0, or a port that is
+    /// taken: any free one; it is announced to the other members.
     pub hand_over_port: u16,
     /// Address under which the others reach this member: `auto` (that of `listen`, `POD_IP`, or of the way out of this machine), an address,
     /// or address and port.
     pub advertise: String,
-    /// Who is asked for the others: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services. Names are
-    /// asked again and again, so that what was cut in two finds together.
+    /// Who is requested the others: `host[:port]`, an address, `dns+NAME` for all addresses of a name, `dnssrv+NAME` for its services. Names are
+    /// resolved repeatedly, so that a partitioned cluster merges again.
     pub join: Vec<String>,
     /// File with the secret that all members share, at least 16 characters. Needed wherever others can reach the port.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<PathText>")]
     pub key_file: Option<PathBuf>,
-    /// Clustered targets are asked by nobody until this many members are there; 0: at once.
+    /// Clustered targets are not scraped until the cluster has this many members; 0: no waiting.
     pub wait_for_size: u32,
 }
 
@@ -94,7 +94,7 @@ pub struct Seed {
     pub port: Option<u16>,
 }
 
-/// What DNS is asked for.
+/// What DNS is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedKind {
     /// Addresses; services if there are none.
@@ -113,7 +113,7 @@ impl Cluster {
         let bare = self.advertise.trim_matches(['[', ']']).parse().map(|ip| (ip, None));
         let whole = self.advertise.parse::<SocketAddr>().map(|at| (at.ip(), Some(at.port())));
         match bare.or(whole) {
-            Ok((ip, _)) if ip.is_unspecified() => Err("write the address itself: nobody can be reached at 0.0.0.0"),
+            Ok((ip, _)) if ip.is_unspecified() => Err("write the address itself: no member can be reached at 0.0.0.0"),
             Ok((_, Some(0))) | Err(_) => Err(help),
             Ok((ip, port)) => Ok(Advertise::At(ip, port)),
         }
@@ -146,34 +146,34 @@ impl Seed {
     }
 }
 
-pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
+pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let Some(cluster) = config.cluster.as_ref().filter(|cluster| cluster.enabled) else { return };
     if cluster.name.len() > NAME_BYTES_MAX {
         let message = format!("`cluster.name` has {} bytes; it may have {NAME_BYTES_MAX}", cluster.name.len());
-        judge.error("cluster.name", message, "write a shorter name; it goes into every packet");
+        checker.error("cluster.name", message, "write a shorter name; it goes into every packet");
     }
     if let Err(help) = cluster.advertised() {
-        judge.error("cluster.advertise", "`cluster.advertise` is no address that others could use".to_owned(), help);
+        checker.error("cluster.advertise", "`cluster.advertise` is no address that others could use".to_owned(), help);
     }
     for (at, seed) in cluster.join.iter().enumerate() {
         if let Err(help) = Seed::parse(seed) {
             let path = format!("cluster.join.{at}");
-            judge.error(&path, format!("`{path}` names nobody who could be asked"), help);
+            checker.error(&path, format!("`{path}` names no address to contact"), help);
         }
     }
     if cluster.wait_for_size > SIZE_MAX {
         let message = format!("`cluster.wait_for_size` is {}; the most is {SIZE_MAX}", cluster.wait_for_size);
-        judge.error("cluster.wait_for_size", message, "write the number of gateways that must be there at least");
+        checker.error("cluster.wait_for_size", message, "write the number of gateways that must be there at least");
     }
     let (path, address) = match cluster.transport {
         Transport::UdpTcp => ("cluster.listen", cluster.listen),
         Transport::Http => ("http.listen", config.http.listen),
     };
-    if cluster.key_file.is_none() && !address.ip().to_canonical().is_loopback() && !judge.is_tainted(path) {
+    if cluster.key_file.is_none() && !address.ip().to_canonical().is_loopback() && !checker.is_tainted(path) {
         let message = format!("`{path}` is {address}, which others can reach, and `cluster` has no `key_file`");
         let help = "put one secret into a file on every member (`openssl rand -hex 32`) and write `key_file: PATH`; \
                     or listen on 127.0.0.1";
-        judge.error("cluster", message, help);
+        checker.error("cluster", message, help);
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_name_somebody_is_understood() {
+    fn every_way_to_name_a_peer_is_understood() {
         let seed = |text| Seed::parse(text).map(|seed| (seed.kind, seed.host, seed.port));
         let named = |kind, host: &str, port| Ok((kind, host.to_owned(), port));
         use SeedKind::{Addresses, Either, Services};

@@ -79,7 +79,7 @@ pub enum Line {
     AlloyJson,
 }
 
-/// Loki's documented defaults, and our patience with streams it limits.
+/// Loki's documented defaults, and the retry time for streams that it limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LokiLimits {
@@ -206,7 +206,7 @@ pub struct OtlpLimits {
 }
 
 impl Default for OtlpLimits {
-    /// gRPC servers take 4 MiB unless told otherwise.
+    /// gRPC servers take 4 MiB by default.
     fn default() -> OtlpLimits {
         OtlpLimits { request: 4 * 1024 * 1024 }
     }
@@ -343,7 +343,7 @@ pub enum OnRemove {
     Discard,
 }
 
-/// TLS towards a backend: said off, or on with these files.
+/// TLS towards a backend: off, or on with these files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "TlsForm", into = "TlsForm")]
 pub enum DestinationTls {
@@ -417,7 +417,7 @@ pub struct ClientTls {
     pub server_name: Option<String>,
 }
 
-/// `host:port` with `tls: off` is plain text, without it TLS; a scheme says it itself.
+/// `host:port` with `tls: off` is plain text, without it TLS; a scheme decides for itself.
 pub fn url_of(destination: &OtlpDestination) -> String {
     match destination.endpoint.contains("://") {
         true => destination.endpoint.clone(),

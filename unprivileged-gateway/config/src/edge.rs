@@ -34,7 +34,7 @@ pub struct EdgeReceiver {
     #[serde(default = "an_hour", with = "unit::duration")]
     #[schemars(with = "DurationText", extend("default" = "1h"))]
     pub max_connection_age: Duration,
-    /// Most gateways connected at once.
+    /// Most gateways connected at a time.
     #[serde(default = "a_thousand")]
     pub max_connections: u32,
 }
@@ -51,7 +51,7 @@ fn a_thousand() -> u32 {
     1_000
 }
 
-/// Another gateway that takes what this one holds, as it lies in the log.
+/// Another gateway that takes what this one holds, as it is in the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "EdgeForm", into = "EdgeForm")]
 pub struct EdgeDestination {
@@ -85,7 +85,7 @@ struct EdgeForm {
     /// What a lost packet means: `cubic` halves its pace for it, `bbr` measures how much the path takes.
     #[serde(default)]
     congestion: Congestion,
-    /// Whom to trust, and the certificate that says who we are; read again for each connection.
+    /// The trusted authorities and this gateway's certificate; read again for each connection.
     tls: ClientTls,
     /// Where a destination that was never registered begins: at what arrives from now on, or at the oldest record held.
     #[serde(default)]
@@ -135,45 +135,45 @@ impl JsonSchema for EdgeDestination {
     }
 }
 
-/// `receive.edge`: nobody comes in without a certificate, so there is no `auth` to ask for.
-pub(super) fn receive(config: &Config, judge: &mut Checker<'_>) {
+/// `receive.edge`: a client certificate is always required, so there is no `auth`.
+pub(super) fn receive(config: &Config, checker: &mut Checker<'_>) {
     let Some(edge) = &config.receive.edge else { return };
     if edge.tls.client_ca_file.is_none() {
         let message = "`receive.edge.tls` names no `client_ca_file`".to_owned();
         let help = "add `client_ca_file: PATH`, the authority that signs the certificates of the other gateways";
-        judge.error("receive.edge.tls", message, help);
+        checker.error("receive.edge.tls", message, help);
     }
-    judge.within("receive.edge.max_connection_age", edge.max_connection_age, AGE_MIN, AGE_MAX);
+    checker.within("receive.edge.max_connection_age", edge.max_connection_age, AGE_MIN, AGE_MAX);
     if edge.max_connections == 0 {
-        let message = "`receive.edge.max_connections` is 0, so nobody could come in".to_owned();
-        judge.error("receive.edge.max_connections", message, "write 1 or more, or remove `receive.edge`");
+        let message = "`receive.edge.max_connections` is 0, so no edge could connect".to_owned();
+        checker.error("receive.edge.max_connections", message, "write 1 or more, or remove `receive.edge`");
     }
 }
 
 /// One entry of `send.edge`, beyond what all destinations share.
-pub(super) fn send(judge: &mut Checker<'_>, path: &str, edge: &EdgeDestination) {
+pub(super) fn send(checker: &mut Checker<'_>, path: &str, edge: &EdgeDestination) {
     let at = join(path, "endpoint");
     let port = edge.endpoint.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let fine = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
     match port {
         Some((host, 1..)) if !host.is_empty() && host.chars().all(fine) => {}
-        _ => judge.error(
+        _ => checker.error(
             &at,
             format!("`{at}` is not HOST:PORT"),
             "write the name and the UDP port alone, such as core:4319",
         ),
     }
     if edge.tls.cert_file.is_none() && edge.tls.key_file.is_none() {
-        let message = format!("`{path}.tls` names no certificate of ours, and the other gateway asks for one");
-        judge.error(&join(path, "tls"), message, "add `cert_file: PATH, key_file: PATH`");
+        let message = format!("`{path}.tls` names no certificate of ours, and the other gateway requires one");
+        checker.error(&join(path, "tls"), message, "add `cert_file: PATH, key_file: PATH`");
     }
     let at = join(path, "signals");
     if edge.signals.is_empty() {
-        judge.error(&at, format!("`{at}` is empty"), "name at least one signal, or remove the line for all");
+        checker.error(&at, format!("`{at}` is empty"), "name at least one signal, or remove the line for all");
     }
     for (index, signal) in edge.signals.iter().enumerate() {
         if edge.signals[..index].contains(signal) {
-            judge.error(&format!("{at}.{index}"), format!("`{at}` names {signal} twice"), "keep one of them");
+            checker.error(&format!("{at}.{index}"), format!("`{at}` names {signal} twice"), "keep one of them");
         }
     }
 }

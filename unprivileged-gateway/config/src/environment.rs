@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The outside, as far as configuration asks.
+/// The parts of the environment that loading a configuration reads.
 pub trait Environment {
     fn variable(&self, name: &str) -> Option<String>;
     fn host_name(&self) -> Option<String>;
@@ -38,7 +38,7 @@ impl Environment for SystemEnvironment {
     }
 }
 
-/// A machine that is what it is told to be.
+/// A fake environment for tests.
 #[derive(Clone, Debug, Default)]
 pub struct FakeEnvironment {
     pub variables: BTreeMap<String, String>,
@@ -62,7 +62,7 @@ impl Environment for FakeEnvironment {
     }
 }
 
-/// Version 1 says "no limit" with a number near 2^63; nothing real is above this.
+/// Version 1 writes "no limit" with a number near 2^63; nothing real is above this.
 const UNLIMITED_FROM: u64 = 1 << 60;
 
 /// The smallest limit on the way from our own group to the root, in version 2 (`0::/path`) or 1 (`N:memory:/path`). Inside a

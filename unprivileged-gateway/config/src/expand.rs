@@ -24,7 +24,7 @@ pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, findings: &mut Vec<Fin
             }
         },
         Value::Scalar(scalar) if names_a_variable(&scalar.text) => {
-            let message = "a `${NAME}` between quotes is kept as it stands";
+            let message = "a `${NAME}` between quotes is kept unchanged";
             let help = "remove the quotes to have it expanded; inside { } write the part in block style";
             findings.push(Finding::warning("", Some(node.place), message).help(help));
         }
@@ -67,7 +67,7 @@ fn substitute(text: &str, lookup: Lookup<'_>) -> Result<Option<(String, bool)>, 
     Ok(Some((out, used)))
 }
 
-/// What stands between the braces: a name, and what comes after it.
+/// What is between the braces: a name, and what comes after it.
 fn split_reference(inner: &str) -> Option<(&str, &str)> {
     let end = inner.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(inner.len());
     let (name, operator) = inner.split_at(end);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_expanded_says_why() {
+    fn what_cannot_be_expanded_gives_the_reason() {
         assert_eq!(run("${B}"), Err("the variable `B` is not set".to_owned()));
         assert_eq!(
             run("${B:?ask the cluster team}"),

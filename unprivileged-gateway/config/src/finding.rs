@@ -28,7 +28,7 @@ pub struct Finding {
     pub place: Option<Place>,
     /// The sentence after `error: `.
     pub message: String,
-    /// Stands beside the caret: `did you mean ...`.
+    /// Is beside the caret: `did you mean ...`.
     pub hint: Option<String>,
     /// What to do.
     pub help: Option<String>,
@@ -55,7 +55,7 @@ impl Finding {
     }
 }
 
-/// Everything one load had to say, with the texts it speaks of.
+/// All findings of one load, with their source texts.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     all: Vec<Finding>,

@@ -25,13 +25,14 @@ impl Config {
             }
         }
         let scrape = self.scrape.clone().unwrap_or_default();
-        let asked = scrape.listed.values().map(|job| &job.asked).chain(scrape.files.values().map(|job| &job.asked));
-        for asked in asked {
-            let TargetAuth { bearer, bearer_file, basic } = asked.auth.clone().unwrap_or_default();
+        let requested =
+            scrape.listed.values().map(|job| &job.requested).chain(scrape.files.values().map(|job| &job.requested));
+        for requested in requested {
+            let TargetAuth { bearer, bearer_file, basic } = requested.auth.clone().unwrap_or_default();
             held.0.extend(bearer);
             held.file(bearer_file.as_deref());
             held.basic(basic.as_ref());
-            held.oauth2(asked.oauth2.as_ref());
+            held.oauth2(requested.oauth2.as_ref());
         }
         held.file(self.cluster.as_ref().and_then(|cluster| cluster.key_file.as_deref()));
         held.0

@@ -74,10 +74,10 @@ pub struct Monitors {
     pub interval: Duration,
     /// Share the targets out over the cluster.
     pub clustered: bool,
-    /// Ask for native histograms.
+    /// Request native histograms.
     pub native_histograms: bool,
-    /// Let monitors name files of this machine (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`). Say false where people write monitors
-    /// who may not read those files: a monitor decides to whom a token is shown.
+    /// Let monitors name files of this machine (`bearerTokenFile`, `caFile`, `certFile`, `keyFile`). Set false where users write monitors who may not
+    /// read those files: a monitor decides to whom a token is shown.
     pub files: bool,
 }
 
@@ -97,7 +97,7 @@ pub struct AnnotatedPods {
     pub interval: Duration,
     /// Share the targets out over the cluster.
     pub clustered: bool,
-    /// Pods of these applications are left out, whatever their annotations say.
+    /// Pods of these applications are left out, whatever their annotations are.
     pub exclude_apps: Vec<String>,
 }
 
@@ -112,15 +112,15 @@ impl Default for AnnotatedPods {
     }
 }
 
-pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
+pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     if let Some(kubernetes) = &config.kubernetes {
         if let Err(help) = kubernetes.api() {
-            judge.error("kubernetes.api", "`kubernetes.api` names no API that can be used".to_owned(), help);
+            checker.error("kubernetes.api", "`kubernetes.api` names no API that can be used".to_owned(), help);
         }
         if kubernetes.api != "auto" && kubernetes.kubeconfig.is_some() {
             let message =
-                "`kubernetes.kubeconfig` names an API server, and `kubernetes.api` says something else".to_owned();
-            judge.error("kubernetes.kubeconfig", message, "keep one of the two");
+                "`kubernetes.kubeconfig` names an API server, and `kubernetes.api` specifies something else".to_owned();
+            checker.error("kubernetes.kubeconfig", message, "keep one of the two");
         }
     }
     let scrape = config.scrape.as_ref();
@@ -129,10 +129,10 @@ pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
         ("scrape.annotated_pods", scrape.and_then(|scrape| scrape.annotated_pods.as_ref()).map(|one| one.interval)),
     ];
     for (path, interval) in intervals.into_iter().filter_map(|(path, interval)| Some((path, interval?))) {
-        judge.within(&join(path, "interval"), interval, INTERVAL_MIN, INTERVAL_MAX);
-        if config.kubernetes.is_none() && !judge.is_tainted("kubernetes") {
+        checker.within(&join(path, "interval"), interval, INTERVAL_MIN, INTERVAL_MAX);
+        if config.kubernetes.is_none() && !checker.is_tainted("kubernetes") {
             let message = format!("`{path}` is found through the Kubernetes API, and there is no `kubernetes`");
-            judge.warning(path, message, "add `kubernetes: {}`, or remove this section");
+            checker.warning(path, message, "add `kubernetes: {}`, or remove this section");
         }
     }
 }

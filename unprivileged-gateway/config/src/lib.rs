@@ -1,9 +1,8 @@
-//! The configuration: text in, one immutable value out, or every mistake at once.
+//! The configuration: text in, one immutable value out, or every mistake together.
 //!
-//! Defaults, files, environment and flags are merged in this order, validated against the schema of the types, and checked. [`Config`]
-//! is what the rest of the program sees: plain values that compare equal slice by slice, so that a reload can tell what changed.
-//! [`Finding`] is a mistake with its position; [`Secret`] never prints its value. Files that settings name are read by the component
-//! that uses them.
+//! Defaults, files, environment and flags are merged in this order, validated against the schema of the types, and checked. [`Config`] is what the
+//! rest of the program sees: plain values that compare equal slice by slice, so that a reload can see what changed. [`Finding`] is a mistake with its
+//! position; [`Secret`] never prints its value. Files that settings name are read by the component that uses them.
 
 pub mod check;
 mod check_local_sources;
@@ -84,7 +83,7 @@ use unit::{AddressOrOffText, AddressText, DurationText, PathText, SizeText};
 #[serde(deny_unknown_fields)]
 #[schemars(title = "Bulkhead gateway configuration")]
 pub struct Config {
-    /// This node, as shown to people.
+    /// This node, as shown to users.
     #[serde(default)]
     pub node: Node,
     /// The folder that holds every accepted record until it is delivered.
@@ -99,7 +98,7 @@ pub struct Config {
     /// The connection to the probe; absent: no probe is expected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
-    /// The Kubernetes API; absent: not asked.
+    /// The Kubernetes API; absent: not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
     /// What comes in.
@@ -114,7 +113,7 @@ pub struct Config {
     /// Profiles that this node takes itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profiles: Option<Profiles>,
-    /// What is done to records before they are written down, in this order; absent: nothing.
+    /// What is done to records before they are recorded, in this order; absent: nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub process: Vec<Stage>,
     /// What goes out.
@@ -137,7 +136,7 @@ impl Config {
     }
 }
 
-/// This node, as shown to people.
+/// This node, as shown to users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Node {
@@ -186,13 +185,13 @@ impl Default for Storage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Memory {
-    /// Bytes of requests and batches held at once. Default: 64 MiB, or a quarter of the cgroup's limit if that is less.
+    /// Bytes of requests and batches held at a time. Default: 64 MiB, or a quarter of the cgroup's limit if that is less.
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub budget: u64,
 }
 
-/// Default of `memory.budget`, in bytes, before the cgroup has its say.
+/// Default of `memory.budget`, in bytes, before the cgroup limit is applied.
 pub const BUDGET_BYTES_DEFAULT: u64 = 64 << 20;
 
 impl Default for Memory {
@@ -219,7 +218,7 @@ pub struct Http {
     pub auth: Auth,
 }
 
-/// Ports people know: the page, OTLP over gRPC, OTLP over HTTP.
+/// Ports users know: the page, OTLP over gRPC, OTLP over HTTP.
 pub const HTTP_PORT: u16 = 12345;
 pub const OTLP_GRPC_PORT: u16 = 4317;
 pub const OTLP_HTTP_PORT: u16 = 4318;
@@ -262,7 +261,7 @@ pub struct Otlp {
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max_request: u64,
-    /// After this time a connection is asked to close, so that senders spread over replicas.
+    /// After this time a connection is closed gracefully, so that senders spread over replicas.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub max_connection_age: Duration,

@@ -35,7 +35,7 @@ pub struct Request {
     pub files: Vec<PathBuf>,
     /// From variables and flags; applied in this order, so variables first.
     pub overrides: Vec<Override>,
-    /// Warnings from whoever made the request, reported with the others.
+    /// Warnings from the caller, reported with the others.
     pub notices: Vec<Finding>,
 }
 
@@ -77,9 +77,9 @@ impl Loaded {
 }
 
 /// Reads, merges, expands, checks. `Err` holds at least one error, and every one that could be found.
-pub fn load(request: &Request, surroundings: &dyn Environment) -> Result<Loaded, Findings> {
+pub fn load(request: &Request, environment: &dyn Environment) -> Result<Loaded, Findings> {
     let mut load =
-        Loading { sources: Sources::default(), findings: request.notices.clone(), surroundings, partial: false };
+        Loading { sources: Sources::default(), findings: request.notices.clone(), environment, partial: false };
     let mut trees = Vec::new();
     if request.files.is_empty() {
         for text in load.built_in() {
@@ -94,30 +94,30 @@ pub fn load(request: &Request, surroundings: &dyn Environment) -> Result<Loaded,
     let empty = Node { place: start, value: Value::Map(Vec::new()) };
     let mut tree = trees.into_iter().fold(empty, yaml_tree::merge);
     load.fill_defaults(&mut tree);
-    load.judge(tree)
+    load.checker(tree)
 }
 
 struct Loading<'a> {
     sources: Sources,
     findings: Vec<Finding>,
-    surroundings: &'a dyn Environment,
-    /// A text could not be read; what it would have said is not known.
+    environment: &'a dyn Environment,
+    /// A text could not be read; its keys are not known.
     partial: bool,
 }
 
 impl Loading<'_> {
     /// The parts of the built-in configuration that make sense on this machine.
     fn built_in(&self) -> Vec<&'static str> {
-        let probe = self.variable(SOCKET_VARIABLE).is_some() || self.surroundings.exists(Path::new(PROBE_SOCKET));
+        let probe = self.variable(SOCKET_VARIABLE).is_some() || self.environment.exists(Path::new(PROBE_SOCKET));
         let folders = self.variable("PATH").unwrap_or_else(|| PATH_DEFAULT.to_owned());
-        let journal = folders.split(':').any(|folder| self.surroundings.exists(&Path::new(folder).join("journalctl")));
+        let journal = folders.split(':').any(|folder| self.environment.exists(&Path::new(folder).join("journalctl")));
         let parts = [(BUILT_IN, true), (BUILT_IN_PROBE, probe), (BUILT_IN_JOURNAL, journal)];
         parts.into_iter().filter(|(_, on)| *on).map(|(text, _)| text).collect()
     }
 
     /// A variable that is set and not empty.
     fn variable(&self, name: &str) -> Option<String> {
-        self.surroundings.variable(name).filter(|value| !value.is_empty())
+        self.environment.variable(name).filter(|value| !value.is_empty())
     }
 
     /// The files a `-c` stands for, in order.
@@ -181,11 +181,10 @@ impl Loading<'_> {
         };
         hide_secrets(&node, Some(schema::root()), "", &mut self.sources);
         self.sources.understand(source);
-        let surroundings = self.surroundings;
+        let environment = self.environment;
         // Shells know HOSTNAME without exporting it, and systemd does not set it.
-        let variable = |name: &str| {
-            surroundings.variable(name).or_else(|| surroundings.host_name().filter(|_| name == "HOSTNAME"))
-        };
+        let variable =
+            |name: &str| environment.variable(name).or_else(|| environment.host_name().filter(|_| name == "HOSTNAME"));
         expand(&mut node, &variable, &mut self.findings);
         Some(node)
     }
@@ -239,13 +238,13 @@ impl Loading<'_> {
         let shared = tree.entry("cluster").is_some() && tree.entry("probe").is_none();
         let name = match variable("K8S_NODE_NAME").filter(|_| !shared) {
             Some(name) => (name, "K8S_NODE_NAME"),
-            None => (self.surroundings.host_name().unwrap_or_else(|| "localhost".to_owned()), "host name"),
+            None => (self.environment.host_name().unwrap_or_else(|| "localhost".to_owned()), "host name"),
         };
         let state = variable("STATE_DIRECTORY")
             .and_then(|list| Some((list.split(':').next()?.to_owned(), "STATE_DIRECTORY")))
             .or_else(|| Some((format!("{}/bulkhead", variable("XDG_STATE_HOME")?), "XDG_STATE_HOME")))
             .or_else(|| Some((format!("{}/.local/state/bulkhead", variable("HOME")?), "HOME")));
-        let budget = match self.surroundings.memory_limit().map(|limit| limit / 4) {
+        let budget = match self.environment.memory_limit().map(|limit| limit / 4) {
             Some(quarter) if quarter < BUDGET_BYTES_DEFAULT => (quarter, "a quarter of the memory limit"),
             _ => (BUDGET_BYTES_DEFAULT, "default"),
         };
@@ -269,13 +268,13 @@ impl Loading<'_> {
         tree.put_if_absent(path, Node::plain(text, place));
     }
 
-    fn judge(mut self, tree: Node) -> Result<Loaded, Findings> {
+    fn checker(mut self, tree: Node) -> Result<Loaded, Findings> {
         let walked = walk(&tree, self.partial);
         self.findings.extend(walked.findings);
         let config: Config = match serde_json::from_value(walked.json) {
             Ok(config) => config,
             Err(error) => {
-                // Shape and type disagree: our own mistake, said as one rather than as a panic.
+                // Shape and type disagree: our own mistake, reported as one rather than as a panic.
                 let finding = Finding::error("", None, format!("the configuration could not be read: {error}"));
                 self.findings.push(finding.help("please report this with the file"));
                 return Err(Findings::new(self.findings, self.sources));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where the probe listens unless somebody says otherwise.
+/// The default path of the probe socket.
 pub const PROBE_SOCKET: &str = "/run/bulkhead/probe.sock";
 
 /// The connection to the probe.
@@ -120,7 +120,7 @@ pub struct Scrape {
     /// Targets that are listed in files, one entry a job.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileSdJob>,
-    /// What ServiceMonitors and PodMonitors of the Prometheus operator ask for.
+    /// Targets of the Prometheus operator's ServiceMonitors and PodMonitors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servicemonitors: Option<Monitors>,
     /// Pods with the annotation `prometheus.io/scrape: "true"`.
@@ -161,13 +161,13 @@ pub struct Profiles {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Pull {
-    /// Share the targets out over the cluster; `false`: every node asks all of them.
+    /// Share the targets out over the cluster; `false`: every node scrapes all of them.
     pub clustered: bool,
     /// Time from one profile of a type to the next; `cpu` is measured for a second less.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub interval: Duration,
-    /// What is asked for.
+    /// What is requested.
     #[schemars(with = "Vec<ProfileType>")]
     pub types: Vec<String>,
     /// Programs outside of Kubernetes, by the name of their service.

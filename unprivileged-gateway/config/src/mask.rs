@@ -92,7 +92,7 @@ struct Reader {
     cuts: Vec<Cut>,
     /// The key whose value comes next, while that is certain.
     key: Option<String>,
-    /// A key may stand here: at the start of the line, after `{` and `,`.
+    /// A key may begin here: at the start of the line, after `{` and `,`.
     at_key: bool,
 }
 
@@ -112,7 +112,7 @@ impl Reader {
             self.at_key = false;
             return;
         }
-        // A separator stands before a value's run; it belongs to no text.
+        // A separator is before a value's run; it belongs to no text.
         let from = from + line[from..to].iter().take_while(|c| matches!(c, ':' | ' ')).count();
         let shown = self.key.as_deref().is_some_and(schema::is_harmless_key) && !is_key && !text.contains('@');
         if !shown {

@@ -15,15 +15,15 @@ use std::sync::Arc;
 
 /// Longest name of a stage, in characters.
 const NAME_CHARS_MAX: usize = 64;
-/// What stands in the place of a secret if nothing else is asked for.
+/// What is in the place of a secret if nothing else is requested.
 const STARS: &str = "***";
-/// The value of `with` that asks for a hash.
+/// The value of `with` that requests a hash.
 const HASH: &str = "hash";
 /// Keys of `redact` that are no fields.
 const WITH: &str = "with";
 const KEY_FILE: &str = "key_file";
 const ACTIONS: [&str; 7] = ["drop", "redact", "set", "delete", "rename", "relabel", "sample"];
-/// What people call the text and the level of a line.
+/// What users call the text and the level of a line.
 const OTHER_NAMES: [(&str, &str); 6] = [
     ("body", "line"),
     ("message", "line"),
@@ -33,7 +33,7 @@ const OTHER_NAMES: [(&str, &str); 6] = [
     ("detected_level", "level"),
 ];
 
-/// One stage: what is done to records before they are written down. Exactly one of the actions `drop` to `sample`.
+/// One stage: what is done to records before they are recorded. Exactly one of the actions `drop` to `sample`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
@@ -149,7 +149,7 @@ impl Stage {
             Action::Sample(share(self.sample.as_ref()?).unwrap_or(f64::NAN))
         };
         let chosen = pairs(&self.chosen);
-        Some(model::process::Stage { name: self.name.clone(), over: self.signal.over(), selector: chosen, action })
+        Some(model::process::Stage { name: self.name.clone(), signal: self.signal.over(), selector: chosen, action })
     }
 }
 
@@ -161,7 +161,7 @@ fn share(text: &str) -> Option<f64> {
     number.parse::<f64>().ok().filter(|_| plain).map(|percent| percent / 100.0)
 }
 
-pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
+pub(super) fn check(config: &Config, checker: &mut Checker<'_>) {
     let mut names = BTreeSet::new();
     let (mut stages, mut places) = (Vec::new(), Vec::new());
     for (at, stage) in config.process.iter().enumerate() {
@@ -169,40 +169,44 @@ pub(super) fn check(config: &Config, judge: &mut Checker<'_>) {
         let name = &stage.name;
         if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.contains(char::is_control) {
             let message = format!("`{path}.name` has no characters, more than {NAME_CHARS_MAX}, or odd ones");
-            judge.error(&format!("{path}.name"), message, "write a short word, such as no-health");
+            checker.error(&format!("{path}.name"), message, "write a short word, such as no-health");
         }
         if !names.insert(name) {
             let message = format!("two stages of `process` are called `{name}`");
-            judge.error(&format!("{path}.name"), message, "what is dropped is counted by this name: give each its own");
+            checker.error(
+                &format!("{path}.name"),
+                message,
+                "what is dropped is counted by this name: give each its own",
+            );
         }
         match stage.actions()[..] {
-            // Of a mistyped action enough has been said.
-            [] if ACTIONS.iter().any(|key| judge.is_tainted(&format!("{path}.{key}"))) => {}
+            // Of a mistyped action enough has been reported.
+            [] if ACTIONS.iter().any(|key| checker.is_tainted(&format!("{path}.{key}"))) => {}
             [] => {
                 let message = format!("stage `{name}` does nothing");
-                judge.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
+                checker.error(&path, message, format!("add one of {}", ACTIONS.join(", ")));
             }
             [_] => {
-                unlikely(&path, stage, judge);
-                hashed(&path, stage, judge);
+                unlikely(&path, stage, checker);
+                hashed(&path, stage, checker);
                 stages.extend(stage.compiled(Hasher(Arc::new(|_| 0))));
                 places.push(path);
             }
             [first, second, ..] => {
                 let message = format!("stage `{name}` has both `{first}` and `{second}`");
-                judge.error(&format!("{path}.{second}"), message, "make two stages of it, in the order you want");
+                checker.error(&format!("{path}.{second}"), message, "make two stages of it, in the order you want");
             }
         }
     }
     for bad in StagePipeline::new(&stages).err().into_iter().flatten() {
         let (Some(path), Some(stage)) = (places.get(bad.at), stages.get(bad.at)) else { continue };
         let message = format!("stage `{}`: `{}` {}", stage.name, bad.path, bad.why);
-        judge.error(&format!("{path}.{}", bad.path), message, bad.help);
+        checker.error(&format!("{path}.{}", bad.path), message, bad.help);
     }
 }
 
 /// An attribute that is probably none.
-fn unlikely(path: &str, stage: &Stage, judge: &mut Checker<'_>) {
+fn unlikely(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     if stage.signal != Records::Logs {
         return;
     }
@@ -216,22 +220,22 @@ fn unlikely(path: &str, stage: &Stage, judge: &mut Checker<'_>) {
                 near.map(|near| OTHER_NAMES.iter().find(|(theirs, _)| *theirs == near).map_or(near, |(_, ours)| ours));
             if let Some(near) = near.filter(|near| near != field && ![WITH, KEY_FILE].contains(&field.as_str())) {
                 let message = format!("stage `{}` looks at an attribute called `{field}`", stage.name);
-                judge.warning(&format!("{path}.{key}.{field}"), message, format!("did you mean `{near}`?"));
+                checker.warning(&format!("{path}.{key}.{field}"), message, format!("did you mean `{near}`?"));
             }
         }
     }
 }
 
-fn hashed(path: &str, stage: &Stage, judge: &mut Checker<'_>) {
+fn hashed(path: &str, stage: &Stage, checker: &mut Checker<'_>) {
     let key = format!("{path}.redact");
     match (stage.is_hashed(), stage.key_file()) {
         (true, None) => {
             let message = format!("stage `{}` hashes without a key: short secrets can be found by trying", stage.name);
-            judge.warning(&format!("{key}.{WITH}"), message, "add `key_file: PATH`, a file with 32 random bytes");
+            checker.warning(&format!("{key}.{WITH}"), message, "add `key_file: PATH`, a file with 32 random bytes");
         }
         (false, Some(_)) => {
             let message = format!("stage `{}` has a `key_file` and does not hash", stage.name);
-            judge.error(&format!("{key}.{KEY_FILE}"), message, "add `with: hash`, or remove `key_file`");
+            checker.error(&format!("{key}.{KEY_FILE}"), message, "add `with: hash`, or remove `key_file`");
         }
         _ => {}
     }

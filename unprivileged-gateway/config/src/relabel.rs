@@ -1,4 +1,4 @@
-//! Relabelling rules as they stand in Prometheus' own files, so that they can be pasted.
+//! Relabelling rules as they are in Prometheus' own files, so that they can be pasted.
 
 use crate::finding::{Finding, Findings};
 use crate::schema;
@@ -17,7 +17,7 @@ pub struct Relabel {
     /// Labels whose values are read, joined by `separator`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_labels: Vec<String>,
-    /// What stands between the values.
+    /// What is between the values.
     #[schemars(with = "FreeText")]
     pub separator: String,
     /// RE2 expression that must match the whole text.
@@ -96,7 +96,7 @@ impl Relabel {
     }
 }
 
-/// Reads a list of rules that stands in a file of its own, or everything that is wrong with it. `name`: the file's, for findings.
+/// Reads a list of rules that is in a file of its own, or everything that is wrong with it. `name`: the file's, for findings.
 pub fn read_rules(name: &str, text: &str) -> Result<(Vec<Rule>, Rules), Findings> {
     let mut sources = Sources::default();
     let source = sources.add(Source::new(Layer::File, name, text));

@@ -29,7 +29,7 @@ pub struct RemoteWrite {
     /// False: native histograms are left out, and counted.
     #[serde(default = "yes")]
     pub native_histograms: bool,
-    /// How much goes into a request, and how many at once.
+    /// Size and concurrency of requests.
     #[serde(default)]
     pub limits: RemoteWriteLimits,
     #[serde(flatten)]
@@ -42,7 +42,7 @@ pub struct RemoteWrite {
 pub struct RemoteWriteLimits {
     /// Most samples and native histograms of one request.
     pub samples: u32,
-    /// Most requests at once; how many there are follows from how fast they are answered.
+    /// Maximum number of concurrent requests; how many there are follows from how fast they are answered.
     pub requests: u32,
     /// How long a single series is tried that gets no answer, or one as if the receiver were not available, while others are accepted.
     #[serde(with = "unit::duration")]

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 /// Most keys of a struct that is nothing but a credential.
 const CREDENTIAL_KEYS_MAX: usize = 3;
 
-/// What may stand at one place.
+/// The values that are allowed at one key.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Schema {
     /// Known keys. `one_of`: groups of which exactly one key, or (`false`) at most one, may be given.
@@ -62,7 +62,7 @@ pub(super) enum Form {
 }
 
 impl Schema {
-    /// True if whatever stands here, right or wrong, may be a secret: credentials and maps of them, not whole destinations.
+    /// True if whatever is here, right or wrong, may be a secret: credentials and maps of them, not whole destinations.
     pub(super) fn is_credential(&self) -> bool {
         match self {
             Schema::Text(form) => *form == Form::Secret,
@@ -78,7 +78,7 @@ impl Schema {
         }
     }
 
-    /// What to say was expected.
+    /// The expected form, for error messages.
     pub(super) fn describe(&self) -> String {
         match self {
             Schema::Struct { fields, .. } => format!("a map with {}", list_of(fields.keys())),
@@ -124,7 +124,7 @@ pub(super) fn root() -> &'static Schema {
     &ROOT
 }
 
-/// The shape of a part of the configuration that stands by itself.
+/// The shape of a part of the configuration that is read alone.
 pub(super) fn of<T: JsonSchema>() -> Schema {
     let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<T>();
@@ -272,7 +272,7 @@ pub fn published() -> Json {
     schema
 }
 
-/// Says what the checks do: no nulls, no unknown keys; and drops defaults that depend on the machine.
+/// States what the checks do: no nulls, no unknown keys; and drops defaults that depend on the machine.
 fn tidy(schema: &mut Json) {
     match schema {
         Json::Object(map) => {

@@ -20,7 +20,7 @@ pub struct StaticJob {
     /// `HOST:PORT`; `dns+NAME:PORT` for every address of a name; `dnssrv+NAME` for every host and port of an SRV name.
     pub targets: Vec<String>,
     #[serde(flatten)]
-    pub asked: ScrapeSettings,
+    pub requested: ScrapeSettings,
 }
 
 /// Targets that are listed in files, in the form of Prometheus' `file_sd_configs`.
@@ -30,10 +30,10 @@ pub struct FileSdJob {
     #[schemars(with = "Vec<PathText>")]
     pub paths: Vec<PathBuf>,
     #[serde(flatten)]
-    pub asked: ScrapeSettings,
+    pub requested: ScrapeSettings,
 }
 
-/// How the targets of a job are asked, whoever lists them.
+/// Scrape settings of a job, for every kind of discovery.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScrapeSettings {
     /// Time from one scrape of a target to the next.
@@ -56,7 +56,7 @@ pub struct ScrapeSettings {
     /// Labels of every series of these targets; `job` is the job's name where none is given.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Share the targets out over the cluster; `false`: every node asks all of them.
+    /// Share the targets out over the cluster; `false`: every node scrapes all of them.
     #[serde(default = "yes")]
     pub clustered: bool,
     /// Rules that change or drop targets.
@@ -74,7 +74,7 @@ pub struct ScrapeSettings {
     /// Series with times of their own end with a staleness marker when they leave the page, as others do.
     #[serde(default)]
     pub track_timestamps_staleness: bool,
-    /// Ask for protobuf first, the only form with native histograms.
+    /// Request protobuf first, the only form with native histograms.
     #[serde(default = "yes")]
     pub native_histograms: bool,
     /// Go where a target redirects to; credentials stay behind.
@@ -130,7 +130,7 @@ pub enum Scheme {
 pub struct ScrapeLimits {
     /// Most samples of one scrape, after `metric_relabel`.
     pub samples: u32,
-    /// Most targets of the job; with more, none is asked.
+    /// Most targets of the job; with more, none is scraped.
     pub targets: u32,
     /// Most labels of one series.
     pub labels: u32,

@@ -12,7 +12,7 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// What stands wherever a secret would have been.
+/// The replacement of a masked secret.
 pub const MASK: &str = "(secret)";
 
 /// Largest credential file that is read, in bytes; a larger one is a wrong path.

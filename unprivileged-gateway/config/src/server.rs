@@ -28,12 +28,12 @@ pub struct ServerTls {
 /// Who may use a listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Auth {
-    /// Nothing was said: fine on loopback (the page then asks for the printed token), refused off loopback.
+    /// Nothing was reported: fine on loopback (the page then requests the printed token), refused off loopback.
     #[default]
     Unset,
-    /// `auth: none`: anybody who reaches the port, said explicitly.
+    /// `auth: none`: any client that reaches the port, set explicitly.
     Open,
-    /// `auth: mtls`: whoever shows a certificate signed by `tls.client_ca_file`.
+    /// `auth: mtls`: any client that shows a certificate signed by `tls.client_ca_file`.
     Mtls,
     /// `Authorization: Bearer ...` must equal this.
     Bearer(SecretSource),
@@ -110,7 +110,7 @@ pub(super) struct BasicForm {
     password_file: Option<PathBuf>,
 }
 
-/// The pair `x` and `x_file` as one source. `check` has refused both-or-neither with its line before this is asked.
+/// The pair `x` and `x_file` as one source. `check` has refused both-or-neither with its line before this is called.
 pub(super) fn one_of(inline: Option<Secret>, file: Option<PathBuf>) -> Option<SecretSource> {
     file.map(SecretSource::File).or(inline.map(SecretSource::Inline))
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Who said it; a later layer wins over an earlier one.
+/// The origin of a value; a later layer wins over an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layer {
     Default,
@@ -91,7 +91,7 @@ impl Sources {
         &self.secrets
     }
 
-    /// `gateway.yaml:3` or `--http`, for people.
+    /// `gateway.yaml:3` or `--http`, for users.
     pub fn name_of(&self, place: Place) -> String {
         match self.get(place.source) {
             Some(source) if source.layer == Layer::File => format!("{}:{}", source.name, place.line),

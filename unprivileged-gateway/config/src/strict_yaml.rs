@@ -10,14 +10,14 @@ use crate::yaml_tree::{Node, Value, parse};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-/// What was read, and where it stands.
+/// What was read, and its position.
 pub struct StrictYaml<T> {
     pub value: T,
     tree: Node,
     sources: Sources,
 }
 
-/// What the owner of the form has to say against a value.
+/// Adds the caller's own finding about a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SemanticError {
     /// Such as `tests.0.expect`.
@@ -61,7 +61,7 @@ impl<T> StrictYaml<T> {
         self.tree.nearest(path).map_or(1, |(place, _)| place.line)
     }
 
-    /// Each mistake with its line, as the reader itself would say it.
+    /// Each mistake with its line, as the reader itself would report it.
     pub fn refuse(&self, mistakes: Vec<SemanticError>) -> Findings {
         let finding = |SemanticError { path, message, help }: SemanticError| {
             let place = self.tree.nearest(&path).map_or(self.tree.place, |(place, _)| place);

@@ -1,4 +1,4 @@
-//! Reads the files that people write by hand, as their editors save them: UTF-8, or UTF-16 with a byte order mark.
+//! Reads the files that users write by hand, as their editors save them: UTF-8, or UTF-16 with a byte order mark.
 
 use encoding_rs::{Encoding, UTF_8};
 use model::quantity::print_size;

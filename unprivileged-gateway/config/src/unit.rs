@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// What a value must look like beyond being text; kept in the schema as `format`, judged by `shape`.
+/// What a value must look like beyond being text; kept in the schema as `format`, checked by `shape`.
 macro_rules! text_format {
     ($(#[$doc:meta])* $name:ident, $format:literal) => {
         $(#[$doc])*

@@ -25,14 +25,14 @@ pub(super) struct Validated {
     pub(super) findings: Vec<Finding>,
 }
 
-/// Walks a tree that is a part by itself; `path` is its name in findings.
+/// Walks a tree that is a single section; `path` is its name in findings.
 pub(super) fn walk_part(node: &Node, shape: &Schema, path: &str) -> Validated {
     let mut walk = Walk { partial: false, invalid_paths: BTreeSet::new(), findings: Vec::new() };
     let json = walk.visit(node, shape, path);
     Validated { json, invalid_paths: walk.invalid_paths, findings: walk.findings }
 }
 
-/// Walks the whole tree. `partial`: a text could not be read, so what is missing here may stand there.
+/// Walks the whole tree. `partial`: a text could not be read, so what is missing here may be there.
 pub(super) fn walk(node: &Node, partial: bool) -> Validated {
     let tainted = if partial { BTreeSet::from([String::new()]) } else { BTreeSet::new() };
     let mut walk = Walk { partial, invalid_paths: tainted, findings: Vec::new() };
@@ -68,7 +68,7 @@ impl Walk {
                 return Json::Array(items.iter().enumerate().map(one).collect());
             }
             (Value::Scalar(scalar), Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool) => {
-                match judge(scalar, shape, &safe_key(path)) {
+                match checker(scalar, shape, &safe_key(path)) {
                     Ok(json) => return json,
                     Err(wrong) => {
                         self.findings.push(Finding { path: path.to_owned(), place: Some(node.place), ..*wrong })
@@ -97,7 +97,7 @@ impl Walk {
                 }
                 None => {
                     let near = nearest(&entry.key, fields.keys().map(String::as_str));
-                    // What was meant is as good as written; no more needs to be said about it.
+                    // What was meant is as good as written; no more needs to be reported about it.
                     self.invalid_paths.extend(near.map(|word| join(path, word)));
                     self.findings.push(unknown_key(entry, near, fields, path));
                 }
@@ -137,7 +137,7 @@ impl Walk {
         }
     }
 
-    /// Something that fits the type, so that the rest can be judged; its path is tainted.
+    /// Something that fits the type, so that the rest can be checked; its path is tainted.
     fn placeholder(&mut self, shape: &Schema, path: &str) -> Json {
         self.invalid_paths.insert(path.to_owned());
         match shape {
@@ -167,12 +167,12 @@ impl Walk {
 }
 
 /// One scalar against its shape. The finding has neither path nor place yet.
-fn judge(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Finding>> {
+fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Finding>> {
     let wrong = |message: String| Finding::error("", None, message);
     let text = scalar.text.as_str();
     let must = |what: &str| wrong(format!("`{path}` must be {what}, not {}", quote(scalar, shape)));
     match shape {
-        Schema::Text(form) => judge_text(scalar, *form, path),
+        Schema::Text(form) => validate_text(scalar, *form, path),
         Schema::Enum(words) if words.iter().any(|word| word == text) => match unsupported::signal_notice(text) {
             Some((message, help)) => refused(wrong(message).help(help)),
             None => Ok(Json::from(text)),
@@ -205,7 +205,7 @@ fn judge(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Findin
     }
 }
 
-fn judge_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Finding>> {
+fn validate_text(scalar: &Scalar, form: Form, path: &str) -> Result<Json, Box<Finding>> {
     let text = scalar.text.as_str();
     let shape = Schema::Text(form);
     let must =

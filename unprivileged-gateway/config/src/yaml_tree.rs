@@ -1,7 +1,7 @@
 //! A YAML document as a tree with the position of every key and value.
 //!
-//! Values stay text (`012` and `no` mean what they say) until the schema says what they are. Limitation: a text with a syntax error
-//! gives one finding, for nothing after it can be trusted.
+//! Values stay text (`012` and `no` are not converted) until the schema gives their type. Limitation: a text with a syntax error gives one finding,
+//! for nothing after it can be trusted.
 
 use crate::finding::Finding;
 use crate::source::Place;
@@ -14,19 +14,19 @@ const NODES_MAX: usize = 100_000;
 /// Deepest nesting; the configuration needs 6.
 const DEPTH_MAX: usize = 32;
 
-/// One value and where it stands.
+/// One value and its position.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) place: Place,
     pub(super) value: Value,
 }
 
-/// What stands there. Scalars are text; what they mean is the schema's business.
+/// What is there. Scalars are text; what they mean is the schema's business.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     /// Nothing, `~` or `null`, unquoted.
     Null,
-    /// A finding was already given; say no more.
+    /// A finding was already given; report no more.
     Unusable,
     Scalar(Scalar),
     Map(Vec<Entry>),
@@ -174,7 +174,7 @@ fn syntax_error(text: &str, place: Place, info: &str) -> Finding {
     let help = if line.contains('\t') {
         "indent with spaces; YAML forbids tabs"
     } else if line.contains("${") && line.contains('{') {
-        "inside { } and [ ] a ${NAME} cannot stand; write this part in block style, one key a line"
+        "inside { } and [ ] a ${NAME} is not allowed; write this part in block style, one key a line"
     } else {
         "check quotes, brackets and indentation here and on the line above; nothing after it was read"
     };
@@ -215,7 +215,7 @@ impl Builder<'_> {
         Place { source: self.source, line, column, end_line: line, end_column: column + 1 }
     }
 
-    /// False: stop reading, a finding says why.
+    /// False: stop reading, a finding gives the reason.
     fn take(&mut self, event: Event<'_>, span: &Span) -> bool {
         let place = self.place(span);
         match event {
@@ -267,7 +267,7 @@ impl Builder<'_> {
 
     fn alias(&mut self, anchor: usize, place: Place) -> bool {
         let Some(node) = self.anchors.iter().rev().find(|(id, _)| *id == anchor).map(|(_, node)| node.clone()) else {
-            let finding = Finding::error("", Some(place), "this alias stands inside the value it refers to");
+            let finding = Finding::error("", Some(place), "this alias is inside the value it refers to");
             self.findings.push(finding.help("write the value out"));
             return false;
         };
@@ -304,7 +304,7 @@ impl Builder<'_> {
             Some(Open::Map { entries, key, .. }) => match key.take() {
                 Some((key, key_place)) => {
                     if let Some(first) = entries.iter().find(|entry| entry.key == key) {
-                        let message = format!("the key `{key}` stands here for the second time");
+                        let message = format!("the key `{key}` occurs here for the second time");
                         let help = format!("it is first on line {}; keep one of the two", first.key_place.line);
                         self.findings.push(Finding::error("", Some(key_place), message).help(help));
                     }
@@ -349,7 +349,7 @@ fn count(node: &Node) -> usize {
     }
 }
 
-/// Lays `over` on `base`: maps merge key by key, everything else replaces.
+/// Merges `over` into `base`: maps merge key by key, everything else replaces.
 pub(super) fn merge(base: Node, over: Node) -> Node {
     match (base.value, over.value) {
         (Value::Map(mut entries), Value::Map(new)) => {

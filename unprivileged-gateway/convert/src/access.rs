@@ -15,7 +15,7 @@ pub(crate) fn put_address(conversion: &mut Conversion, part: SourceSection<'_>, 
     }
 }
 
-/// An address without what a URL may not hold here: credentials, and parameters that are secrets. Returns the user whose password stood in it.
+/// An address without what a URL may not hold here: credentials, and parameters that are secrets. Returns the user whose password was in it.
 fn put_url(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -44,7 +44,7 @@ fn put_url(
     credentials.split_once(':').map(|(user, _)| (unfold(user, &variables), at))
 }
 
-/// An address beside which no credentials can stand.
+/// An address that cannot have credentials.
 pub(crate) fn put_bare_url(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -279,11 +279,11 @@ pub(crate) fn put_server_tls(conversion: &mut Conversion, part: SourceSection<'_
             );
         }
     }
-    let moot = [
+    let irrelevant = [
         ("min_version", "is 1.2"),
         ("max_version", "is not limited"),
         ("cipher_suites", "are those that are sound today"),
     ];
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
     out.put("tls", inner);
 }

@@ -10,7 +10,7 @@ use crate::value::{Body, Value};
 use crate::yaml_output::{Map, Yaml};
 use crate::{alloy, yaml_input};
 
-/// The Secret whose keys are the files that the report asks for.
+/// The Secret whose keys are the files that the report requests.
 const SECRET: &str = "from-alloy";
 
 /// Whether these are values with Alloy's configuration in them.
@@ -51,7 +51,7 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
     let start = Position::default();
     let whole = SourceSection { id: "values", at: start, body: &values };
     if files.iter().count() != 2 {
-        let help = "give one file with `alloy.configMap.content`; a ConfigMap that lies elsewhere is converted with `--from alloy`";
+        let help = "give one file with `alloy.configMap.content`; a ConfigMap that is kept elsewhere is converted with `--from alloy`";
         return Err(vec![SyntaxError::new(start, "there is no Alloy configuration in these values", help)]);
     }
     let mut conversion = alloy::convert(files, 1, Conversion::in_chart(SECRET))
@@ -90,7 +90,7 @@ fn hinted(mistake: SyntaxError) -> SyntaxError {
     SyntaxError { help, ..mistake }
 }
 
-/// The chart's own defaults hold where nothing is said, so what the old file did not do is switched off by name.
+/// The chart's own defaults hold where nothing is reported, so what the old file did not do is switched off by name.
 fn own_config(mut config: Map, section: &str, key: &str, more: &[&str]) -> Map {
     for (section, key) in
         [(section, key)].into_iter().chain(more.first().zip(more.get(1)).map(|(section, key)| (*section, *key)))
@@ -236,7 +236,7 @@ fn pods(
             alloy,
             flags.at,
             "flags of the command line are not carried over",
-            "write what they say into `config`",
+            "write what they set into `config`",
         );
     }
     if let Some(from) =
@@ -271,7 +271,7 @@ fn rest(
         (
             "networkPolicy",
             "there is a NetworkPolicy of another form",
-            "say who may send as `gateway.networkPolicy.producers`",
+            "list who may send as `gateway.networkPolicy.producers`",
         ),
     ] {
         let Some(part) = whole.below(name) else { continue };
@@ -280,7 +280,7 @@ fn rest(
         }
         part.body.tick_all();
     }
-    // They say how Alloy itself is run.
+    // They configure how Alloy itself is run.
     let inner = [
         (alloy, ["configMap", "clustering", "mounts", "securityContext", "livenessProbe", "lifecycle"]),
         (

@@ -1,7 +1,7 @@
 //! The state of one conversion: reads settings, and collects the output and the report.
 //!
-//! Settings that were never read are reported as lost. A secret is never copied: its place is taken by a file that the report says to
-//! write, or by the variable it came from.
+//! Settings that were never read are reported as lost. A secret is never copied: its place is taken by a file that the report names, or by the
+//! variable it came from.
 
 use crate::report::{ItemStatus, Report};
 use crate::source::Position;
@@ -29,7 +29,7 @@ impl<'a> SourceSection<'a> {
         entry.body().map(|body| SourceSection { at: entry.at, body, ..self })
     }
 
-    /// Each block of this name, or each map of the list that stands there.
+    /// Each block of this name, or each map of the list that is there.
     pub(crate) fn each(self, name: &'a str) -> impl Iterator<Item = SourceSection<'a>> {
         self.body.all(name).flat_map(move |entry| {
             let items: Vec<(Position, &Body)> = match &entry.value {
@@ -121,7 +121,7 @@ impl Conversion {
         self.report.add(ItemStatus::Kept, part.at, part.id, format!("is `{became}`"), "");
     }
 
-    /// A part whose work is done without being asked for.
+    /// A part whose work is done automatically.
     pub(crate) fn not_needed(&mut self, part: SourceSection<'_>, why: &str) {
         self.report.add(ItemStatus::Kept, part.at, part.id, why, "");
     }
@@ -158,7 +158,7 @@ impl Conversion {
         let text = self.text(part, name)?;
         if text.plain().is_none() {
             let at = part.body.peek(name).map_or(part.at, |entry| entry.at);
-            self.lost(part, at, format!("`{name}` holds a variable where none can stand"), "write the value itself");
+            self.lost(part, at, format!("`{name}` holds a variable where none is allowed"), "write the value itself");
         }
         text.plain().map(str::to_owned)
     }
@@ -320,12 +320,12 @@ impl Conversion {
         Yaml::Text(path)
     }
 
-    /// Everything that nobody asked for is a loss, but what is in `moot` (name, why it needs no counterpart).
-    pub(crate) fn finish(&mut self, part: SourceSection<'_>, moot: &[(&str, &str)]) {
+    /// Every unread setting is a loss, but what is in `irrelevant` (name, why it needs no counterpart).
+    pub(crate) fn finish(&mut self, part: SourceSection<'_>, irrelevant: &[(&str, &str)]) {
         let is_below =
             |path: &str, name: &str| path == name || path.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));
         for (path, at) in part.body.unused_settings() {
-            match moot.iter().find(|(name, _)| is_below(&path, name)) {
+            match irrelevant.iter().find(|(name, _)| is_below(&path, name)) {
                 Some((_, why)) => {
                     self.report.add(ItemStatus::NotNeeded, part.at, part.id, format!("`{path}` {why}"), "")
                 }
@@ -336,7 +336,7 @@ impl Conversion {
     }
 }
 
-/// Where a secret lies after the move.
+/// Where a secret is stored after the move.
 pub(crate) enum SecretLocation {
     Variable(Text),
     File(Text),

@@ -10,11 +10,11 @@ pub(crate) const SENDING: [(&str, &str); 23] = [
     ("batch_size", "needs no setting: what waits is sent as one"),
     ("min_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
     ("max_backoff_period", "needs no setting: a backend that is down is tried again for ever"),
-    ("max_backoff_retries", "is for ever: what waits lies on the disk"),
+    ("max_backoff_retries", "is for ever: what waits is on the disk"),
     ("retry_on_http_429", "is always so"),
-    ("retry_on_failure", "is for ever: what waits lies on the disk"),
-    ("queue_config", "needs no setting: what waits lies on the disk (`storage.max`)"),
-    ("sending_queue", "needs no setting: what waits lies on the disk (`storage.max`)"),
+    ("retry_on_failure", "is for ever: what waits is on the disk"),
+    ("queue_config", "needs no setting: what waits is on the disk (`storage.max`)"),
+    ("sending_queue", "needs no setting: what waits is on the disk (`storage.max`)"),
     ("wal", "is `storage`: everything is on the disk before it is accepted"),
     ("metadata_config", "needs no setting"),
     ("send_exemplars", "is always so"),
@@ -58,7 +58,7 @@ pub(crate) fn sections(conversion: &mut Conversion) {
         conversion.out.at(&["http"]).put("auth", Yaml::word("none"));
         conversion.out.note(
             "http",
-            "as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token",
+            "as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token",
         );
     }
     const ORDER: [&str; 14] = [

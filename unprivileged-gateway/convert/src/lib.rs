@@ -58,7 +58,7 @@ pub struct Converted {
 /// Largest input, in bytes, all files together.
 pub const INPUT_BYTES_MAX: usize = 4 << 20;
 
-/// Errors: texts that are not what `from` says, each with its line.
+/// Errors: texts that are not what `from` specifies, each with its line.
 pub fn convert(from: SourceFormat, inputs: Vec<Input>) -> Result<Converted, Unreadable> {
     convert_in(Path::new(""), from, inputs)
 }

@@ -103,14 +103,14 @@ pub(crate) fn files(
     Found::Files(set)
 }
 
-/// Logs of pods, which the probe finds by itself.
+/// Logs of pods, which the probe finds automatically.
 pub(crate) fn pods(conversion: &mut Conversion, part: SourceSection<'_>) {
     conversion.out.at(&["logs", "pods"]);
     conversion.out.at(&["logs"]).note("pods", part.id);
     conversion.kept(part, "logs.pods");
 }
 
-/// The same, where rules say which pods and labels.
+/// The same, where rules select which pods and labels.
 pub(crate) fn picked_pods(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -157,7 +157,7 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
             }
         }
     }
-    let moot = [("max_age", "is not needed: the first start begins with the newest 1,000 entries")];
+    let irrelevant = [("max_age", "is not needed: the first start begins with the newest 1,000 entries")];
     for name in ["format_as_json", "json"] {
         if conversion.flag(part, name) == Some(true) {
             conversion.lost(
@@ -168,7 +168,7 @@ pub(crate) fn journal(conversion: &mut Conversion, part: SourceSection<'_>, rule
             );
         }
     }
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
     put_journal(conversion, part, out);
 }
 
@@ -252,7 +252,7 @@ const OWN: [&str; 14] = [
     "container_runtime",
 ];
 
-/// `external_labels` of a Loki destination, but those that would hide what the streams say themselves.
+/// `external_labels` of a Loki destination, but those that would hide the streams' own labels.
 pub(crate) fn external_labels(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut Map) {
     let Some(labels) = part.below("external_labels") else {
         return conversion.put_labels(part, "external_labels", out, "external_labels");

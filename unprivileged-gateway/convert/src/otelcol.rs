@@ -1,7 +1,7 @@
 //! The configuration of OpenTelemetry's collector.
 //!
-//! Its pipelines name who takes part: a receiver or exporter that none of them names does nothing, and is left out. Pipelines of one signal that end at different
-//! exporters become one, which is said.
+//! Its pipelines name who takes part: a receiver or exporter that none of them names does nothing, and is left out. Pipelines of one signal that end
+//! at different exporters become one, which is reported.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::derived_sections::SENDING;
@@ -132,7 +132,7 @@ fn stages(conversion: &mut Conversion, all: SourceSection<'_>, orders: &Orders) 
                 one.body.tick_all();
                 let what =
                     format!("only some pipelines of {signal} name it, and here all {signal} pass the same stages");
-                conversion.lost(one, one.at, what, "write a stage of `process` with a `where` that tells them apart");
+                conversion.lost(one, one.at, what, "write a stage of `process` with a `where` that distinguishes them");
             }
         }
     }
@@ -216,13 +216,13 @@ fn receiver(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, ro
                     "records of containers are taken apart by themselves",
                 );
             }
-            let moot = [
+            let irrelevant = [
                 ("start_at", "is the beginning"),
                 ("include_file_path", "is `filename`"),
                 ("include_file_name", "is `filename`"),
                 ("storage", "needs no setting"),
             ];
-            conversion.finish(part, &moot);
+            conversion.finish(part, &irrelevant);
         }
         "journald" => journal(conversion, part),
         other => {
@@ -270,8 +270,9 @@ fn journal(conversion: &mut Conversion, part: SourceSection<'_>) {
             "write a stage of `process` that drops by `level`",
         ),
     }
-    let moot = [("start_at", "is the newest 1,000 entries"), ("storage", "needs no setting"), ("all", "is always so")];
-    conversion.finish(part, &moot);
+    let irrelevant =
+        [("start_at", "is the newest 1,000 entries"), ("storage", "needs no setting"), ("all", "is always so")];
+    conversion.finish(part, &irrelevant);
 }
 
 fn processor(conversion: &mut Conversion, part: SourceSection<'_>, name: &str) {
@@ -284,8 +285,8 @@ fn processor(conversion: &mut Conversion, part: SourceSection<'_>, name: &str) {
         "memory_limiter" => {
             conversion.changed(
                 part,
-                "memory does not grow with what waits, which lies on the disk",
-                "`memory.budget` limits what is held at once",
+                "memory does not grow with what waits, which is on the disk",
+                "`memory.budget` limits what is held at a time",
             );
         }
         "k8sattributes" => {

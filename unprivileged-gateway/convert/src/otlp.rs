@@ -5,7 +5,7 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::value::{Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-const MOOT: [(&str, &str); 14] = [
+const IRRELEVANT: [(&str, &str); 14] = [
     ("keepalive", "is looked after; connections close after `max_connection_age`"),
     ("max_recv_msg_size", "is 16 MiB for both listeners (`max_request`)"),
     ("max_recv_msg_size_mib", "is 16 MiB for both listeners (`max_request`)"),
@@ -25,7 +25,7 @@ const MOOT: [(&str, &str); 14] = [
 /// From the `auth` of a listener to the kind and the settings of what it names.
 pub(crate) type FindAuth<'a> = &'a dyn Fn(&Value) -> Option<(&'a str, SourceSection<'a>)>;
 
-/// `receive.otlp`. `listeners` holds `grpc` and `http`; `host` is where they listen unless they say so.
+/// `receive.otlp`. `listeners` holds `grpc` and `http`; `host` is where they listen unless they report it.
 pub(crate) fn receiver(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -56,7 +56,7 @@ pub(crate) fn receiver(
         if let Some(age) = listener.below("keepalive").and_then(|keepalive| keepalive.below("server_parameters")) {
             conversion.put_duration(age, "max_connection_age", &mut out, "max_connection_age");
         }
-        conversion.finish(listener, &MOOT);
+        conversion.finish(listener, &IRRELEVANT);
     }
     if out.is_empty() {
         return conversion.lost(part, part.at, "it opens no listener", "add `grpc` or `http` below `receive.otlp`");
@@ -77,7 +77,7 @@ pub(crate) fn receiver(
         out.put("auth", Yaml::word("mtls"));
     } else if !out.has("auth") {
         out.put("auth", Yaml::word("none"));
-        out.note("auth", "as before: everybody who reaches these ports may send");
+        out.note("auth", "as before: every client that reaches these ports may send");
     }
     let receive = conversion.out.at(&["receive"]);
     receive.put("otlp", out);
@@ -113,7 +113,7 @@ fn server_auth(
             basic.put("password_file", conversion.new_secret(part, "password"));
         }
         if part.body.peek("htpasswd").is_some() {
-            let fix = "write one user and password into `receive.otlp.auth.basic`; until then nobody may send";
+            let fix = "write one user and password into `receive.otlp.auth.basic`; until then no client may send";
             conversion.lost(listener, listener.at, "the users of `htpasswd` are not read", fix);
         }
     } else if kind.contains("bearer") {
@@ -121,8 +121,7 @@ fn server_auth(
     }
     if out.is_empty() {
         out.put("bearer_file", conversion.new_secret(part, "token"));
-        let fix =
-            "write a token to `receive.otlp.auth.bearer_file` and give it to the senders; until then nobody may send";
+        let fix = "write a token to `receive.otlp.auth.bearer_file` and give it to the senders; until then no client may send";
         conversion.lost(listener, listener.at, "its way of authentication has no counterpart", fix);
     }
     out

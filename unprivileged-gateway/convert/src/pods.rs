@@ -14,7 +14,7 @@ pub(crate) enum Purpose {
     Profiles,
 }
 
-/// What the rules said beyond what is done anyway.
+/// What the rules specify beyond what is done anyway.
 #[derive(Debug, Default)]
 pub(crate) struct PodSelection {
     /// Only pods with the usual annotation.
@@ -69,11 +69,11 @@ fn discovery(conversion: &mut Conversion, part: SourceSection<'_>, purpose: Purp
             conversion.lost(part, selector.at, "it was limited by a selector", fix);
         }
     }
-    let moot = [
+    let irrelevant = [
         ("attach_metadata", "is not needed: nodes are named anyway"),
         ("kubeconfig_file", "is `kubernetes.kubeconfig`, if one is needed"),
     ];
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
 }
 
 fn is_known(rule: &Rule, purpose: Purpose, picked: &mut PodSelection) -> bool {
@@ -106,7 +106,7 @@ fn is_known(rule: &Rule, purpose: Purpose, picked: &mut PodSelection) -> bool {
     }
 }
 
-/// The annotation by which a pod asks for it.
+/// The annotation by which a pod requests it.
 fn asks(name: &str, purpose: Purpose) -> bool {
     match purpose {
         Purpose::Scrape => name == "pod_annotation_prometheus_io_scrape",
@@ -115,7 +115,7 @@ fn asks(name: &str, purpose: Purpose) -> bool {
     }
 }
 
-/// Pods that have ended are never asked; their logs are read to the end.
+/// Pods that have ended are never scraped; their logs are read to the end.
 fn is_phase(rule: &Rule, keeps: bool) -> bool {
     let ended = ["Succeeded", "Failed", "Completed", "Pending", "Unknown"];
     rule.alternatives().is_some_and(|phases| {

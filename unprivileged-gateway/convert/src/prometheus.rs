@@ -1,7 +1,7 @@
 //! `prometheus.yml`.
 //!
-//! Jobs and remote writes are alike on both sides, word by word. What is not: the samples themselves, which Prometheus stores and this gateway passes on, and
-//! rules, which something with a store has to judge.
+//! Jobs and remote writes are alike on both sides, word by word. What is not: the samples themselves, which Prometheus stores and this gateway passes
+//! on, and rules, which something with a store has to evaluate.
 
 use crate::conversion::{Conversion, SourceSection, slug};
 use crate::pods::{Purpose, pick};
@@ -70,9 +70,13 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
         conversion.lost(part, part.at, "samples were kept by Prometheus itself; here they are passed on", fix);
     }
     for (name, what, fix) in [
-        ("rule_files", "rules are not judged here", "leave them with the Prometheus or Mimir that keeps the samples"),
+        (
+            "rule_files",
+            "rules are not evaluated here",
+            "leave them with the Prometheus or Mimir that keeps the samples",
+        ),
         ("alerting", "alerts are not sent from here", "leave it with the Prometheus or Mimir that keeps the samples"),
-        ("remote_read", "nothing is read from elsewhere", "ask that backend itself"),
+        ("remote_read", "nothing is read from elsewhere", "query that backend itself"),
     ] {
         if let Some(entry) = part.body.take(name) {
             part.each(name).for_each(|inner| inner.body.tick_all());
@@ -94,7 +98,7 @@ fn whole(conversion: &mut Conversion, part: SourceSection<'_>) {
 /// Ways to find targets that are known.
 const FOUND: [&str; 4] = ["static_configs", "file_sd_configs", "dns_sd_configs", "kubernetes_sd_configs"];
 
-/// Jobs below `scrape_configs`, wherever that stands.
+/// Jobs below `scrape_configs`, wherever that is.
 pub(crate) fn jobs(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) {
     for config in part.each("scrape_configs") {
         let name = conversion.plain(config, "job_name").unwrap_or_else(|| "default".to_owned());
@@ -163,7 +167,7 @@ fn one_job(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, com
         let fix = "let a program write the targets to a file, and name that below `scrape.files`";
         conversion.lost(part, entry.at, format!("targets of `{}` are not found here", entry.name), fix);
     }
-    conversion.finish(part, &scrape_job::MOOT);
+    conversion.finish(part, &scrape_job::IRRELEVANT);
 }
 
 fn write(

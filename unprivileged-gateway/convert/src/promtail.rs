@@ -18,19 +18,19 @@ pub(crate) fn convert(files: &Files) -> Result<Conversion, Vec<SyntaxError>> {
         let part = SourceSection { id: "promtail", at: Position { file: at, byte: 0 }, body: &body };
         part.each("clients").chain(part.each("client")).for_each(|client| send(&mut conversion, client));
         let jobs: Vec<SourceSection<'_>> = part.each("scrape_configs").collect();
-        // Every set of files has to be there before it is known what tells one from the others.
+        // Every set of files has to be there before it is known what distinguishes one from the others.
         let found: Vec<Found> = jobs.iter().map(|config| job(&mut conversion, *config)).collect();
         jobs.iter().zip(&found).for_each(|(config, found)| pipeline(&mut conversion, *config, found, jobs.len() == 1));
-        let moot = [
+        let irrelevant = [
             ("server", "is `http`: port 12345"),
-            ("positions", "is not read: files begin anew"),
+            ("positions", "is not read: files are read again"),
             ("target_config", "needs no setting"),
-            ("limits_config", "needs no setting: what waits lies on the disk"),
+            ("limits_config", "needs no setting: what waits is on the disk"),
             ("options", "needs no setting"),
             ("global", "needs no setting"),
             ("tracing", "is on the page"),
         ];
-        conversion.finish(part, &moot);
+        conversion.finish(part, &irrelevant);
     }
     crate::derived_sections::sections(&mut conversion);
     Ok(conversion)
@@ -46,13 +46,13 @@ fn send(conversion: &mut Conversion, part: SourceSection<'_>) {
     log_sources::external_labels(conversion, part, &mut out);
     conversion.put_duration(part, "timeout", &mut out, "timeout");
     access::put_destination(conversion, part, &mut out);
-    let moot = [
+    let irrelevant = [
         ("batchwait", "needs no setting"),
         ("batchsize", "needs no setting"),
-        ("backoff_config", "is for ever: what waits lies on the disk"),
-        ("drop_rate_limited_batches", "is not done: what waits lies on the disk"),
+        ("backoff_config", "is for ever: what waits is on the disk"),
+        ("drop_rate_limited_batches", "is not done: what waits is on the disk"),
     ];
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
     let all = conversion.out.at(&["send", "loki"]);
     let name = all.free(&slug(&name));
     all.put(&name, out);
@@ -99,7 +99,7 @@ fn job(conversion: &mut Conversion, part: SourceSection<'_>) -> Found {
     found
 }
 
-/// The stages of a job, with what tells its lines from those of others.
+/// The stages of a job, with what distinguishes its lines from those of others.
 fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found, is_only: bool) {
     let id = format!("job {}", found.name);
     let part = SourceSection { id: &id, ..part };
@@ -133,7 +133,7 @@ fn pipeline(conversion: &mut Conversion, part: SourceSection<'_>, found: &Found,
 }
 
 fn mark(conversion: &mut Conversion, found: &Found) -> Result<Tests, String> {
-    let unclear = || Err("its lines cannot be told from those of other jobs".to_owned());
+    let unclear = || Err("its lines cannot be distinguished from those of other jobs".to_owned());
     match (&found.sets[..], found.pods, found.journal) {
         // Only lines of containers come from an output.
         ([], true, false) => Ok(vec![("stream".to_owned(), "stdout|stderr".to_owned())]),

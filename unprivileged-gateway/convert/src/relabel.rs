@@ -4,10 +4,10 @@ use crate::conversion::{Conversion, SourceSection};
 use crate::value::{Body, Text, Value};
 use crate::yaml_output::{Map, Yaml};
 
-/// One rule as a line of `relabel`, `metric_relabel` or `write_relabel`. None: something in it cannot be written down, and was said.
+/// One rule as a line of `relabel`, `metric_relabel` or `write_relabel`. None: something in it cannot be recorded, and was reported.
 pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Option<Yaml> {
     let mut out = Map::default();
-    let losses = conversion.report.losses_said;
+    let losses = conversion.report.losses_reported;
     let sources = conversion.texts(part, "source_labels");
     if !sources.is_empty() {
         out.put("source_labels", Yaml::List(sources.into_iter().map(Yaml::Text).collect()));
@@ -22,7 +22,7 @@ pub(crate) fn rule(conversion: &mut Conversion, part: SourceSection<'_>) -> Opti
         out.put("action", Yaml::text(action.to_ascii_lowercase()));
     }
     conversion.finish(part, &[]);
-    (conversion.report.losses_said == losses).then_some(out.into())
+    (conversion.report.losses_reported == losses).then_some(out.into())
 }
 
 /// A rule with its defaults filled in, to be recognised. None: parts of it are computed.

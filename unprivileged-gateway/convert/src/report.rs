@@ -20,7 +20,7 @@ pub(crate) enum ItemStatus {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Item {
-    pub(crate) fate: ItemStatus,
+    pub(crate) status: ItemStatus,
     pub(crate) at: Position,
     /// `loki.write.default`.
     pub(crate) part: String,
@@ -32,25 +32,25 @@ pub(crate) struct Item {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     items: BTreeSet<Item>,
-    /// How often something was said to be lost.
-    pub(crate) losses_said: usize,
+    /// How often something was reported to be lost.
+    pub(crate) losses_reported: usize,
 }
 
 impl Report {
     pub(crate) fn add(
         &mut self,
-        fate: ItemStatus,
+        status: ItemStatus,
         at: Position,
         part: &str,
         what: impl Into<String>,
         cure: impl Into<String>,
     ) {
-        self.losses_said += usize::from(fate == ItemStatus::Lost);
-        self.items.insert(Item { fate, at, part: part.to_owned(), what: what.into(), fix: cure.into() });
+        self.losses_reported += usize::from(status == ItemStatus::Lost);
+        self.items.insert(Item { status, at, part: part.to_owned(), what: what.into(), fix: cure.into() });
     }
 
-    pub(crate) fn of(&self, fate: ItemStatus) -> impl Iterator<Item = &Item> {
-        self.items.iter().filter(move |item| item.fate == fate)
+    pub(crate) fn of(&self, status: ItemStatus) -> impl Iterator<Item = &Item> {
+        self.items.iter().filter(move |item| item.status == status)
     }
 
     /// One line a loss, for a terminal.
@@ -86,11 +86,11 @@ impl Report {
         let mut out = format!("# {title}\n\n");
         let counts: Vec<String> = sections
             .iter()
-            .map(|(fate, name, _)| format!("{}: {}", name.to_lowercase(), self.of(*fate).count()))
+            .map(|(status, name, _)| format!("{}: {}", name.to_lowercase(), self.of(*status).count()))
             .collect();
         let _ = writeln!(out, "{}.", counts.join(", "));
-        for (fate, name, about) in sections {
-            let items: Vec<&Item> = self.of(fate).collect();
+        for (status, name, about) in sections {
+            let items: Vec<&Item> = self.of(status).collect();
             if items.is_empty() {
                 continue;
             }

@@ -1,12 +1,12 @@
-//! What every scrape job says, whatever finds its targets.
+//! The settings of every scrape job, whatever finds its targets.
 
 use crate::conversion::{Conversion, SourceSection};
 use crate::value::looks_secret;
 use crate::yaml_output::{Map, Yaml};
 use crate::{access, relabel};
 
-/// Settings without a counterpart that nobody will miss.
-pub(crate) const MOOT: [(&str, &str); 10] = [
+/// Settings without a counterpart that have no effect on the data.
+pub(crate) const IRRELEVANT: [(&str, &str); 10] = [
     ("extra_metrics", "is not needed"),
     ("enable_compression", "is done where the target can"),
     ("enable_http2", "is not needed: HTTP/1.1 is spoken, which every target knows"),
@@ -19,7 +19,7 @@ pub(crate) const MOOT: [(&str, &str); 10] = [
     ("honor_metadata", "needs no setting"),
 ];
 
-/// Settings that every job has, whatever finds its targets; `common` is what holds unless the job says otherwise.
+/// Settings that every job has, whatever finds its targets; `common` is what holds unless the job specifies otherwise.
 pub(crate) fn settings(conversion: &mut Conversion, part: SourceSection<'_>, common: &Map) -> Map {
     let mut out = common.clone();
     conversion.put_duration(part, "scrape_interval", &mut out, "interval");
@@ -82,7 +82,7 @@ pub(crate) fn rules(conversion: &mut Conversion, rules: &[SourceSection<'_>], ou
     }
 }
 
-/// One of the sections that exist once; a second part that wants another interval is told.
+/// One of the sections that exist once; a second part that wants another interval is reported.
 pub(crate) fn section(conversion: &mut Conversion, part: SourceSection<'_>, name: &str, out: Map) {
     let scrape = conversion.out.at(&["scrape"]);
     let other = scrape.get(name).is_some_and(|before| *before != Yaml::Map(out.clone()));

@@ -58,7 +58,7 @@ impl Files {
     /// A mistake with its line, the place marked below it.
     pub(crate) fn show(&self, mistake: &SyntaxError) -> String {
         let Some((name, line, column, text)) = self.line(mistake.at) else { return mistake.message.clone() };
-        let (shown, mark) = blackened(text, column - 1);
+        let (shown, mark) = redacted(text, column - 1);
         let (number, pad) = (line.to_string(), " ".repeat(line.to_string().len()));
         let help = &mistake.help;
         let text = format!(
@@ -74,8 +74,8 @@ impl Files {
 /// Widest excerpt, in characters.
 const EXCERPT_CHARS_MAX: usize = 120;
 
-/// The line with what stands between quotes left out, and where a column of it went.
-fn blackened(line: &str, column: usize) -> (String, usize) {
+/// The line with what is between quotes left out, and where a column of it went.
+fn redacted(line: &str, column: usize) -> (String, usize) {
     let (mut shown, mut mark, mut quote, mut hidden) = (String::new(), 0, None, false);
     let mut count = 0;
     for (at, c) in line.chars().enumerate() {
@@ -149,9 +149,9 @@ mod tests {
 
     #[test]
     fn a_shown_line_keeps_its_mark_and_loses_its_strings() {
-        assert_eq!(blackened(r#"  a = "hunter2" ]"#, 16), ("  a = \"\u{2026}\" ]".to_owned(), 10));
-        assert_eq!(blackened(r#"a = "open"#, 4), ("a = \"\u{2026}".to_owned(), 4));
-        assert_eq!(blackened("password = hunter2", 11).0, "password = (secret)");
+        assert_eq!(redacted(r#"  a = "hunter2" ]"#, 16), ("  a = \"\u{2026}\" ]".to_owned(), 10));
+        assert_eq!(redacted(r#"a = "open"#, 4), ("a = \"\u{2026}".to_owned(), 4));
+        assert_eq!(redacted("password = hunter2", 11).0, "password = (secret)");
         let files = Files::new(vec![Input { name: "a.alloy".into(), text: "x = 1\ny = ]\n".into() }]);
         let shown = files.show(&SyntaxError::new(Position { file: 0, byte: 10 }, "a value is missing", "write one"));
         assert_eq!(shown, "error: a value is missing\n  --> a.alloy:2:5\n2 | y = ]\n  |     ^\n  = help: write one\n");

@@ -6,7 +6,7 @@
 use crate::source::Position;
 use std::cell::Cell;
 
-/// A value and where it stands.
+/// A value and its position.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
     pub(crate) at: Position,
@@ -154,12 +154,12 @@ impl Body {
         self.0.iter().filter(move |entry| entry.name == name).inspect(|entry| entry.mark_used())
     }
 
-    /// Looks without ticking off.
+    /// Reads without marking the value as read.
     pub(crate) fn peek(&self, name: &str) -> Option<&Setting> {
         self.0.iter().find(|entry| entry.name == name)
     }
 
-    /// What nobody asked for, deepest names first written with their parents: `client.tls.min_version`.
+    /// Unread settings, deepest names first written with their parents: `client.tls.min_version`.
     pub(crate) fn unused_settings(&self) -> Vec<(String, Position)> {
         let mut found = Vec::new();
         self.collect("", &mut found);
@@ -193,7 +193,7 @@ impl Body {
     }
 }
 
-/// Words in the names of things that nobody may see.
+/// Words in the names of secret values.
 const SECRET_WORDS: [&str; 10] =
     ["password", "passwd", "secret", "token", "credential", "bearer", "apikey", "api_key", "api-key", "authorization"];
 

@@ -1,4 +1,4 @@
-//! Recognises files that only contain a configuration, and says how to take it out. Converted as they are, they would give an empty result.
+//! Recognises files that only contain a configuration, and explains how to take it out. Converted as they are, they would give an empty result.
 
 use crate::source::SyntaxError;
 use crate::value::{Body, Setting};
@@ -7,7 +7,7 @@ use crate::value::{Body, Setting};
 pub(crate) fn mistake(file: &Body) -> Option<SyntaxError> {
     let extract = |entry: &Setting, path: &str| {
         let help = format!("take it out with `yq -r '.{path}' FILE`, and convert that");
-        SyntaxError::new(entry.at, format!("the configuration lies below `{path}`"), help)
+        SyntaxError::new(entry.at, format!("the configuration is below `{path}`"), help)
     };
     if let Some(entry) = file.peek("apiVersion").and_then(|_| find(file, "data")?.value.body()?.0.first()) {
         return Some(extract(entry, &format!("data.\"{}\"", entry.name)));

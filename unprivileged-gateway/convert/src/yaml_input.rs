@@ -1,7 +1,7 @@
 //! A YAML file as settings, each with its place.
 //!
-//! The same form that Alloy's text becomes, so that what both languages say alike is understood by the same code. Scalars stay text; whoever needs a number
-//! reads one. Limitation: after a syntax error nothing more of the file is read.
+//! The same form that Alloy's text becomes, so that what both languages express alike is understood by the same code. Scalars stay text; the caller
+//! parses numbers. Limitation: after a syntax error nothing more of the file is read.
 
 use crate::source::{Position, SyntaxError};
 use crate::value::{Body, Node, Setting, Text, Value};
@@ -13,12 +13,12 @@ const VALUES_MAX: usize = 50_000;
 /// Deepest nesting.
 const DEPTH_MAX: usize = 32;
 
-/// What a scalar is, given whether it stands without quotes.
+/// What a scalar is, given whether it is unquoted.
 pub(crate) type Scalar = fn(&str, bool) -> Value;
 
 /// Message and help for [`no_break_space`].
 pub const NO_BREAK_SPACE: (&str, &str) =
-    ("a no-break space (U+00A0) stands here, as in text copied from a web page", "write an ordinary blank");
+    ("a no-break space (U+00A0) is here, as in text copied from a web page", "write an ordinary blank");
 
 /// The first no-break space where YAML needs a blank: in an indentation, or behind a key's colon.
 pub fn no_break_space(text: &str) -> Option<usize> {
@@ -119,7 +119,7 @@ impl Reader {
                 let Some(node) = self.anchors.iter().rev().find(|(id, _)| *id == anchor).map(|(_, node)| node) else {
                     return Err(SyntaxError::new(
                         at,
-                        "this alias stands inside the value it refers to",
+                        "this alias is inside the value it refers to",
                         "write the value out",
                     ));
                 };
@@ -145,7 +145,7 @@ impl Reader {
             ));
         }
         if anchor != 0 {
-            // A copy is as large as what it is made of, and anchors may lie inside of each other.
+            // A copy is as large as what it is made of, and anchors may be nested.
             self.values += count(&node.value);
             self.anchors.push((anchor, node.clone()));
         }
@@ -196,7 +196,7 @@ pub(crate) fn bare(text: &str, _: bool) -> Value {
     Value::Text(Text::from(text))
 }
 
-/// The same, with flags and numbers told from texts: for what is copied as it is.
+/// The same, with flags and numbers distinguished from texts: for what is copied as it is.
 pub(crate) fn typed(text: &str, plain: bool) -> Value {
     match (plain, text) {
         (true, "true" | "True" | "TRUE" | "yes" | "Yes" | "YES" | "on" | "On" | "ON") => Value::Bool(true),
@@ -242,7 +242,7 @@ pub(crate) fn of_external_label(text: &str) -> Value {
     variables(&text.split("$$").map(part).collect::<Vec<String>>().join("$$"), |name| (name, None))
 }
 
-/// What stands between the braces: a name, and perhaps a default.
+/// What is between the braces: a name, and perhaps a default.
 type Inner<'a> = (&'a str, Option<&'a str>);
 
 /// `$$` is a dollar sign that begins no variable.

@@ -1,6 +1,6 @@
 //! YAML as a person would write it: block style, one key a line, a comment where a part came from.
 //!
-//! Variables are expanded by the gateway in plain scalars only, so a text with one in it stands without quotes, and must be such that it can.
+//! Variables are expanded by the gateway in plain scalars only, so a text with one in it is written without quotes, and must be such that it can.
 //! Every other text that could be taken for something else gets quotes.
 
 use crate::value::{Piece, Text};
@@ -20,7 +20,7 @@ pub(crate) enum Yaml {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Map {
     lines: Vec<Line>,
-    /// Where each key stands.
+    /// The position of each key.
     index: BTreeMap<String, usize>,
 }
 
@@ -60,7 +60,7 @@ impl Map {
         self.index.get(key).map(|at| &self.lines[*at].value)
     }
 
-    /// What stands at a path, if anything does.
+    /// What is at a path, if anything does.
     pub(crate) fn find(&self, path: &[String]) -> Option<&Yaml> {
         let (last, above) = path.split_last()?;
         let mut map = self;
@@ -78,7 +78,7 @@ impl Map {
     /// A key that is not taken: `stem`, or `stem-2` and so on.
     pub(crate) fn free(&self, stem: &str) -> String {
         let short: String = stem.chars().take(56).collect();
-        // Beyond a handful the count of all keys is where a free number is found at once.
+        // Beyond a handful the count of all keys is where a free number is found immediately.
         let numbers = (2..10).chain(self.lines.len() + 1..);
         let mut names = std::iter::once(stem.to_owned()).chain(numbers.map(|n| format!("{short}-{n}")));
         names.find(|name| !self.has(name)).unwrap_or(short)
@@ -193,7 +193,7 @@ impl Yaml {
                     let mut inner = String::new();
                     match item {
                         Yaml::Map(map) if !map.is_empty() => {
-                            // What is said of the first key is said of the item.
+                            // What is reported of the first key is reported of the item.
                             let mut map = map.clone();
                             for note in
                                 map.lines.first_mut().map(|line| std::mem::take(&mut line.notes)).into_iter().flatten()
@@ -214,7 +214,7 @@ impl Yaml {
         }
     }
 
-    /// Whether it may stand in `[ ]`, where variables are not expanded.
+    /// Whether it may be in `[ ]`, where variables are not expanded.
     fn is_short(&self) -> bool {
         match self {
             Yaml::Word(_) => true,
@@ -236,7 +236,7 @@ fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Whether a text with variables can stand without quotes. What comes from the variables is of no matter: they are expanded later.
+/// Whether a text with variables can be written without quotes. What comes from the variables is of no matter: they are expanded later.
 pub(crate) fn can_stand_plain(text: &Text) -> bool {
     let mut words = String::new();
     for piece in &text.0 {
@@ -245,11 +245,11 @@ pub(crate) fn can_stand_plain(text: &Text) -> bool {
             Piece::Variable { default, .. } => words.extend([Some("x"), default.as_deref()].into_iter().flatten()),
         }
     }
-    is_tame(&words)
+    is_plain(&words)
 }
 
-/// No sign that YAML gives a meaning to, wherever it stands.
-fn is_tame(text: &str) -> bool {
+/// No sign that YAML gives a meaning to, wherever it occurs.
+fn is_plain(text: &str) -> bool {
     let fine = |c: char| c.is_alphanumeric() || "_./:-+@%=?&~()!;$".contains(c);
     let first = text.chars().next();
     first.is_some_and(|c| c.is_alphanumeric() || matches!(c, '/' | '.' | '_' | '$'))
@@ -275,7 +275,8 @@ fn scalar(text: &Text) -> String {
     let word = plain.starts_with(|c: char| c.is_alphabetic() || c == '/' || c == '_')
         && !["true", "false", "null", "yes", "no", "on", "off", "y", "n"]
             .contains(&plain.to_ascii_lowercase().as_str());
-    if is_tame(plain) && (counts || word) && !plain.contains(['$', '?', '&', '%', '!', ';']) && !plain.contains("://") {
+    if is_plain(plain) && (counts || word) && !plain.contains(['$', '?', '&', '%', '!', ';']) && !plain.contains("://")
+    {
         return plain.to_owned();
     }
     let mut out = String::from("\"");

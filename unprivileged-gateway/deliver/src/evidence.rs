@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Failures of a single record, each after another push was accepted, before it is rejected for an unclear answer.
 const UNCLEAR_MAX: u32 = 4;
-/// The same where the answer says that the destination is down or busy; it must also have failed for [`UNAVAILABLE_FOR`].
+/// The same where the answer reports that the destination is down or busy; it must also have failed for [`UNAVAILABLE_FOR`].
 const UNAVAILABLE_MAX: u32 = 6;
 const UNAVAILABLE_FOR: Duration = Duration::from_secs(60);
 /// A limit of the rate may be used up by others for a while.
@@ -16,10 +16,10 @@ const LIMITED_FOR: Duration = Duration::from_secs(180);
 /// Failures of a larger push before it is divided, likewise.
 const DIVIDE_UNAVAILABLE: u32 = 2;
 
-/// What a failed request says about its cause.
+/// What a failed request shows about its cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The server failed and does not say why: HTTP 500, gRPC INTERNAL or UNKNOWN, a status without a meaning, 403 from a filter.
+    /// The server failed without a reason: HTTP 500, gRPC INTERNAL or UNKNOWN, a status without a meaning, 403 from a filter.
     Unclear,
     /// It is down, busy or not reached: no answer, a time-out, 502 to 504, UNAVAILABLE.
     Unavailable,
@@ -69,8 +69,8 @@ impl Failures {
         }
     }
 
-    /// Whether the destination has accepted something since the last failure, so that another try can tell.
-    pub fn can_tell(&self, accepted: u64) -> bool {
+    /// Whether the destination has accepted something since the last failure, so that another try can decide.
+    pub fn can_decide(&self, accepted: u64) -> bool {
         self.accepted.is_none_or(|before| accepted > before)
     }
 

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use wal::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Most pushes of a destination at once.
+/// Most pushes of a destination at a time.
 const WIDTH: usize = 4;
 /// A profile is a push of its own, so there are more of them.
 const PROFILES_WIDTH: usize = 8;
@@ -145,7 +145,7 @@ pub(super) enum Form {
 
 /// A push on its way, or a part of one.
 #[derive(Debug)]
-pub(super) struct Cargo {
+pub(super) struct PushPayload {
     pub(super) push: Push,
     /// The batch that waits for it.
     pub(super) batch: u64,
@@ -159,8 +159,8 @@ pub(super) struct Cargo {
     streams: Vec<u64>,
 }
 
-impl Cargo {
-    pub(super) fn new(push: Push, batch: u64, seqs: Range<u64>, signal: Signal, format: &str) -> Cargo {
+impl PushPayload {
+    pub(super) fn new(push: Push, batch: u64, seqs: Range<u64>, signal: Signal, format: &str) -> PushPayload {
         let form = match (format, signal) {
             ("loki", _) => Form::Loki,
             ("otlp", Signal::Traces) => Form::Otlp(RequestKind::Traces),
@@ -173,20 +173,20 @@ impl Cargo {
             Form::Otlp(RequestKind::Metrics) => vec![0],
             _ => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
         };
-        Cargo { push, batch, seqs, form, is_late: false, parts: Arc::new(AtomicU32::new(1)), streams }
+        PushPayload { push, batch, seqs, form, is_late: false, parts: Arc::new(AtomicU32::new(1)), streams }
     }
 
-    /// One more part of the same push, to be settled by itself.
-    pub(super) fn part(&self, push: model::loki::Push) -> Cargo {
+    /// One more part of the same push, to be settled separately.
+    pub(super) fn part(&self, push: model::loki::Push) -> PushPayload {
         self.parts.fetch_add(1, Ordering::Relaxed);
         let push = Push::from_loki(push, self.push.frames.clone());
         let streams = push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect();
-        Cargo { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
+        PushPayload { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
     }
 
     /// The same under another label set.
-    pub(super) fn late(self) -> Cargo {
-        Cargo { is_late: true, ..self }
+    pub(super) fn late(self) -> PushPayload {
+        PushPayload { is_late: true, ..self }
     }
 
     /// It is settled. True: nothing of the push is left.
@@ -194,7 +194,7 @@ impl Cargo {
         self.parts.fetch_sub(1, Ordering::Relaxed) == 1
     }
 
-    /// Whose records these are, for people: labels of the stream, or nothing where that is not known.
+    /// Whose records these are, for users: labels of the stream, or nothing where that is not known.
     pub(super) fn from(&self) -> String {
         match (&self.push.streams[..], self.form) {
             ([], Form::Otlp(_)) => service_of(&self.push.body),
@@ -203,7 +203,7 @@ impl Cargo {
     }
 }
 
-impl Load for Cargo {
+impl Load for PushPayload {
     fn bytes(&self) -> usize {
         self.push.raw_bytes
     }
@@ -216,7 +216,7 @@ impl Load for Cargo {
         self.push.items <= 1 || self.form == Form::Whole
     }
 
-    fn halves(&self) -> Option<[Cargo; 2]> {
+    fn halves(&self) -> Option<[PushPayload; 2]> {
         let halves = match self.form {
             Form::Whole => return None,
             Form::Loki => {
@@ -236,7 +236,7 @@ impl Load for Cargo {
                 Form::Loki => push.streams.iter().map(|labels| xxh3_64(labels.as_bytes())).collect(),
                 _ => self.streams.clone(),
             };
-            Cargo { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
+            PushPayload { push, streams, parts: self.parts.clone(), seqs: self.seqs.clone(), ..*self }
         };
         Some(halves.map(half))
     }

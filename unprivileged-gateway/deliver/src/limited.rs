@@ -1,11 +1,11 @@
-//! Streams that a destination limits by name: they wait by themselves while all others go on.
+//! Streams that a destination limits by name: they wait by themselves while all others continue.
 //!
-//! What was refused of them waits in memory; what comes later stays in the log and is read again from where the stream was left out, some at
-//! a time. Pushes hold one stream and are no larger and no more frequent than the limit allows, where the destination states it. A stream that
-//! stays over its limit for longer than its patience goes to quarantine, oldest records first.
+//! What was refused of them waits in memory; what comes later stays in the log and is read again from where the stream was left out, some at a time.
+//! Pushes hold one stream and are no larger and no more frequent than the limit allows, where the destination states it. A stream that stays over its
+//! limit for longer than `stream_patience` goes to quarantine, oldest records first.
 
 use crate::dispatch::Load;
-use crate::exporter::Cargo;
+use crate::exporter::PushPayload;
 use crate::response::SendResult;
 use crate::run::{DestinationLoop, Done};
 use crate::transform::{EncodePosition, Part};
@@ -37,7 +37,7 @@ struct Skipped {
 pub(super) struct Limited {
     number: u64,
     streams: BTreeSet<String>,
-    queue: VecDeque<Cargo>,
+    queue: VecDeque<PushPayload>,
     skipped: VecDeque<Skipped>,
     /// Where the streams were left out first and are read again, and where lines began that were open there.
     from: Option<(u64, u64)>,
@@ -96,19 +96,19 @@ impl Limited {
 
 impl DestinationLoop {
     /// Entries that were refused because of a limit of their stream.
-    pub(super) fn limit(&mut self, cargo: Cargo, rate: Option<u64>, text: &str) {
+    pub(super) fn limit(&mut self, outgoing: PushPayload, rate: Option<u64>, text: &str) {
         let now = Instant::now();
-        let mut streams: BTreeSet<String> = cargo.push.streams.iter().cloned().collect();
+        let mut streams: BTreeSet<String> = outgoing.push.streams.iter().cloned().collect();
         if let Some(known) = self.limited.iter_mut().find(|limited| !limited.streams.is_disjoint(&streams)) {
             // What was refused again comes before what was read later.
-            match known.queue.front().is_some_and(|next| next.seqs.start >= cargo.seqs.start) {
-                true => known.queue.push_front(cargo),
-                false => known.queue.push_back(cargo),
+            match known.queue.front().is_some_and(|next| next.seqs.start >= outgoing.seqs.start) {
+                true => known.queue.push_front(outgoing),
+                false => known.queue.push_back(outgoing),
             }
             known.rate = rate.or(known.rate);
             return;
         }
-        let (destination, signal) = (&self.it.id, self.it.signal);
+        let (destination, signal) = (&self.setup.id, self.setup.signal);
         let stream = streams.first().map_or("", String::as_str);
         tracing::warn!(%destination, %signal, stream, answer = text, "stream is over its limit, its records wait");
         let number = self.limited.last().map_or(0, |limited| limited.number + 1);
@@ -117,7 +117,7 @@ impl DestinationLoop {
         self.limited.push(Limited {
             number,
             streams: std::mem::take(&mut streams),
-            queue: [cargo].into(),
+            queue: [outgoing].into(),
             skipped: VecDeque::new(),
             from: None,
             joiner: None,
@@ -142,43 +142,45 @@ impl DestinationLoop {
                 self.read_again(at);
             }
             let limited = &mut self.limited[at];
-            let Some(mut cargo) = limited.queue.pop_front() else { continue };
+            let Some(mut outgoing) = limited.queue.pop_front() else { continue };
             let most = limited.rate.and_then(|rate| usize::try_from(rate).ok()).unwrap_or(usize::MAX);
-            while cargo.bytes() > most.min(limited.push_bytes)
-                && !cargo.is_single()
-                && let Some([first, second]) = cargo.halves()
+            while outgoing.bytes() > most.min(limited.push_bytes)
+                && !outgoing.is_single()
+                && let Some([first, second]) = outgoing.halves()
             {
                 limited.queue.push_front(second);
-                cargo = first;
+                outgoing = first;
             }
             limited.is_in_flight = true;
             let number = limited.number;
-            let request = self.request(&cargo);
+            let request = self.request(&outgoing);
             work.push(Box::pin(async move {
                 let answer = request.await;
-                Done::SentLimited(number, cargo, answer)
+                Done::SentLimited(number, outgoing, answer)
             }));
         }
     }
 
-    /// Reads the next frames for streams that were left out of them, and lets go of the batches that are through.
+    /// Reads the next frames for streams that were left out of them, and releases the batches that are through.
     fn read_again(&mut self, at: usize) {
         let Limited { from, skipped, joiner, streams, .. } = &mut self.limited[at];
         let (Some((lead, first)), Some(end)) = (*from, skipped.back().map(|skipped| skipped.end)) else { return };
         let (streams, known) = (streams.clone(), joiner.take());
         let batch = skipped.front().map_or(0, |skipped| skipped.batch);
         // A log that cannot be read now is read when the stream is due again.
-        let Ok(read) = self.it.log.reader(if known.is_some() { first } else { lead }).read(READ_BYTES) else { return };
+        let Ok(read) = self.setup.log.reader(if known.is_some() { first } else { lead }).read(READ_BYTES) else {
+            return;
+        };
         let frames: Vec<_> = read.frames.into_iter().filter(|frame| frame.seq < end).collect();
         let begin = frames.partition_point(|frame| frame.seq < first);
         let mut joiner = known.unwrap_or_else(|| {
-            let mut joiner = self.it.joiner.new_empty();
+            let mut joiner = self.setup.joiner.new_empty();
             self.reader().skim(&mut joiner, &frames[..begin]);
             joiner
         });
         let mut next = frames.last().map_or(end, |frame| frame.seq + 1);
         if next <= first && !frames.is_empty() {
-            // All of what was read lies before the place: lines were open for longer than one reading.
+            // All of what was read is before the place: lines were open for longer than one reading.
             self.limited[at].from = Some((next, first));
             self.limited[at].joiner = None;
             return;
@@ -192,9 +194,9 @@ impl DestinationLoop {
         for push in pushes {
             let seqs = frames[push.frames.start].seq..frames[push.frames.end - 1].seq + 1;
             self.tracker.hold(batch);
-            let format = self.it.out.format();
-            let cargo = Cargo::new(push, batch, seqs, self.it.signal, format);
-            self.limited[at].queue.push_back(cargo);
+            let format = self.setup.out.format();
+            let outgoing = PushPayload::new(push, batch, seqs, self.setup.signal, format);
+            self.limited[at].queue.push_back(outgoing);
         }
         next = next.max(first);
         let limited = &mut self.limited[at];
@@ -204,43 +206,43 @@ impl DestinationLoop {
         }
     }
 
-    pub(super) fn answered_limited(&mut self, number: u64, cargo: Cargo, answer: SendResult) {
-        let (now, patience) = (Instant::now(), self.it.stream_patience);
+    pub(super) fn answered_limited(&mut self, number: u64, outgoing: PushPayload, answer: SendResult) {
+        let (now, patience) = (Instant::now(), self.setup.stream_patience);
         let Some(limited) = self.limited.iter_mut().find(|limited| limited.number == number) else { return };
         limited.is_in_flight = false;
         let is_too_late = now.duration_since(limited.waits_since()) >= patience;
         match answer {
             SendResult::RetryStreams { text, .. } if is_too_late => {
                 limited.due = now;
-                self.reject(cargo, STREAM_LIMITED, &text);
+                self.reject(outgoing, STREAM_LIMITED, &text);
             }
             SendResult::RetryStreams { after, ref text, .. } => {
-                limited.push_bytes = (cargo.bytes() / 2).max(PUSH_BYTES_MIN);
+                limited.push_bytes = (outgoing.bytes() / 2).max(PUSH_BYTES_MIN);
                 limited.due = now + limited.backoff.next(fastrand::f64(), after).min(LONGEST);
-                self.it.ledger.failed(text.clone(), limited.due.duration_since(now));
-                self.accepted(cargo, answer);
+                self.setup.ledger.failed(text.clone(), limited.due.duration_since(now));
+                self.accepted(outgoing, answer);
             }
             SendResult::Retry { after, text, .. } => {
                 let pause = limited.backoff.next(fastrand::f64(), after).min(LONGEST);
                 limited.due = now + pause;
-                limited.queue.push_front(cargo);
-                self.it.ledger.failed(text, pause);
+                limited.queue.push_front(outgoing);
+                self.setup.ledger.failed(text, pause);
             }
             SendResult::TooLarge { text } | SendResult::Refused { text, .. } => {
-                match cargo.halves().filter(|_| !cargo.is_single()) {
+                match outgoing.halves().filter(|_| !outgoing.is_single()) {
                     Some([first, second]) => {
                         limited.queue.push_front(second);
                         limited.queue.push_front(first);
                     }
-                    None => self.reject(cargo, "refused", &text),
+                    None => self.reject(outgoing, "refused", &text),
                 }
             }
             answer => {
-                let pause = limited.rate.map_or(0.0, |rate| cargo.bytes() as f64 / rate.max(1) as f64);
+                let pause = limited.rate.map_or(0.0, |rate| outgoing.bytes() as f64 / rate.max(1) as f64);
                 (limited.due, limited.since) = (now + Duration::from_secs_f64(pause), now);
                 limited.backoff = Backoff::default();
-                self.it.ledger.succeeded();
-                self.accepted(cargo, answer);
+                self.setup.ledger.succeeded();
+                self.accepted(outgoing, answer);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Pushes to Loki, and which streams get a push of their own.
 //!
-//! Loki's answer tells what became of the last stream of a push: of the others, entries that break a limit of their stream are dropped in
-//! silence. So a stream that may be limited, or whose entries may be too old for it, goes out alone ([`StreamRates`]).
+//! Loki's answer reports what became of the last stream of a push: of the others, entries that break a limit of their stream are dropped in silence.
+//! So a stream that may be limited, or whose entries may be too old for it, goes out alone ([`StreamRates`]).
 
 use crate::response::{SendResult, retry_after};
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub struct LokiExporter {
 #[derive(Default)]
 pub(super) struct StreamRates {
     streams: HashMap<u64, StreamRate>,
-    /// Bytes a second that this Loki allows a stream, once it has said so.
+    /// Bytes a second that this Loki allows a stream, once it has reported the limit.
     limit: Option<f64>,
 }
 
@@ -54,7 +54,7 @@ impl StreamRates {
         self.limit = Some(rate as f64);
     }
 
-    /// Takes note of what a stream sends, and says whether it needs a push of its own. `now_ns`: unix nanoseconds.
+    /// Takes note of what a stream sends, and returns whether it needs a push of its own. `now_ns`: unix nanoseconds.
     pub(super) fn is_alone(&mut self, stream: Filled<'_>, now: Instant, now_ns: u64) -> bool {
         if self.streams.len() >= STREAMS_MAX {
             self.streams.retain(|_, known| now.duration_since(known.at) < OLD_PROVEN_FOR);
@@ -104,16 +104,16 @@ impl LokiExporter {
         };
         let text = format!("HTTP {}: {}", reply.status, one_line(&reply.body));
         let (status, after) = (i32::from(reply.status), retry_after(&reply.headers));
-        let said = String::from_utf8_lossy(&reply.body).into_owned();
-        match push_response::classify_response(reply.status, &said) {
+        let reported = String::from_utf8_lossy(&reply.body).into_owned();
+        match push_response::classify_response(reply.status, &reported) {
             push_response::PushResponse::Stored => SendResult::Stored { rejected: 0, text },
             push_response::PushResponse::Blocked { .. } => SendResult::Discarded { text },
-            push_response::PushResponse::PartlyStored { .. } => SendResult::PartlyStored { said, text },
+            push_response::PushResponse::PartlyStored { .. } => SendResult::PartlyStored { reported, text },
             push_response::PushResponse::Retry { streams, .. } if streams.is_empty() => {
                 SendResult::Retry { status, after, text }
             }
             push_response::PushResponse::Retry { streams, .. } => {
-                SendResult::RetryStreams { streams, after, said, text }
+                SendResult::RetryStreams { streams, after, reported, text }
             }
             push_response::PushResponse::Split { .. } => SendResult::TooLarge { text },
             push_response::PushResponse::Refused { .. } => SendResult::Refused { status, reason: "refused", text },

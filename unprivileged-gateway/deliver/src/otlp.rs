@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue};
 use hyper_util::rt::TokioIo;
 use model::signal::Signal;
 use net::client_tls::client_config;
-use net::http::{HttpClient, SetupError, chain, client_tls, tickets};
+use net::http::{HttpClient, SetupError, chain, client_tls, tokens};
 use net::oauth2::TokenSource;
 use std::io::Write;
 use std::str::FromStr;
@@ -21,7 +21,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 
-/// Largest request that is put together from several records: gRPC receivers refuse more than 4 MiB unless told otherwise.
+/// Largest request that is put together from several records: gRPC receivers refuse more than 4 MiB by default.
 pub const REQUEST_BYTES: usize = 3 << 20;
 /// Largest answer that is read. Unit: bytes.
 const ANSWER_MAX: usize = 64 << 10;
@@ -38,7 +38,7 @@ enum Transport {
         client: Box<tonic::client::Grpc<Channel>>,
         path: PathAndQuery,
         common: Box<config::Common>,
-        tickets: Option<Box<TokenSource>>,
+        tokens: Option<Box<TokenSource>>,
     },
     Http(Box<HttpClient>),
 }
@@ -69,7 +69,7 @@ impl OtlpExporter {
                     client: Box::new(client),
                     path: PathAndQuery::from_static(path),
                     common: Box::new(config.common.clone()),
-                    tickets: tickets(&config.common).map_err(|e| other(e.to_string()))?,
+                    tokens: tokens(&config.common).map_err(|e| other(e.to_string()))?,
                 }
             }
             Protocol::Http => {
@@ -101,9 +101,9 @@ impl OtlpExporter {
     pub async fn send(&self, request: Bytes) -> (SendResult, u64) {
         let raw = request.len() as u64;
         match &self.transport {
-            Transport::Grpc { client, path, common, tickets } => {
+            Transport::Grpc { client, path, common, tokens } => {
                 let mut client = (**client).clone();
-                (grpc(&mut client, path.clone(), common, tickets.as_deref(), request).await, raw)
+                (grpc(&mut client, path.clone(), common, tokens.as_deref(), request).await, raw)
             }
             Transport::Http(client) => {
                 let body = match compress(self.compression, request) {
@@ -166,15 +166,15 @@ async fn grpc(
     client: &mut tonic::client::Grpc<Channel>,
     path: PathAndQuery,
     common: &config::Common,
-    tickets: Option<&TokenSource>,
+    tokens: Option<&TokenSource>,
     request: Bytes,
 ) -> SendResult {
     let mut request = tonic::Request::new(vec![request]);
     if let Err(text) = metadata(common, request.metadata_mut()) {
         return SendResult::Retry { status: -1, after: None, text };
     }
-    let token = match tickets {
-        Some(tickets) => match tickets.token().await {
+    let token = match tokens {
+        Some(tokens) => match tokens.token().await {
             Ok(token) => Some(token),
             Err(text) => return SendResult::Retry { status: -1, after: None, text },
         },
@@ -194,8 +194,8 @@ async fn grpc(
     match client.unary(request, path, RawCodec).await {
         Ok(response) => partial_success(&response.into_inner()),
         Err(status) => {
-            if let (tonic::Code::Unauthenticated, Some(tickets), Some(token)) = (status.code(), tickets, &token) {
-                tickets.invalidate(token).await;
+            if let (tonic::Code::Unauthenticated, Some(tokens), Some(token)) = (status.code(), tokens, &token) {
+                tokens.invalidate(token).await;
             }
             classify_otlp_grpc(&status)
         }

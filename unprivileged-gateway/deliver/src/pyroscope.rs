@@ -75,7 +75,7 @@ impl PyroscopeExporter {
             None => self.client.post(body).await,
         };
         match reply {
-            Ok(reply) => judge(reply.status, &reply.headers, &reply.body),
+            Ok(reply) => evaluate(reply.status, &reply.headers, &reply.body),
             Err(text) => SendResult::Retry { status: -1, after: None, text },
         }
     }
@@ -108,7 +108,7 @@ impl Packer {
     }
 
     /// Holds a profile against the limits of the backend.
-    pub(super) fn judge(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), LimitViolation> {
+    pub(super) fn evaluate(&self, labels: &BTreeMap<&str, &str>, raw: &[u8]) -> Result<(), LimitViolation> {
         let limits = &self.limits;
         let offence = |reason, detail| Err(LimitViolation { reason, detail });
         if labels.len() > limits.label_names as usize {
@@ -134,7 +134,7 @@ impl Packer {
         }
     }
 
-    /// Lays one profile at the end of a request.
+    /// Appends one profile at the end of a request.
     pub(super) fn put(&self, request: &mut Vec<u8>, frame: &Frame, labels: &BTreeMap<&str, &str>, raw: &[u8]) {
         let id = self.id(frame);
         let field = |len: usize| 1 + varint_len(len as u64) + len;
@@ -174,7 +174,7 @@ fn open(out: &mut Vec<u8>, field: u8, len: usize) {
     put_varint(out, len as u64);
 }
 
-/// What a gzip member says its contents are long. None: it is none.
+/// The uncompressed length that a gzip member declares. None: it is none.
 fn length_inside(gzip: &[u8]) -> Option<u64> {
     if gzip.len() < GZIP_BYTES_MIN || !gzip.starts_with(&[0x1f, 0x8b]) {
         return None;
@@ -183,7 +183,7 @@ fn length_inside(gzip: &[u8]) -> Option<u64> {
 }
 
 /// What a Connect answer means: by its code where there is one, else by its status.
-fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
+fn evaluate(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
     #[derive(serde::Deserialize)]
     struct Error {
         code: String,
@@ -194,13 +194,13 @@ fn judge(status: u16, headers: &HeaderMap, body: &[u8]) -> SendResult {
         return SendResult::Stored { rejected: 0, text: String::new() };
     }
     let error: Option<Error> = serde_json::from_slice(body).ok();
-    let said =
+    let reported =
         error.as_ref().map_or_else(|| one_line(body), |e| format!("{}: {}", e.code, one_line(e.message.as_bytes())));
-    let text = format!("HTTP {status}: {said}");
+    let text = format!("HTTP {status}: {reported}");
     let retry = |text| SendResult::Retry { status: status.into(), after: retry_after(headers), text };
     let refused = |text| SendResult::Refused { status: status.into(), reason: "refused", text };
     match (error.as_ref().map(|e| e.code.as_str()), status) {
-        // `/ingest` answers so to whatever its parser or its own push did not like; the cause stands in the text.
+        // `/ingest` answers so to whatever its parser or its own push did not like; the cause is in the text.
         (Some("unknown"), 422) if text.contains("resource_exhausted") => {
             SendResult::Retry { status: 429, after: retry_after(headers), text }
         }
@@ -329,8 +329,9 @@ mod tests {
     fn what_the_backend_would_refuse_is_known_before_it_is_sent() {
         let packer = packer(&[]);
         let fine = gzip(100);
-        let why =
-            |labels: &[(String, String)], raw: &[u8]| packer.judge(&packer.labels(labels), raw).err().map(|o| o.reason);
+        let why = |labels: &[(String, String)], raw: &[u8]| {
+            packer.evaluate(&packer.labels(labels), raw).err().map(|o| o.reason)
+        };
         assert_eq!(why(&pairs(&[("a", "b")]), &fine), None);
         let many: Vec<_> = (0..31).map(|n| (format!("l{n}"), "v".to_owned())).collect();
         assert_eq!(why(&many, &fine), Some("max_label_names"));
@@ -343,7 +344,7 @@ mod tests {
     #[test]
     fn an_answer_says_whether_the_data_or_the_setting_is_wrong() {
         let headers = HeaderMap::new();
-        let of = |status, body: &str| judge(status, &headers, body.as_bytes());
+        let of = |status, body: &str| evaluate(status, &headers, body.as_bytes());
         assert!(matches!(of(200, "{}"), SendResult::Stored { rejected: 0, .. }));
         for (status, code) in [
             (504, "deadline_exceeded"),

@@ -51,7 +51,7 @@ pub(super) fn decode(sealed: &Bytes) -> Option<IngestBody> {
     Some(IngestBody { query: text(HEAD_BYTES, query)?, content_type: text(query, kind)?, body: sealed.slice(kind..) })
 }
 
-/// Where it is sent: `base` is the configured URL. `labels` stand over those in the sender's `name`, as they do for every profile.
+/// Where it is sent: `base` is the configured URL. `labels` override those in the sender's `name`, as they do for every profile.
 pub(super) fn url(base: &str, query: &str, labels: &BTreeMap<String, String>) -> Result<Url, String> {
     let mut url = Url::parse(&format!("{}/ingest", base.trim_end_matches('/'))).map_err(|e| e.to_string())?;
     url.set_query(Some(query));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_the_destination_stand_in_the_name_and_win() {
+    fn labels_of_the_destination_are_in_the_name_and_win() {
         let query = "name=app.cpu%7Benv%3Dtest%2Cregion%3Deu%7D&from=1&until=2";
         let none = BTreeMap::new();
         let plain = url("http://pyroscope:4040/", query, &none).expect("a URL");

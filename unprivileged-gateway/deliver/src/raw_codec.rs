@@ -1,7 +1,7 @@
 //! gRPC messages that are already encoded.
 //!
-//! The log holds OTLP requests as their senders wrote them, and several requests laid end to end are one larger request (protobuf
-//! repeated fields concatenate), so nothing is decoded or encoded on the way to an OTLP backend.
+//! The log holds OTLP requests as their senders wrote them, and several requests appended end to end are one larger request (protobuf repeated fields
+//! concatenate), so nothing is decoded or encoded on the way to an OTLP backend.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;

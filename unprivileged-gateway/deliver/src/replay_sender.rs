@@ -160,7 +160,7 @@ async fn retry_for(out: &mut Exporter, request: Bytes, patience: Duration) -> Ou
         if begun.elapsed() + pause > patience {
             return outcome(answer);
         }
-        // As long as the backend asked for, or longer each time: nothing tells us when it is back.
+        // The pause that the backend requested, or exponential backoff.
         tokio::time::sleep(pause).await;
     }
 }
@@ -177,7 +177,7 @@ fn outcome(answer: SendResult) -> Outcome {
     }
 }
 
-/// A piece as it would lie in its signal's log. None: it never did in this form.
+/// A piece as it would be stored in its signal's log. None: it never did in this form.
 fn frame(piece: &Header, bytes: &Bytes) -> Option<Frame> {
     let lying = |kind, enrichment| {
         let intake_meta = IntakeMetadata { received_at: piece.at, enrichment, ..IntakeMetadata::default() };

@@ -1,4 +1,4 @@
-//! What a backend said, reduced to what has to be done about it.
+//! A backend's response, reduced to what has to be done about it.
 
 use crate::evidence::Failure;
 use net::http::one_line;
@@ -7,20 +7,20 @@ use std::time::Duration;
 /// The end of one try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendResult {
-    /// Taken. `rejected` records were named as refused for good by the backend (OTLP partial success).
+    /// Taken. `rejected` records were named as refused permanently by the backend (OTLP partial success).
     Stored { rejected: u64, text: String },
-    /// Accepted and thrown away: the backend's operator blocks ingestion (Loki's 260).
+    /// Accepted and discarded: the backend's operator blocks ingestion (Loki's 260).
     Discarded { text: String },
-    /// Some of it was stored, the rest refused for good (Loki's 400). `said`: the whole answer, which names what was refused.
-    PartlyStored { said: String, text: String },
-    /// Nobody's fault: down, busy, misconfigured. The data waits.
+    /// Some of it was stored, the rest refused permanently (Loki's 400). `reported`: the whole answer, which names what was refused.
+    PartlyStored { reported: String, text: String },
+    /// Not caused by the records: down, busy, misconfigured. The data waits.
     /// `status` is HTTP's or gRPC's, -1 when nothing came back.
     Retry { status: i32, after: Option<Duration>, text: String },
-    /// Only these streams are over their limit; the others can go on. `said`: the whole answer.
-    RetryStreams { streams: Vec<String>, after: Option<Duration>, said: String, text: String },
+    /// Only these streams are over their limit; the others can continue. `reported`: the whole answer.
+    RetryStreams { streams: Vec<String>, after: Option<Duration>, reported: String, text: String },
     /// Larger than the backend takes: send it in halves.
     TooLarge { text: String },
-    /// Refused for good. Sending it again as it is will not help.
+    /// Refused permanently. Sending it again as it is will not help.
     Refused { status: i32, reason: &'static str, text: String },
 }
 
@@ -38,7 +38,7 @@ impl SendResult {
     }
 }
 
-/// Words of an answer that say that a part of the destination is not there, whatever the status.
+/// Words of an answer that mean that a part of the destination is not there, whatever the status.
 const AWAY: [&str; 12] = [
     "empty ring",
     "live replicas",
@@ -54,12 +54,12 @@ const AWAY: [&str; 12] = [
     "not ready",
 ];
 
-/// Whether an answer says that the destination, or a part of it, is not there for now.
+/// Whether an answer means that the destination, or a part of it, is not there for now.
 pub fn is_away(text: &str) -> bool {
     AWAY.iter().any(|words| text.contains(words))
 }
 
-/// What an answer that is no final one says about the cause. `status`: HTTP's, or gRPC's below 100, or -1 for none.
+/// What an answer that is no final one shows about the cause. `status`: HTTP's, or gRPC's below 100, or -1 for none.
 pub fn failure(status: i32, text: &str) -> Failure {
     match status {
         429 | 8 => Failure::Limited,
@@ -119,7 +119,7 @@ pub fn partial_success(body: &[u8]) -> SendResult {
         #[prost(message, optional, tag = "1")]
         partial: Option<Partial>,
     }
-    // An answer of 200 that is not OTLP (a proxy's page, JSON) still says "taken".
+    // An answer of 200 that is not OTLP (a proxy's page, JSON) still means "taken".
     let partial = <Response as prost::Message>::decode(body).ok().and_then(|r| r.partial).unwrap_or_default();
     SendResult::Stored { rejected: partial.rejected.max(0) as u64, text: one_line(partial.message.as_bytes()) }
 }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_without_a_reason_is_told_from_a_destination_that_is_away() {
+    fn an_error_without_a_reason_is_distinguished_from_a_destination_that_is_away() {
         assert_eq!(failure(500, "HTTP 500: too old sample"), Failure::Unclear);
         assert_eq!(failure(13, "gRPC Internal: error unmarshalling request"), Failure::Unclear);
         assert_eq!(failure(599, ""), Failure::Unclear);

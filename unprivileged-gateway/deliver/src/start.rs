@@ -17,8 +17,8 @@ use store::{Store, VIEW, destinations_of};
 use tokio::sync::watch;
 use wal::DestinationId;
 
-/// Streams that are limited by name are tried this long where the configuration cannot say otherwise.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Streams that are limited by name are tried this long where the configuration cannot specify otherwise.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Starts every configured destination.
 ///
@@ -129,11 +129,11 @@ pub(super) fn protocol(
     }
     if let (true, Some(pyroscope)) = (kind == "pyroscope", config.send.pyroscope.get(name)) {
         let out = Exporter::pyroscope(PyroscopeExporter::new(name, pyroscope, store.folder().node())?);
-        return Ok((out, PATIENCE, file_lines::OTLP_LINE_BYTES));
+        return Ok((out, TIMEOUT, file_lines::OTLP_LINE_BYTES));
     }
     match config.send.otlp.get(name).filter(|_| kind == "otlp") {
         Some(otlp) => {
-            Ok((Exporter::otlp(OtlpExporter::new(name, otlp, signal)?), PATIENCE, file_lines::OTLP_LINE_BYTES))
+            Ok((Exporter::otlp(OtlpExporter::new(name, otlp, signal)?), TIMEOUT, file_lines::OTLP_LINE_BYTES))
         }
         None => Err(SetupError::Other {
             destination: format!("{kind}/{name}"),

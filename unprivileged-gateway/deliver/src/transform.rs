@@ -1,7 +1,7 @@
 //! From log records to requests: the pure half of a destination.
 //!
-//! The same records and the same configuration give the same entries, whenever and however often they are asked for: a retry, a part of a
-//! batch and a start after a crash all come through here. Only which streams share a push follows from how busy they are.
+//! The same records and the same configuration give the same entries, whenever and however often they are requested: a retry, a part of a batch and a
+//! start after a crash all come through here. Only which streams share a push follows from how busy they are.
 
 use crate::loki::StreamRates;
 use crate::otlp::REQUEST_BYTES;
@@ -36,7 +36,7 @@ const LINE_OVERHEAD_BYTES: usize = 64;
 /// What the names of a pod take, roughly. Unit: bytes.
 const NAMES_BYTES: usize = 512;
 
-/// A part of a batch to be sent: frames by index, and which streams of them (all, if it does not say).
+/// A part of a batch to be sent: frames by index, and which streams of them (all, by default).
 #[derive(Clone, Debug)]
 pub(super) struct Part {
     pub(super) frames: Range<usize>,
@@ -66,7 +66,7 @@ impl Push {
     }
 }
 
-/// One round of a part: its pushes hold different streams and may go at once; the next round comes after them.
+/// One round of a part: its pushes hold different streams and may go concurrently; the next round comes after them.
 #[derive(Debug, Default)]
 pub(super) struct PushBatch {
     pub(super) pushes: Vec<Push>,
@@ -143,7 +143,7 @@ impl RecipientFilter<'_> {
         }
     }
 
-    /// OTLP: requests laid end to end, up to the size every receiver takes. None: the part is done.
+    /// OTLP: requests appended end to end, up to the size every receiver takes. None: the part is done.
     pub(super) fn otlp(self, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
         if walk.at >= walk.part.frames.end {
             return None;
@@ -297,7 +297,7 @@ impl RecipientFilter<'_> {
             };
             let labels = to.labels(&intake_meta.enrichment);
             let shown = Labels::new(labels.iter().map(|(name, value)| (*name, *value))).to_string();
-            if let Err(offence) = to.judge(&labels, &raw) {
+            if let Err(offence) = to.evaluate(&labels, &raw) {
                 out.rejected.push(
                     QuarantineItem::new(self.id, self.signal, frame.seq, offence.reason, &offence.detail, "pprof")
                         .with_labels(shown)
@@ -351,7 +351,7 @@ impl RecipientFilter<'_> {
         Some(out)
     }
 
-    /// One frame into the encoder, from where the walk stands. True: the encoder is full and there is more of the frame.
+    /// One frame into the encoder, from the current position. True: the encoder is full and there is more of the frame.
     fn encode(self, encoder: &mut Encoder, frame: &Frame, walk: &mut EncodePosition, out: &mut PushBatch) -> bool {
         let chunk = match Chunk::read(frame) {
             Ok(chunk) => chunk,

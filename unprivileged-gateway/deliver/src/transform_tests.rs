@@ -1,4 +1,4 @@
-//! Rounds: every record once, whatever it is and however often it is asked for.
+//! Rounds: every record once, whatever it is and however often it is requested.
 
 use super::*;
 use model::envelope::{self, FileRef, IntakeMetadata, Kind};
@@ -71,7 +71,7 @@ fn a_request_that_grows_goes_out_in_rounds_and_every_record_once() {
 }
 
 #[test]
-fn a_held_stream_is_left_out_and_said() {
+fn a_held_stream_is_left_out_and_reported() {
     let (mut to, frames) = (loki(), [frame(1, 3, 10)]);
     let (id, labels) = (DestinationId::new("loki", "test"), FileLabels::default());
     let reader = RecipientFilter { id: &id, signal: Signal::Logs, files: &labels };

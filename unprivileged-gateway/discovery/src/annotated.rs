@@ -1,4 +1,4 @@
-//! Pods that ask to be scraped: annotations `prometheus.io/...`.
+//! Scrape targets from the pod annotations `prometheus.io/...`.
 //!
 //! Any pod's author can set annotations, so only the pod's own address is dialled, without credentials, certificate or redirects.
 //!
@@ -8,8 +8,8 @@
 //! | `prometheus.io/port` | this port alone; otherwise every TCP port that the containers declare, or else 80 (443) |
 //! | `prometheus.io/scheme`, `path`, `param_NAME` | `http` or `https`; the path; a parameter of the query |
 //!
-//! One address is one target, whatever the number of containers: the label `container` names the one that declares the port, and is
-//! missing where none does. Pods that have ended are not asked.
+//! One address is one target, whatever the number of containers: the label `container` names the one that declares the port, and is missing where
+//! none does. Pods that have ended are not scraped.
 
 use crate::kubernetes_labels::{Identified, Identity, PodPort, RelabelCache, dialled, sanitised};
 use crate::monitor::ObjectCache;
@@ -86,7 +86,7 @@ pub(super) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     found.map(|(_, value)| value.as_str())
 }
 
-/// One address of a pod that asks to be scraped.
+/// One address of an annotated pod.
 #[derive(Debug)]
 struct AnnotatedPort {
     at: PodPort,
@@ -123,7 +123,7 @@ impl Source for AnnotatedPort {
     }
 }
 
-/// The endpoints of one pod: none unless it asks.
+/// The endpoints of one pod: none unless it is annotated.
 fn annotated_ports(pod: &Arc<Pod>) -> Vec<AnnotatedPort> {
     let ended = matches!(pod.phase.as_str(), "Succeeded" | "Failed");
     if ended || pod.ips.is_empty() || annotation(pod, "prometheus_io_scrape") != Some("true") {
@@ -177,7 +177,7 @@ mod tests {
         let port = |port| [ON, ("prometheus.io/port", port)];
         assert_eq!(targets(&port("15000"), |_| {}), ["http://10.0.0.1:15000/metrics shop web-1 sidecar"]);
         assert_eq!(targets(&port("9090"), |_| {}), ["http://10.0.0.1:9090/metrics shop web-1 app"]);
-        // Nobody declares it: no container rather than a wrong one, unless there is only one.
+        // No container declares it: no container rather than a wrong one, unless there is only one.
         assert_eq!(targets(&port("1234"), |_| {}), ["http://10.0.0.1:1234/metrics shop web-1 "]);
         assert_eq!(
             targets(&port("1234"), |pod| pod.containers.truncate(1)),
@@ -197,8 +197,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_says_path_and_parameters_and_never_whom_to_ask() {
-        let said = [
+    fn annotations_set_path_and_parameters_and_never_the_host() {
+        let reported = [
             ON,
             ("prometheus.io/port", "9090"),
             ("prometheus.io/path", "//evil.example/x?y"),
@@ -206,15 +206,18 @@ mod tests {
             ("prometheus.io/param_format", "a&b"),
             ("prometheus.io/address", "evil.example"),
         ];
-        assert_eq!(targets(&said, |_| {}), ["http://10.0.0.1:9090//evil.example/x%3Fy?format=a%26b shop web-1 app"]);
+        assert_eq!(
+            targets(&reported, |_| {}),
+            ["http://10.0.0.1:9090//evil.example/x%3Fy?format=a%26b shop web-1 app"]
+        );
         let port = [ON, ("prometheus.io/port", "80@evil.example")];
         assert!(targets(&port, |_| {}).iter().all(|url| url.starts_with("http://10.0.0.1:")));
         let six = |pod: &mut Pod| pod.ips = vec!["fd00::1".parse().expect("an address")];
-        assert_eq!(targets(&said[..2], six), ["http://[fd00::1]:9090/metrics shop web-1 app"]);
+        assert_eq!(targets(&reported[..2], six), ["http://[fd00::1]:9090/metrics shop web-1 app"]);
     }
 
     #[test]
-    fn pods_that_do_not_ask_have_ended_or_are_excluded_are_left_alone() {
+    fn pods_that_are_not_annotated_have_ended_or_are_excluded_are_left_alone() {
         assert!(targets(&[], |_| {}).is_empty());
         assert!(targets(&[("prometheus.io/scrape", "yes")], |_| {}).is_empty());
         assert!(targets(&[ON], |pod| pod.phase = "Failed".to_owned()).is_empty());

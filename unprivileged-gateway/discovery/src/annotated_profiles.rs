@@ -1,8 +1,8 @@
 //! Pods that offer profiles: annotations `profiles.grafana.com/...`.
 //!
-//! The neighbour of [`annotated`](super::annotated), with a sign for each room: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
-//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. The sign for `cpu` holds
-//! for every configured type that has none of its own: one annotation turns on all.
+//! The neighbour of [`annotated`](super::annotated), with a acknowledge each room: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
+//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. The acknowledge `cpu` holds for every
+//! configured type that has none of its own: one annotation turns on all.
 //!
 //! Each type is a job, because each has its own path. What a target returns, and what is made of it, is the puller's business.
 
@@ -64,7 +64,7 @@ impl Profile {
         }
     }
 
-    /// Whether the target measures for as long as `seconds=` says, and answers then.
+    /// Whether the target measures for as long as `seconds=` specifies, and answers then.
     pub const fn is_timed(self) -> bool {
         matches!(self, Profile::Cpu | Profile::Fgprof)
     }
@@ -87,7 +87,7 @@ struct Type {
 }
 
 impl ProfiledPods {
-    /// A timed type is asked to measure for a second less than the interval; its answer takes that much longer than `settings.timeout`.
+    /// A timed type measures for a second less than the interval; its answer takes that much longer than `settings.timeout`.
     pub fn new(settings: Settings, types: &[Profile]) -> ProfiledPods {
         let settings = restricted_settings(settings);
         let one = |profile: &Profile| {
@@ -200,7 +200,7 @@ impl Source for ProfilePort {
 /// The largest profile that is taken as it comes over the wire. Unit: bytes.
 pub const BODY_BYTES_MAX: u64 = 32 << 20;
 
-/// How profiles are asked for.
+/// How profiles are requested.
 pub fn settings(config: &Pull) -> Settings {
     let mut settings = Settings { interval: config.interval, clustered: config.clustered, ..Settings::default() };
     settings.timeout = settings.timeout.min(config.interval);

@@ -31,12 +31,12 @@ impl Secrets for AnySecret {
 pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs, RuleError> {
     let mut jobs = Jobs::new();
     for (name, listed) in &scrape.listed {
-        let mut order = JobTemplate::new("static", name, &listed.asked)?;
+        let mut order = JobTemplate::new("static", name, &listed.requested)?;
         let targets = listed.targets.iter().flat_map(|target| static_targets::known(target, found)).collect();
         jobs.insert(order.id(), order.build_job(targets, None));
     }
     for (name, listed) in &scrape.files {
-        let mut order = JobTemplate::new("files", name, &listed.asked)?;
+        let mut order = JobTemplate::new("files", name, &listed.requested)?;
         let named = |labels: &&Labels| {
             let file = labels.get("__meta_filepath");
             !file.is_empty() && listed.paths.iter().any(|path| file_sd::is_named(path, file.as_ref()))
@@ -61,12 +61,12 @@ pub fn jobs(scrape: &Scrape, found: &[Labels], cluster: &Cluster) -> Result<Jobs
 /// Errors: a rule that `gateway check` refuses too.
 pub fn job_of(scrape: &Scrape, id: &str, target: Labels) -> Option<Result<Arc<Job>, RuleError>> {
     let (kind, name) = id.split_once('/')?;
-    let asked = match kind {
-        "static" => &scrape.listed.get(name)?.asked,
-        "files" => &scrape.files.get(name)?.asked,
+    let requested = match kind {
+        "static" => &scrape.listed.get(name)?.requested,
+        "files" => &scrape.files.get(name)?.requested,
         _ => return None,
     };
-    Some(JobTemplate::new(kind, name, asked).map(|mut order| order.build_job(vec![target], None)))
+    Some(JobTemplate::new(kind, name, requested).map(|mut order| order.build_job(vec![target], None)))
 }
 
 #[cfg(test)]

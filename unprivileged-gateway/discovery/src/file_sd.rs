@@ -37,7 +37,7 @@ pub struct FileSdProvider(Vec<PolledJob>);
 struct PolledJob {
     order: JobTemplate,
     paths: Vec<PathBuf>,
-    sheets: BTreeMap<PathBuf, TargetFile>,
+    target_files: BTreeMap<PathBuf, TargetFile>,
 }
 
 /// A file as it was read last.
@@ -53,17 +53,17 @@ impl FileSdProvider {
     /// Errors: a rule that `gateway check` refuses too.
     pub fn new(jobs: &BTreeMap<String, FileSdJob>) -> Result<FileSdProvider, RuleError> {
         let polled = |(name, job): (&String, &FileSdJob)| {
-            let order = JobTemplate::new("files", name, &job.asked)?;
-            Ok(PolledJob { order, paths: job.paths.clone(), sheets: BTreeMap::new() })
+            let order = JobTemplate::new("files", name, &job.requested)?;
+            Ok(PolledJob { order, paths: job.paths.clone(), target_files: BTreeMap::new() })
         };
         jobs.iter().map(polled).collect::<Result<_, _>>().map(FileSdProvider)
     }
 
     /// Pins up the jobs, and again whenever a file has changed.
-    pub async fn run(mut self, board: JobRegistry, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
         let mut before = Jobs::new();
         loop {
-            // Files may lie on a disk that does not answer.
+            // Files may be on a disk that does not answer.
             let looked = tokio::task::spawn_blocking(move || {
                 let jobs = self.look();
                 (self, jobs)
@@ -75,7 +75,7 @@ impl FileSdProvider {
             self = files;
             let same = |(id, job): (&_, &_)| before.get(id).is_some_and(|old| std::sync::Arc::ptr_eq(old, job));
             if before.len() != jobs.len() || !jobs.iter().all(same) {
-                board.replace_jobs("files", jobs.clone());
+                registry.replace_jobs("files", jobs.clone());
                 before = jobs;
             }
             tokio::select! {
@@ -100,15 +100,15 @@ impl PolledJob {
                 Err(why) => problems.push(why),
             }
         }
-        // A file that is gone has no targets any more. A folder that cannot be read says nothing about its files.
+        // A file that is gone has no targets any more. A folder that cannot be read proves nothing about its files.
         if problems.is_empty() {
-            self.sheets.retain(|path, _| named.contains(path));
+            self.target_files.retain(|path, _| named.contains(path));
         }
         for path in named {
-            self.sheets.entry(path.clone()).or_default().look(&path);
+            self.target_files.entry(path.clone()).or_default().look(&path);
         }
-        let found = self.sheets.values().flat_map(|sheet| &sheet.found).cloned().collect();
-        problems.extend(self.sheets.values().filter_map(|sheet| sheet.problem.clone()));
+        let found = self.target_files.values().flat_map(|target_file| &target_file.found).cloned().collect();
+        problems.extend(self.target_files.values().filter_map(|target_file| target_file.problem.clone()));
         self.order.build_job(found, (!problems.is_empty()).then(|| problems.join("; ")))
     }
 }
@@ -211,7 +211,7 @@ mod tests {
             job.targets[0].discovered.labels().get("__meta_filepath"),
             folder.path().join("a.yaml").display().to_string()
         );
-        assert!(std::sync::Arc::ptr_eq(&job, &files.0[0].look()), "nothing changed, nobody reads it again");
+        assert!(std::sync::Arc::ptr_eq(&job, &files.0[0].look()), "nothing changed, nothing reads it again");
 
         write("b.json", r#"[{ "targets": ["b:1", "#);
         let broken = files.0[0].look();

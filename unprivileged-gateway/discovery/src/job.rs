@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Targets that are asked in the same way ("scrape pool" in Prometheus).
+/// Targets that are scraped in the same way ("scrape pool" in Prometheus).
 #[derive(Clone, Debug)]
 pub struct Job {
     /// `static/NAME`, `files/NAME`, `serviceMonitor/NAMESPACE/NAME/INDEX`, `podMonitor/...`, `annotated_pods`, `profiles/...`.
@@ -21,9 +21,9 @@ pub struct Job {
     pub dropped: Vec<Dropped>,
     /// How many were dropped in all.
     pub dropped_total: usize,
-    /// Why the job, or a part of it, is not served; for people.
+    /// Why the job, or a part of it, is not served; for users.
     pub problem: Option<String>,
-    /// What is served, but not as it was written, such as a timeout longer than the interval; for people.
+    /// What is served, but not as it was written, such as a timeout longer than the interval; for users.
     pub notice: Option<String>,
 }
 
@@ -55,9 +55,9 @@ impl Job {
     }
 }
 
-/// Something to ask for numbers. [`crate::relabel`] makes them.
+/// A scrape target. [`crate::relabel`] makes them.
 ///
-/// An `Arc` that is not the one of before may still hold an equal target: something changed that only [`Target::discovered`] tells.
+/// An `Arc` that is not the one of before may still hold an equal target: something changed that only [`Target::discovered`] shows.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// What every series of it carries; no name begins with `__`.
@@ -74,15 +74,15 @@ pub struct Target {
     pub interval: Duration,
     /// The job's, unless a rule wrote `__scrape_timeout__`; never longer than the interval.
     pub timeout: Duration,
-    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*`: which
-    /// node owns the target, and when in the interval it is asked.
+    /// xxHash64 over the final label set with `__address__`, `__scheme__`, `__metrics_path__` and `__param_*`: which node owns the target, and when
+    /// in the interval it is scraped.
     pub key: u64,
 }
 
 impl PartialEq for Target {
     fn eq(&self, other: &Target) -> bool {
-        let asked = |target: &Target| (target.key, target.https, target.interval, target.timeout);
-        asked(self) == asked(other)
+        let requested = |target: &Target| (target.key, target.https, target.interval, target.timeout);
+        requested(self) == requested(other)
             && self.address == other.address
             && self.path == other.path
             && self.labels == other.labels
@@ -104,7 +104,7 @@ pub struct Dropped {
     pub discovered: DiscoveredTarget,
 }
 
-/// The first form of exposition that is tried where a target does not say what it sends.
+/// The first form of exposition that is tried where a target does not declare what it sends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     Protobuf,
@@ -115,7 +115,7 @@ pub enum Protocol {
     Text0,
 }
 
-/// How the targets of a job are asked, and what becomes of the answer.
+/// How the targets of a job are scraped, and what becomes of the answer.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Of targets that have none of their own: see [`Target::interval`].
@@ -139,7 +139,7 @@ pub struct Settings {
     pub metric_relabel: Arc<Rules>,
     /// What is shown to the target, and how it is checked. None ever for targets that an annotation named.
     pub access: Arc<Access>,
-    /// Shared out over the cluster; otherwise every node asks every target.
+    /// Shared out over the cluster; otherwise every node scrapes every target.
     pub clustered: bool,
     /// Dropped targets to remember.
     pub keep_dropped: usize,
@@ -186,7 +186,7 @@ pub struct Limits {
     pub buckets: u64,
 }
 
-/// Who asks a target: the seam for the cluster. Alone, a node owns everything.
+/// Decides which node scrapes a target; implemented by the cluster. Alone, a node owns everything.
 pub trait TargetOwnership: Send + Sync + 'static {
     /// Is this target ours now? `key`: [`Target::key`].
     fn owns(&self, key: u64) -> bool;

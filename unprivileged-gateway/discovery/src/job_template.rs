@@ -22,32 +22,32 @@ pub(super) struct JobTemplate {
 
 impl JobTemplate {
     /// `kind`: `static` or `files`. Errors: a rule that `gateway check` refuses too.
-    pub(super) fn new(kind: &str, name: &str, asked: &ScrapeSettings) -> Result<JobTemplate, RuleError> {
+    pub(super) fn new(kind: &str, name: &str, requested: &ScrapeSettings) -> Result<JobTemplate, RuleError> {
         let rules = |rules: &[Relabel]| {
             let rules: Vec<_> = rules.iter().map(Relabel::rule).collect();
             Rules::new(&rules)
         };
-        let settings = Settings { metric_relabel: rules(&asked.metric_relabel)?.into(), ..settings(asked) };
-        let job = asked.labels.get("job").map_or(name, String::as_str);
+        let settings = Settings { metric_relabel: rules(&requested.metric_relabel)?.into(), ..settings(requested) };
+        let job = requested.labels.get("job").map_or(name, String::as_str);
         let preset = TargetDefaults {
-            https: asked.scheme == Scheme::Https,
-            path: asked.path.clone(),
-            params: asked.params.clone(),
+            https: requested.scheme == Scheme::Https,
+            path: requested.path.clone(),
+            params: requested.params.clone(),
             ..TargetDefaults::new(job, &settings)
         };
-        let rules = rules(&asked.relabel)?;
+        let rules = rules(&requested.relabel)?;
         Ok(JobTemplate {
             id: format!("{kind}/{name}"),
             settings,
             preset,
             rules,
-            labels: asked.labels.clone(),
+            labels: requested.labels.clone(),
             last: None,
         })
     }
 
     /// The job with these targets: each is its labels from before relabelling, `__address__` among them. They win over the job's.
-    /// `problem`: what could not be found, for people.
+    /// `problem`: what could not be found, for users.
     pub(super) fn build_job(&mut self, mut found: Vec<Labels>, problem: Option<String>) -> Arc<Job> {
         found.sort_unstable();
         if let Some((before, job)) = &self.last
@@ -76,16 +76,16 @@ impl JobTemplate {
     }
 }
 
-fn settings(asked: &ScrapeSettings) -> Settings {
-    let limits = &asked.limits;
+fn settings(requested: &ScrapeSettings) -> Settings {
+    let limits = &requested.limits;
     Settings {
-        interval: asked.interval,
-        timeout: asked.timeout.min(asked.interval),
-        native_histograms: asked.native_histograms,
-        honor_labels: asked.honor_labels,
-        honor_timestamps: asked.honor_timestamps,
-        track_timestamps_staleness: asked.track_timestamps_staleness,
-        follow_redirects: asked.follow_redirects,
+        interval: requested.interval,
+        timeout: requested.timeout.min(requested.interval),
+        native_histograms: requested.native_histograms,
+        honor_labels: requested.honor_labels,
+        honor_timestamps: requested.honor_timestamps,
+        track_timestamps_staleness: requested.track_timestamps_staleness,
+        follow_redirects: requested.follow_redirects,
         limits: Limits {
             samples: limits.samples.into(),
             targets: limits.targets.into(),
@@ -96,14 +96,14 @@ fn settings(asked: &ScrapeSettings) -> Settings {
             buckets: limits.buckets.into(),
         },
         access: Arc::new(Access {
-            credential: match &asked.oauth2 {
+            credential: match &requested.oauth2 {
                 Some(oauth2) => Credential::OAuth2(Box::new(oauth2.into())),
-                None => asked.auth.as_ref().map(credential).unwrap_or_default(),
+                None => requested.auth.as_ref().map(credential).unwrap_or_default(),
             },
-            tls: asked.tls.as_ref().map(tls).unwrap_or_default(),
-            proxy: asked.proxy.clone(),
+            tls: requested.tls.as_ref().map(tls).unwrap_or_default(),
+            proxy: requested.proxy.clone(),
         }),
-        clustered: asked.clustered,
+        clustered: requested.clustered,
         ..Settings::default()
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const PREFIX: &str = "__meta_kubernetes_";
 
-/// Which objects a target is made of: where they lie in memory. Means something only while somebody holds them.
+/// Which objects a target is made of: where they are in memory. Valid only while they are referenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Identity([usize; 4], EndpointIndex);
 
@@ -126,7 +126,7 @@ impl Source for PodPort {
     }
 }
 
-/// An address behind a service with one of its ports, or another port of the pod that stands there.
+/// An address behind a service with one of its ports, or another port of the pod that is there.
 #[derive(Clone, Debug)]
 pub(super) struct ServiceEndpointTarget {
     pub(super) service: Arc<Service>,
@@ -136,7 +136,7 @@ pub(super) struct ServiceEndpointTarget {
     pub(super) place: EndpointIndex,
 }
 
-/// Where in its piece of endpoints, or in its pod, a target lies; all are indices.
+/// Where in its piece of endpoints, or in its pod, a target is; all are indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum EndpointIndex {
     Endpoint {
@@ -316,7 +316,7 @@ impl Writer<'_> {
     }
 
     fn endpoint(&mut self, endpoint: &Endpoint, port: &EndpointPort, ip: IpAddr) {
-        // An endpoint that says nothing is ready.
+        // An endpoint without conditions is ready.
         let ready = if endpoint.ready.unwrap_or(true) { "true" } else { "false" };
         self.set("endpoint_ready", ready);
         self.set("endpointslice_endpoint_conditions_ready", ready);

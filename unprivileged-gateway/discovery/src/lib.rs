@@ -45,12 +45,12 @@ impl Default for JobRegistry {
 impl JobRegistry {
     /// Replaces everything that `provider` had pinned up. Jobs that did not change should be the same `Arc` as before.
     pub fn replace_jobs(&self, provider: &'static str, jobs: Jobs) {
-        self.by_provider.send_modify(|sheets| {
-            sheets.insert(provider, Arc::new(jobs));
+        self.by_provider.send_modify(|target_files| {
+            target_files.insert(provider, Arc::new(jobs));
         });
     }
 
-    /// To be told of changes; read the board with [`JobRegistry::jobs`] then.
+    /// To be notified of changes; read the registry with [`JobRegistry::jobs`] then.
     pub fn changes(&self) -> watch::Receiver<BTreeMap<&'static str, Arc<Jobs>>> {
         self.by_provider.subscribe()
     }
@@ -71,16 +71,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_provider_replaces_its_own_sheet_and_no_other() {
-        let board = JobRegistry::default();
-        let mut changes = board.changes();
+        let registry = JobRegistry::default();
+        let mut changes = registry.changes();
         let jobs = |ids: &[&str]| -> Jobs {
             ids.iter().map(|id| (Arc::from(*id), Arc::new(Job::new(id, Settings::default(), Vec::new())))).collect()
         };
-        board.replace_jobs("static", jobs(&["static/a", "static/b"]));
-        board.replace_jobs("files", jobs(&["files/c"]));
+        registry.replace_jobs("static", jobs(&["static/a", "static/b"]));
+        registry.replace_jobs("files", jobs(&["files/c"]));
         changes.changed().await.expect("the board lives");
-        board.replace_jobs("static", jobs(&["static/b"]));
-        let ids: Vec<String> = board.jobs().keys().map(|id| id.to_string()).collect();
+        registry.replace_jobs("static", jobs(&["static/b"]));
+        let ids: Vec<String> = registry.jobs().keys().map(|id| id.to_string()).collect();
         assert_eq!(ids, ["files/c", "static/b"]);
     }
 }

@@ -105,7 +105,7 @@ pub enum Outcome {
     Target(Arc<Target>),
     /// A rule dropped it.
     Dropped(DiscoveredTarget),
-    /// It cannot be asked; the sentence says why and names it.
+    /// It cannot be scraped; the sentence gives the reason and names it.
     Unusable(DiscoveredTarget, Arc<str>),
 }
 
@@ -175,11 +175,11 @@ impl Collector {
         }
     }
 
-    /// The job; targets that cannot be asked are its problem, the others are served.
+    /// The job; targets that cannot be scraped are its problem, the others are served.
     pub fn into_job(self, id: Arc<str>, settings: Arc<Settings>) -> Job {
         let problem = self.unusable.map(|why| match self.unusable_total {
             1 => why.to_string(),
-            more => format!("{why}; and {} more targets that cannot be asked", more - 1),
+            more => format!("{why}; and {} more targets that cannot be scraped", more - 1),
         });
         let Collector { targets, dropped, dropped_total, .. } = self;
         Job { id, settings, targets, dropped, dropped_total, problem, notice: None }
@@ -202,8 +202,8 @@ fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget) -> Result<T
         labels.set("instance", &instance);
     }
     let path: Arc<str> = path_and_query(labels, preset).into();
-    let asked = |name: &str| matches!(name, ADDRESS | SCHEME | PATH) || name.starts_with(PARAM);
-    labels.retain(|name| !name.starts_with("__") || asked(name));
+    let requested = |name: &str| matches!(name, ADDRESS | SCHEME | PATH) || name.starts_with(PARAM);
+    labels.retain(|name| !name.starts_with("__") || requested(name));
     let key = labels.finish().hash_of(|_| true);
     labels.retain(|name| !name.starts_with("__"));
     let (labels, discovered) = (labels.finish(), discovered.clone());
@@ -233,7 +233,7 @@ fn dialled(address: &str, usual_port: u16) -> Result<String, String> {
     };
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.is_empty() || (!bracketed && host.contains([':', '[', ']'])) {
-        return Err("the address is not HOST or HOST:PORT; an IPv6 address stands in [ ]".to_owned());
+        return Err("the address is not HOST or HOST:PORT; an IPv6 address is written in [ ]".to_owned());
     }
     match port {
         "" => Ok(format!("{host}:{usual_port}")),
@@ -242,7 +242,7 @@ fn dialled(address: &str, usual_port: u16) -> Result<String, String> {
     }
 }
 
-/// The path as it stands in a request, with the parameters of the job and of the labels `__param_...`, which win.
+/// The path as it is in a request, with the parameters of the job and of the labels `__param_...`, which win.
 fn path_and_query(labels: &LabelsBuilder, preset: &TargetDefaults) -> String {
     let mut out = String::new();
     let path = labels.get(PATH);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_may_change_everything_that_is_asked() {
+    fn rules_may_change_everything_that_is_requested() {
         let address = [(ADDRESS, "a:1")];
         assert_eq!(url(&address, &[]), "http://a:1/metrics?match%5B%5D=a+b&match%5B%5D=c");
         let rules = [(SCHEME, "https"), (PATH, "x y/é"), (ADDRESS, "b:2"), ("__param_z", "1")];
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_made_of_what_is_asked_and_carried_and_of_nothing_else() {
+    fn a_key_is_made_of_what_is_requested_and_carried_and_of_nothing_else() {
         let key = |labels: &[(&str, &str)]| match made(labels, &[]) {
             Outcome::Target(target) => target.key,
             other => panic!("{other:?}"),
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(job.dropped[0].discovered.labels().get(ADDRESS), "b:1");
         let problem = job.problem.unwrap_or_default();
         assert!(
-            problem.starts_with("target `c:x`") && problem.ends_with("and 1 more targets that cannot be asked"),
+            problem.starts_with("target `c:x`") && problem.ends_with("and 1 more targets that cannot be scraped"),
             "{problem}"
         );
     }

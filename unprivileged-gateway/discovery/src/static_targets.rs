@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 /// How often names are looked up; Prometheus' `refresh_interval`.
 const REFRESH: Duration = Duration::from_secs(30);
 /// How long one name may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `dns+NAME:PORT`
 const HOST: &str = "dns+";
@@ -28,7 +28,7 @@ const SERVICE: &str = "dnssrv+";
 pub struct StaticProvider {
     jobs: Vec<(JobTemplate, Vec<String>)>,
     names: DnsResolver,
-    /// What a name stood for when it was last known.
+    /// The last resolved addresses of a name.
     known: HashMap<String, Vec<Labels>>,
 }
 
@@ -36,18 +36,18 @@ impl StaticProvider {
     /// Errors: a rule that `gateway check` refuses too.
     pub fn new(jobs: &BTreeMap<String, StaticJob>, names: DnsResolver) -> Result<StaticProvider, RuleError> {
         let order = |(name, job): (&String, &StaticJob)| {
-            Ok((JobTemplate::new("static", name, &job.asked)?, job.targets.clone()))
+            Ok((JobTemplate::new("static", name, &job.requested)?, job.targets.clone()))
         };
         Ok(StaticProvider { jobs: jobs.iter().map(order).collect::<Result<_, _>>()?, names, known: HashMap::new() })
     }
 
     /// Pins up the jobs, and again whenever a name stands for something else. Ends where no name needs looking up.
-    pub async fn run(mut self, board: JobRegistry, mut stop: watch::Receiver<bool>) {
+    pub async fn run(mut self, registry: JobRegistry, mut stop: watch::Receiver<bool>) {
         let alive = self.jobs.iter().flat_map(|(_, targets)| targets).any(|target| is_name(target));
         loop {
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => return,
-                jobs = self.look() => board.replace_jobs("static", jobs),
+                jobs = self.look() => registry.replace_jobs("static", jobs),
             }
             if !alive {
                 return;
@@ -68,12 +68,10 @@ impl StaticProvider {
                     found.push(Labels::new([("__address__", target.as_str())]));
                     continue;
                 }
-                match timeout(PATIENCE, resolve(&self.names, target)).await {
+                match timeout(TIMEOUT, resolve(&self.names, target)).await {
                     Ok(Ok(now)) => drop(self.known.insert(target.clone(), now)),
                     Ok(Err(why)) => problem = Some(why),
-                    Err(_) => {
-                        problem = Some(format!("DNS gave no answer for {target} within {} s", PATIENCE.as_secs()))
-                    }
+                    Err(_) => problem = Some(format!("DNS gave no answer for {target} within {} s", TIMEOUT.as_secs())),
                 }
                 found.extend(self.known.get(target).into_iter().flatten().cloned());
             }

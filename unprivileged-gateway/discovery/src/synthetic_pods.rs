@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "__meta_kubernetes_";
 
-/// Every pod that some target stands in, with the containers and ports that its targets name.
+/// Every pod that some target is in, with the containers and ports that its targets name.
 pub(super) fn pods(found: &[Labels]) -> ObjectCache<Pod> {
     let mut pods: BTreeMap<(&str, &str), Pod> = BTreeMap::new();
     for labels in found {

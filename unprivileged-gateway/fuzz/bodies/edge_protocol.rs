@@ -1,4 +1,4 @@
-//! A stream of the hop from anybody: refused, or read as something that is written the same way again.
+//! An arbitrary stream of the edge protocol: refused, or read as something that is written the same way again.
 
 use super::bundle::BundleReader;
 use super::wire::bytes::{BODY_BYTES_MAX, HEAD_BYTES, MessageHeader};

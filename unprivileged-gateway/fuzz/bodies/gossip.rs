@@ -1,8 +1,8 @@
-//! A member of a cluster, and somebody who may say to it whatever he likes.
+//! A cluster member that receives arbitrary messages.
 //!
-//! The input is a conversation: pieces of a kind (1 byte), a length (2 bytes) and as many bytes. Kinds of `docs/wire.md` are put into an
-//! envelope that fits, so that what lies behind the seal is reached; all other pieces go out as they are. Whatever is said: the member
-//! neither panics nor loses count, and holds no more than its limits.
+//! The input is a conversation: pieces of a kind (1 byte), a length (2 bytes) and as many bytes. Kinds of `docs/wire.md` are put into an envelope
+//! that fits, so that what is behind the seal is reached; all other pieces go out as they are. Whatever is reported: the member neither panics nor
+//! loses count, and holds no more than its limits.
 
 use cluster::{Effect, MemberInfo, MemberState, Node, Settings};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ const NOW: Duration = Duration::from_secs(100);
 /// Sessions of the member and of who talks to it.
 const ME: u64 = 0x0123_4567_89ab_cdef;
 const OTHER: u64 = 0xfedc_ba98_7654_3210;
-/// Far behind all that was said while the two met.
+/// Far behind all that was reported while the two met.
 const FIRST_NUMBER: u64 = 500;
 /// First kind of an answer.
 const CHALLENGE: u8 = 32;
@@ -33,10 +33,10 @@ pub(crate) fn streams(data: &[u8]) {
             let bytes = member.envelope(kind, 0, body);
             let _ = member.node.exchange(member.now, at(1), &bytes);
         } else {
-            // Somebody has to be asked before there can be an answer.
+            // A response needs a pending request.
             member.node.join(member.now, &[at(3)]);
-            member.hear();
-            let Some((to, request)) = member.asked.pop() else { return };
+            member.receive();
+            let Some((to, request)) = member.requested.pop() else { return };
             let bytes = member.envelope(kind, request, body);
             member.node.exchanged(member.now, to, Ok(&bytes));
         }
@@ -52,8 +52,8 @@ struct Member {
     node: Node,
     now: Duration,
     number: u64,
-    /// Whom it has asked, and the number of the request.
-    asked: Vec<(SocketAddr, u64)>,
+    /// The queried peer, and the number of the request.
+    requested: Vec<(SocketAddr, u64)>,
 }
 
 fn at(n: u8) -> SocketAddr {
@@ -63,17 +63,17 @@ fn at(n: u8) -> SocketAddr {
 fn node(n: u8, session: u64) -> Node {
     let name = format!("node-{n}").into();
     let (addr, http, state) = (at(n), at(n), MemberState::Participant);
-    let card = MemberInfo { name, addr, http, hand_over: 0, state, incarnation: 1000, config_hash: 0 };
+    let info = MemberInfo { name, addr, http, hand_over: 0, state, incarnation: 1000, config_hash: 0 };
     let settings = Settings { name: CLUSTER.into(), members_max: MEMBERS_MAX, ..Settings::default() };
     // The first number it draws is its session.
     let mut drawn = session;
     let random = move || std::mem::replace(&mut drawn, session.rotate_left(7));
-    Node::new(settings, card, random, NOW)
+    Node::new(settings, info, random, NOW)
 }
 
-fn talk(mut data: &[u8], say: impl Fn(&mut Member, u8, &[u8])) {
+fn talk(mut data: &[u8], send_message: impl Fn(&mut Member, u8, &[u8])) {
     let (mut other, node) = (node(1, OTHER), node(2, ME));
-    let mut member = Member { node, now: NOW, number: FIRST_NUMBER, asked: Vec::new() };
+    let mut member = Member { node, now: NOW, number: FIRST_NUMBER, requested: Vec::new() };
     other.join(NOW, &[at(2)]);
     while let Some(todo) = other.poll() {
         if let Effect::Exchange { to, request } = todo {
@@ -86,8 +86,8 @@ fn talk(mut data: &[u8], say: impl Fn(&mut Member, u8, &[u8])) {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
         let (body, rest) = rest.split_at(length);
         data = rest;
-        say(&mut member, *kind, body);
-        member.hear();
+        send_message(&mut member, *kind, body);
+        member.receive();
         member.now += Duration::from_millis(100);
         member.node.tick(member.now);
         let (members, held) = (member.node.members().len(), member.node.tracked_count());
@@ -98,14 +98,14 @@ fn talk(mut data: &[u8], say: impl Fn(&mut Member, u8, &[u8])) {
 
 impl Member {
     /// What it wants done; of the questions the last two are remembered, the others are not answered.
-    fn hear(&mut self) {
+    fn receive(&mut self) {
         while let Some(todo) = self.node.poll() {
             let Effect::Exchange { to, request } = todo else { continue };
             let number = request.get(14..22).and_then(|n| n.try_into().ok()).map(u64::from_le_bytes);
-            self.asked.push((to, number.expect("an envelope of ours has a number")));
-            if self.asked.len() > 2 {
-                let (silent, _) = self.asked.remove(0);
-                self.node.exchanged(self.now, silent, Err("nobody there".into()));
+            self.requested.push((to, number.expect("an envelope of ours has a number")));
+            if self.requested.len() > 2 {
+                let (silent, _) = self.requested.remove(0);
+                self.node.exchanged(self.now, silent, Err("no member there".into()));
             }
         }
     }

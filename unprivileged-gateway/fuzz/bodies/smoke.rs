@@ -1,11 +1,11 @@
-//! What plays the bodies in `make test`: good inputs, a few bytes of them changed, the same in every run.
+//! Runs the bodies in `make test`: good inputs, a few bytes of them changed, the same in every run.
 //!
 //! A parrot that mishears. It finds less than the real thing, which looks where the code goes; it keeps the bodies from rotting, and finds
 //! what is shallow.
 
 const ROUNDS: u64 = 4_000;
 
-pub(crate) fn play(seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
+pub(crate) fn run_case(seeds: &[Vec<u8>], body: impl Fn(&[u8])) {
     seeds.iter().for_each(|seed| body(seed));
     let mut state = 1;
     let mut below = |n: usize| {

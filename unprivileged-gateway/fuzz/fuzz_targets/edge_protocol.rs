@@ -1,4 +1,4 @@
-//! What gateways say to each other over QUIC.
+//! The protocol between gateways over QUIC.
 #![no_main]
 
 #[path = "../bodies/edge_protocol.rs"]

@@ -1,4 +1,4 @@
-//! Gossip over streams: requests, and answers to what the member asks itself.
+//! Gossip over streams: requests, and answers to the member's own.
 #![no_main]
 
 #[path = "../bodies/gossip.rs"]

@@ -55,7 +55,7 @@ fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
     let mut best = [f64::INFINITY; 2];
     let mut bytes = [0; 2];
     for round in 0..rounds {
-        // Whoever is always second meets the end of the time slice.
+        // The variant that is always second meets the end of the time slice.
         for named in [round % 2 == 0, round % 2 == 1] {
             let start = Instant::now();
             bytes[usize::from(named)] = black_box(work(named));
@@ -71,7 +71,7 @@ fn compare(name: &str, rounds: usize, mut work: impl FnMut(bool) -> usize) {
     );
 }
 
-/// At the listener: the request is judged, its pods are found, and both go into the log's buffer.
+/// At the listener: the request is checked, its pods are found, and both go into the log's buffer.
 fn receive(pods: &PodIndex, signal: Signal, kind: (RequestKind, Kind), request: &[u8]) -> Bytes {
     black_box(check(kind.0, request).expect("a request"));
     let peer = IpAddr::from(Ipv4Addr::new(10, 0, 0, 7));
@@ -93,7 +93,7 @@ fn otlp(pods: &PodIndex, request: &[u8]) -> usize {
         let (_, intake_meta, raw) = envelope::decode(&frame).expect("an envelope");
         let mut body = Vec::with_capacity(raw.len() + 512);
         if intake_meta.resources.is_empty() {
-            // Several requests are laid end to end, so the bytes are copied once either way.
+            // Several requests are appended end to end, so the bytes are copied once either way.
             body.extend_from_slice(raw);
         } else {
             splice(raw, &intake_meta.resources, ResumePoint::default(), usize::MAX, &mut body).expect("a request");
@@ -151,7 +151,7 @@ fn pair(key: &str, value: &str) -> KeyValue {
     KeyValue { key: key.into(), value: text(value), ..KeyValue::default() }
 }
 
-/// Alone, a sender is known by its address; a collector says whose records it brings.
+/// Alone, a sender is known by its address; a collector declares whose records it brings.
 fn resource(sender: usize, senders: usize) -> Option<Resource> {
     let mut attributes = vec![
         pair("service.name", &format!("service-{sender}")),

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// Until `stop` says true.
+/// Until `stop` is true.
 pub async fn look(config: Arc<ArcSwap<Config>>, telemetry: Telemetry, mut stop: watch::Receiver<bool>) {
     loop {
         let now = config.load_full();
-        // Files may lie on a disk that does not answer.
+        // Files may be on a disk that does not answer.
         let found = tokio::task::spawn_blocking(move || expiries(&now)).await.unwrap_or_default();
         telemetry.certificates(found);
         tokio::select! {
@@ -32,7 +32,7 @@ fn expiries(config: &Config) -> Expiries {
     found
 }
 
-/// What cannot be read has no row: whoever uses the file says so.
+/// What cannot be read has no row: the component that uses the file reports it.
 fn collect(value: &Value, path: &str, found: &mut Expiries) {
     let Value::Object(map) = value else { return };
     for (key, value) in map {
@@ -108,9 +108,9 @@ mod tests {
             assert_eq!(not_after(&der), Some(end), "{year}");
             for cut in 0..der.len() {
                 assert_eq!(not_after(&der[..cut]), None, "cut after {cut} bytes");
-                let mut bent = der.clone();
-                bent[cut] ^= 0xff;
-                let _ = not_after(&bent);
+                let mut altered = der.clone();
+                altered[cut] ^= 0xff;
+                let _ = not_after(&altered);
             }
         }
     }

@@ -3,6 +3,7 @@
 //! [`cli`] parses the arguments, [`run`] starts the daemon, [`reload`] supervises its components, [`commands`] holds all other
 //! commands. The components themselves are crates; see ARCHITECTURE.md.
 
+mod banner;
 pub mod certificates;
 pub mod cli;
 pub mod commands;

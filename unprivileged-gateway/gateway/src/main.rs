@@ -1,4 +1,4 @@
-//! The gateway's program: understand the command line, do what it says, end with a code that scripts can rely on.
+//! The gateway's program: understand the command line, run the command, end with a code that scripts can rely on.
 
 use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
@@ -28,9 +28,9 @@ fn main() -> ExitCode {
             }
         }
         Invocation::Check { request, offline, format } => {
-            said(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
+            reported(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Test { request, files, format } => said(gateway::commands::test::run(
+        Invocation::Test { request, files, format } => reported(gateway::commands::test::run(
             &request,
             &files,
             format,
@@ -38,54 +38,58 @@ fn main() -> ExitCode {
             &mut stdout(),
             &mut stderr(),
         )),
-        Invocation::ConfigSchema => said(cli::config_schema(&mut stdout())),
+        Invocation::ConfigSchema => reported(cli::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
-            said(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
+            reported(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Demo { endpoint } => demo(endpoint.as_deref().unwrap_or("http://127.0.0.1:4318")),
         Invocation::Relabel { rules, labels, format } => {
-            said(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
+            reported(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(task) => said(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
+        Invocation::Convert(task) => reported(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
         Invocation::Wal { request, verb } => match load(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
         },
         Invocation::Cluster { request, verb } => match load(&request) {
-            Ok(loaded) => said(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                reported(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::Leave { request } => match load(&request) {
-            Ok(loaded) => said(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
+            Ok(loaded) => reported(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Targets { request, shown } => match load(&request) {
-            Ok(loaded) => said(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                reported(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::Top { request, pace } => match load(&request) {
-            Ok(loaded) => said(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
+            Ok(loaded) => reported(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match load(&request) {
             Ok(loaded) => {
-                said(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
+                reported(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Support { request, output } => match load(&request) {
             Ok(loaded) => {
-                said(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
+                reported(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Man { folder } => said(cli::man(&folder, &mut stderr())),
-        Invocation::Completions { shell } => said(cli::completions(shell, &mut stdout())),
+        Invocation::Man { folder } => reported(cli::man(&folder, &mut stderr())),
+        Invocation::Completions { shell } => reported(cli::completions(shell, &mut stdout())),
     }
 }
 
 /// A closed pipe (`gateway config print | head`) is no failure worth words.
-fn said(result: std::io::Result<Exit>) -> ExitCode {
+fn reported(result: std::io::Result<Exit>) -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Exit::Success.into(),
@@ -96,7 +100,7 @@ fn said(result: std::io::Result<Exit>) -> ExitCode {
     }
 }
 
-/// Warnings are said and pass; errors are all said, and end the program.
+/// Warnings are reported and pass; errors are all printed, and end the program.
 fn load(request: &Request) -> Result<Loaded, ExitCode> {
     match config::load(request, &SystemEnvironment) {
         Ok(loaded) => {
@@ -105,7 +109,7 @@ fn load(request: &Request) -> Result<Loaded, ExitCode> {
             }
             Ok(loaded)
         }
-        Err(findings) => Err(said(cli::refuse(&findings, &mut stderr()))),
+        Err(findings) => Err(reported(cli::refuse(&findings, &mut stderr()))),
     }
 }
 

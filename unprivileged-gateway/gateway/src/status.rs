@@ -16,7 +16,7 @@ use telemetry::{
 };
 use wal::QUARANTINE;
 
-/// Where the process is in its life; decides `/-/ready` together with the log.
+/// Where the process is in its lifecycle; decides `/-/ready` together with the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
@@ -70,7 +70,7 @@ impl Status {
             _ => {}
         }
         why.extend(self.0.kubernetes.awaited());
-        // Quarantine has no senders: closing it stops nobody from being served.
+        // Quarantine has no senders: closing it stops no client from being served.
         for log in logs.iter().filter(|l| l.served && l.name != QUARANTINE) {
             if let Some(closed) = &log.closed {
                 why.push(format!("the {} log in {} takes nothing: {closed}", log.name, self.0.path));

@@ -20,12 +20,12 @@ const SAYING: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub struct Systemd {
     socket: Option<Arc<UnixDatagram>>,
-    /// How often it wants a sign of life.
+    /// The watchdog interval.
     watchdog: Option<Duration>,
 }
 
 impl Systemd {
-    /// As the environment says.
+    /// From the environment.
     pub fn from_environment() -> Systemd {
         Systemd::of(|name| std::env::var_os(name), std::process::id())
     }
@@ -44,7 +44,7 @@ impl Systemd {
         });
         let socket = connected
             .inspect_err(|e| {
-                tracing::warn!("systemd cannot be told how this process is ({}): {e}", path.to_string_lossy());
+                tracing::warn!("systemd cannot be notified ({}): {e}", path.to_string_lossy());
             })
             .ok();
         let number = |name: &str| variable(name)?.to_str()?.parse::<u64>().ok();
@@ -65,12 +65,14 @@ impl Systemd {
             return;
         }
         match clock_gettime(ClockId::CLOCK_MONOTONIC) {
-            // systemd compares this with the moment it asked.
+            // systemd compares this with the moment of its request.
             Ok(now) => {
                 let us = now.tv_sec() * 1_000_000 + now.tv_nsec() / 1_000;
                 self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={us}\nSTATUS=reading the configuration"));
             }
-            Err(e) => tracing::warn!("the monotonic clock cannot be read, so systemd does not hear of the reload: {e}"),
+            Err(e) => {
+                tracing::warn!("the monotonic clock cannot be read, so systemd does not learn of the reload: {e}")
+            }
         }
     }
 
@@ -79,7 +81,8 @@ impl Systemd {
         self.notify("STOPPING=1\nSTATUS=finishing calls in flight; the log stays");
     }
 
-    /// The pulse: at half the time systemd allows, for as long as `source` can be photographed in time. Ends at once where nobody listens.
+    /// The pulse: at half the time systemd allows, for as long as `source` can be photographed in time. Returns immediately without a notification
+    /// socket.
     pub async fn run_watchdog(self, source: Arc<dyn StatusSource>) {
         let (Some(allowed), true) = (self.watchdog, self.socket.is_some()) else { return };
         let mut ticks = tokio::time::interval(allowed / 2);
@@ -89,7 +92,7 @@ impl Systemd {
             let looked_at = source.clone();
             let mut look = tokio::task::spawn_blocking(move || drop(looked_at.snapshot()));
             if timeout(allowed / 2, &mut look).await.is_err() {
-                tracing::error!("systemd gets no sign of life: the store does not answer");
+                tracing::error!("the watchdog is not fed: the store does not respond");
                 // Never a second look beside one that hangs.
                 let _ = look.await;
                 tracing::warn!("the store answers again");
@@ -100,7 +103,7 @@ impl Systemd {
 
     fn notify(&self, words: &str) {
         if let Some(Err(e)) = self.socket.as_ref().map(|socket| socket.send(words.as_bytes())) {
-            tracing::warn!("systemd did not hear {:?}: {e}", words.lines().next().unwrap_or_default());
+            tracing::warn!("systemd did not receive {:?}: {e}", words.lines().next().unwrap_or_default());
         }
     }
 }
@@ -131,7 +134,7 @@ mod tests {
         (theirs, ours)
     }
 
-    fn heard(socket: &UnixDatagram) -> String {
+    fn received(socket: &UnixDatagram) -> String {
         let mut bytes = [0; 512];
         let read = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes[..read].to_vec()).unwrap()
@@ -141,13 +144,13 @@ mod tests {
     fn each_word_is_one_datagram_and_no_text_can_add_a_variable() {
         let (theirs, ours) = listen(&[]);
         ours.ready("serving\nMAINPID=1");
-        assert_eq!(heard(&theirs), "READY=1\nSTATUS=serving; MAINPID=1");
+        assert_eq!(received(&theirs), "READY=1\nSTATUS=serving; MAINPID=1");
         ours.reloading();
-        let said = heard(&theirs);
-        let us = said.lines().find_map(|l| l.strip_prefix("MONOTONIC_USEC=")).expect(&said);
-        assert!(said.starts_with("RELOADING=1\n") && us.parse::<u64>().unwrap() > 0, "{said}");
+        let reported = received(&theirs);
+        let us = reported.lines().find_map(|l| l.strip_prefix("MONOTONIC_USEC=")).expect(&reported);
+        assert!(reported.starts_with("RELOADING=1\n") && us.parse::<u64>().unwrap() > 0, "{reported}");
         ours.stopping();
-        assert!(heard(&theirs).starts_with("STOPPING=1\n"));
+        assert!(received(&theirs).starts_with("STOPPING=1\n"));
     }
 
     #[test]
@@ -180,8 +183,8 @@ mod tests {
             let mut bytes = [0; 64];
             std::iter::from_fn(|| theirs.recv(&mut bytes).ok()).count()
         };
-        let (asked, mut asks) = unbounded_channel();
-        let store = Arc::new(Locked(AtomicBool::new(false), asked));
+        let (requested, mut asks) = unbounded_channel();
+        let store = Arc::new(Locked(AtomicBool::new(false), requested));
         let pulse = tokio::spawn(ours.run_watchdog(store.clone()));
         for _ in 0..3 {
             asks.recv().await.unwrap();
@@ -194,7 +197,7 @@ mod tests {
             tokio::time::advance(Duration::from_secs(1)).await;
             tokio::task::yield_now().await;
         }
-        assert_eq!(beats(), 0, "nobody vouches for a store that does not answer");
+        assert_eq!(beats(), 0, "nothing vouches for a store that does not answer");
         store.0.store(false, Ordering::SeqCst);
         asks.recv().await.unwrap();
         assert!(beats() > 0, "the pulse comes back");

@@ -45,14 +45,15 @@ fn pure_crates_know_no_runtime_no_network_and_no_clock_crate() {
 #[test]
 fn a_crate_uses_only_lower_layers() {
     /// The table of ARCHITECTURE.md, from the top.
-    const LAYERS: [&[&str]; 7] = [
+    const LAYERS: [&[&str]; 8] = [
         &["gateway"],
         &["admin"],
         &["receive", "scrape", "deliver", "view", "peers"],
         &["store", "discovery"],
         &["net"],
         &["config", "telemetry", "pods"],
-        &["model", "wal", "cluster", "convert", "ipc", "ebpf-abi"],
+        &["model", "wal", "cluster", "convert"],
+        &["ipc", "ebpf-abi"],
     ];
     for (depth, layer) in LAYERS.iter().enumerate() {
         for package in *layer {
@@ -122,7 +123,7 @@ fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
 
 #[test]
 fn unsafe_code_stays_in_the_files_that_argue_for_it() {
-    /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not ask for;
+    /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not expose;
     /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `parser_sandbox/sys.rs`: fork, and
     /// descriptors that arrive as numbers; `profiler/rows.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own.
     const ALLOWED: [&str; 5] = [

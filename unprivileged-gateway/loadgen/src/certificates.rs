@@ -6,13 +6,13 @@ use rcgen::{
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Signs for one folder.
+/// Acknowledges one folder.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     folder: PathBuf,
 }
 
-/// Where a certificate and its key lie.
+/// Where a certificate and its key are stored.
 #[derive(Clone, Debug)]
 pub struct Pair {
     pub cert: PathBuf,

@@ -1,7 +1,7 @@
 //! The sending end of an OTLP connection, on hyper alone: gRPC over HTTP/2 with prior knowledge, or OTLP/HTTP over HTTP/1.1.
 //!
-//! A request is a ready-made byte string and an answer is one of three words; nothing is decoded but the status. A connection that
-//! broke is opened again by whoever needs it next. Limitation: no TLS, because the load tool only talks to loopback.
+//! A request is a ready-made byte string and an answer is one of three words; nothing is decoded but the status. A connection that broke is opened
+//! again by its next user. Limitation: no TLS, because the load tool only talks to loopback.
 
 use crate::send_log::{Outcome, Refusal};
 use crate::wire::{self, Value, messages};
@@ -47,7 +47,7 @@ impl Connection {
         Connection { target, held: Mutex::new(None) }
     }
 
-    /// An open channel; connects for as long as it takes, so the caller brings the end of its patience.
+    /// An open channel; connects for as long as it takes, so the caller sets the timeout.
     pub(crate) async fn channel(&self, failed: impl Fn(&io::Error)) -> Channel {
         loop {
             let mut held = self.held.lock().await;

@@ -62,13 +62,13 @@ pub struct Report {
 }
 
 /// Carries frames both ways until `stop`. Errors: no such device, or not root.
-pub fn forward_frames(near: &str, far: &str, weather: LinkConditions, stop: &AtomicBool) -> io::Result<[Report; 2]> {
+pub fn forward_frames(near: &str, far: &str, conditions: LinkConditions, stop: &AtomicBool) -> io::Result<[Report; 2]> {
     let ends = [open(near)?, open(far)?];
     let [near, far] = &ends;
     std::thread::scope(|threads| {
-        let back =
-            threads.spawn(|| one_way(far, near, LinkConditions { seed: weather.seed ^ u64::MAX, ..weather }, stop));
-        let forth = one_way(near, far, weather, stop);
+        let back = threads
+            .spawn(|| one_way(far, near, LinkConditions { seed: conditions.seed ^ u64::MAX, ..conditions }, stop));
+        let forth = one_way(near, far, conditions, stop);
         Ok([forth?, back.join().map_err(|_| io::Error::other("the way back has ended in a panic"))??])
     })
 }
@@ -83,7 +83,7 @@ fn open(device: &str) -> io::Result<OwnedFd> {
     let fd = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
     bind(fd.as_raw_fd(), &address)?;
     setsockopt(&fd, sockopt::RcvBufForce, &SOCKET_BYTES)?;
-    // Until it was bound it heard every device.
+    // Until it was bound it received every device.
     while recv(fd.as_raw_fd(), &mut [0; 1], MsgFlags::empty()).is_ok() {}
     Ok(fd)
 }
@@ -91,21 +91,21 @@ fn open(device: &str) -> io::Result<OwnedFd> {
 /// By moment, and of one moment in their order.
 type DelayQueue = BinaryHeap<Reverse<(Instant, u64, Vec<u8>)>>;
 
-fn one_way(from: &OwnedFd, to: &OwnedFd, weather: LinkConditions, stop: &AtomicBool) -> io::Result<Report> {
-    let mut boats = DelayQueue::new();
-    let (mut report, mut rng, mut number) = (Report::default(), Rng::with_seed(weather.seed), 0);
+fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &AtomicBool) -> io::Result<Report> {
+    let mut delayed = DelayQueue::new();
+    let (mut report, mut rng, mut number) = (Report::default(), Rng::with_seed(conditions.seed), 0);
     let mut late = Histogram::<u64>::new(3).map_err(io::Error::other)?;
     let mut free = Instant::now();
     let mut buffer = [0; FRAME_MAX + 1];
     while !stop.load(Relaxed) {
         let mut wait = LOOK_EVERY;
-        while let Some(Reverse((due, ..))) = boats.peek() {
+        while let Some(Reverse((due, ..))) = delayed.peek() {
             let now = Instant::now();
             if *due > now {
                 wait = wait.min(*due - now);
                 break;
             }
-            let Some(Reverse((due, _, frame))) = boats.pop() else { break };
+            let Some(Reverse((due, _, frame))) = delayed.pop() else { break };
             late.saturating_record((now - due).as_micros() as u64);
             // A device without room drops, as devices do.
             match send(to.as_raw_fd(), &frame, MsgFlags::empty()) {
@@ -128,28 +128,28 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, weather: LinkConditions, stop: &AtomicB
                 report.too_long += 1;
                 continue;
             }
-            if rng.f64() < weather.loss {
+            if rng.f64() < conditions.loss {
                 report.lost += 1;
                 continue;
             }
             let now = Instant::now();
             free = free.max(now);
-            if weather.rate > 0.0 {
-                if free - now > weather.queue {
+            if conditions.rate > 0.0 {
+                if free - now > conditions.queue {
                     report.overflowed += 1;
                     continue;
                 }
-                free += Duration::from_secs_f64(length as f64 / weather.rate);
+                free += Duration::from_secs_f64(length as f64 / conditions.rate);
             }
-            let mut due = free + weather.delay;
-            if rng.f64() < weather.reorder {
+            let mut due = free + conditions.delay;
+            if rng.f64() < conditions.reorder {
                 report.reordered += 1;
-                due += weather.delay / 2;
+                due += conditions.delay / 2;
             }
             let mut frame = buffer[..length].to_vec();
             seal(&mut frame);
             number += 1;
-            boats.push(Reverse((due, number, frame)));
+            delayed.push(Reverse((due, number, frame)));
         }
     }
     let spent = getrusage(UsageWho::RUSAGE_THREAD)?;
@@ -190,7 +190,7 @@ fn seal(frame: &mut [u8]) {
 mod tests {
     use super::*;
 
-    /// A datagram from 10.0.0.1:1000 to 10.0.0.2:2000 that says "abc", worked out by hand.
+    /// A datagram from 10.0.0.1:1000 to 10.0.0.2:2000 with the payload "abc", worked out by hand.
     #[test]
     fn checksums_are_written_and_all_else_is_left_alone() {
         let mut frame = vec![0; 14];

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 const EXIT_LOST: u8 = 3;
 
 #[derive(Parser)]
-#[command(version, about = "OTLP load, recording sinks with faults, and a judge. Loopback only.")]
+#[command(version, about = "OTLP load, recording sinks with faults, and verification. Loopback only.")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -36,19 +36,21 @@ enum Verb {
     /// Send numbered records and write down what became of each.
     Run(RunArgs),
     /// Compare a ledger with a sink's report: lost and duplicated, as integers. Exit 3 if anything is lost.
-    Judge(JudgeArgs),
-    /// Be thousands of Prometheus targets: generated ones, and scripts that play recorded answers.
+    #[command(visible_alias = "verify")]
+    Judge(VerifyArgs),
+    /// Be thousands of Prometheus targets: generated ones, and scripts that replay recorded answers.
     Targets(TargetsArgs),
     /// Be a Kubernetes API server without a cluster: objects from files or made by the thousand.
     Kube(KubeArgs),
     /// Write an authority (ca.pem) and certificates for trials: NAME.pem and NAME.key, good for NAME, localhost and 127.0.0.1.
     Certificates(CertificatesArgs),
-    /// Carry frames between two network devices with delay, loss and reordering, and say at the end what became of them.
-    Weather(WeatherArgs),
+    /// Carry frames between two network devices with delay, loss and reordering, and print at the end what became of them.
+    #[command(visible_alias = "emulate-link")]
+    Weather(LinkArgs),
 }
 
 #[derive(Args)]
-struct WeatherArgs {
+struct LinkArgs {
     /// The devices, as `ip link` names them here.
     near: String,
     far: String,
@@ -102,7 +104,7 @@ struct SinkArgs {
     /// The first fault, as JSON: {"status":503,"ratio":0.5,"delay_ms":10,"stall":true,"for_s":20,...}.
     #[arg(long, value_name = "JSON", default_value = "{}")]
     fault: String,
-    /// Limits of the played servers, as JSON: {"loki":{"max_line_size":1024}}; {"accept_all":true} turns all of them off.
+    /// Limits of the simulated servers, as JSON: {"loki":{"max_line_size":1024}}; {"accept_all":true} turns all of them off.
     #[arg(long, value_name = "JSON", default_value = "{}")]
     settings: String,
     /// Keep this many records in full for GET /recent.
@@ -154,7 +156,7 @@ struct RunArgs {
 }
 
 #[derive(Args)]
-struct JudgeArgs {
+struct VerifyArgs {
     #[arg(long, value_name = "FILE")]
     ledger: PathBuf,
     /// A report file (from GET /report?runs=1) or a control port: http://127.0.0.1:PORT.
@@ -179,7 +181,7 @@ struct TargetsArgs {
     /// Send generated bodies as they are, even to who accepts gzip.
     #[arg(long)]
     no_gzip: bool,
-    /// A target that plays this script; its form is described in the library, module `targets::script`.
+    /// A target that runs this script; its form is described in the library, module `targets::script`.
     #[arg(long, value_name = "FILE")]
     script: Vec<PathBuf>,
     /// Write all targets as a `file_sd` list for the scrapers.
@@ -223,20 +225,20 @@ fn main() -> ExitCode {
     match Cli::parse().verb {
         Verb::Sink(args) => runtime.block_on(sink_verb(args)),
         Verb::Run(args) => runtime.block_on(run_verb(args)),
-        Verb::Judge(args) => judge_verb(&args),
+        Verb::Judge(args) => verify_command(&args),
         Verb::Targets(args) => runtime.block_on(targets_verb(args)),
         Verb::Kube(args) => runtime.block_on(kube_verb(args)),
         Verb::Certificates(args) => match certificates(&args) {
             Ok(()) => ExitCode::SUCCESS,
             Err(e) => failed(1, &format!("{}: {e}", args.folder.display())),
         },
-        Verb::Weather(args) => runtime.block_on(weather_verb(args)),
+        Verb::Weather(args) => runtime.block_on(emulate_link_command(args)),
     }
 }
 
-async fn weather_verb(args: WeatherArgs) -> ExitCode {
+async fn emulate_link_command(args: LinkArgs) -> ExitCode {
     let ms = |ms: f64| Duration::from_secs_f64(ms.min(1e6) / 1e3);
-    let weather = LinkConditions {
+    let conditions = LinkConditions {
         delay: ms(args.delay_ms),
         loss: args.loss,
         reorder: args.reorder,
@@ -245,16 +247,16 @@ async fn weather_verb(args: WeatherArgs) -> ExitCode {
         seed: args.seed,
     };
     let stop = Arc::new(AtomicBool::new(false));
-    let ferry = {
+    let forwarder = {
         let stop = stop.clone();
-        tokio::task::spawn_blocking(move || link_emulation::forward_frames(&args.near, &args.far, weather, &stop))
+        tokio::task::spawn_blocking(move || link_emulation::forward_frames(&args.near, &args.far, conditions, &stop))
     };
-    tokio::pin!(ferry);
+    tokio::pin!(forwarder);
     let ended = tokio::select! {
-        ended = &mut ferry => ended,
+        ended = &mut forwarder => ended,
         () = stopped() => {
             stop.store(true, Relaxed);
-            ferry.await
+            forwarder.await
         }
     };
     match ended.map_err(std::io::Error::other).flatten() {
@@ -422,13 +424,13 @@ fn print_json<T: serde::Serialize>(value: &T) -> ExitCode {
     }
 }
 
-fn judge_verb(args: &JudgeArgs) -> ExitCode {
+fn verify_command(args: &VerifyArgs) -> ExitCode {
     let ledger = match SendLog::read(&args.ledger) {
         Ok(ledger) => ledger,
         Err(e) => return failed(74, &format!("{}: {e}", args.ledger.display())),
     };
-    let patience = Duration::from_secs_f64(args.wait.min(1e6));
-    match verify::verify_until_idle(&ledger, patience, || verify::fetch(&args.report)) {
+    let max_wait = Duration::from_secs_f64(args.wait.min(1e6));
+    match verify::verify_until_idle(&ledger, max_wait, || verify::fetch(&args.report)) {
         Ok(verdict) => {
             let code = print_json(&verdict);
             if verdict.lost > 0 { ExitCode::from(EXIT_LOST) } else { code }

@@ -75,7 +75,7 @@ pub struct Shape {
     pub body_bytes: usize,
 }
 
-/// Where the placeholders of one record lie.
+/// Where the placeholders of one record are.
 #[derive(Clone, Copy, Debug, Default)]
 struct Places {
     id: usize,

@@ -1,8 +1,8 @@
 //! Workers that send batches and record the responses.
 //!
-//! At a fixed rate batch i is due at i x batch / rate, and latency counts from then (no coordinated omission). At saturation a worker
-//! sends again as soon as it has its answer. Limitation: calls in flight are bounded by `connections` x `in_flight`; beyond that the
-//! timetable slips, which the summary says as `late`.
+//! At a fixed rate batch i is due at i x batch / rate, and latency counts from then (no coordinated omission). At saturation a worker sends again as
+//! soon as it has its answer. Limitation: calls in flight are bounded by `connections` x `in_flight`; beyond that the timetable slips, which the
+//! summary reports as `late`.
 
 use crate::connection::{Connection, Target};
 use crate::payload::{Shape, Template, VARIANTS};
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 /// Latencies above this are booked as this, microseconds.
 const LATENCY_US_MAX: u64 = 600_000_000;
-/// A refused worker at saturation waits what the receiver asks, at most this.
+/// A refused worker at saturation waits what the receiver requests, at most this.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Different messages of broken calls that are remembered.
@@ -140,7 +140,7 @@ struct RunStats {
 struct Shared {
     options: Options,
     target: Target,
-    books: Mutex<RunStats>,
+    stats: Mutex<RunStats>,
     turns: AtomicU64,
     turns_max: u64,
     start: Instant,
@@ -214,7 +214,7 @@ impl Shared {
                 signal: options.signal,
                 compression: options.compression,
             },
-            books: Mutex::new(RunStats { summary, acked: histogram()?, refused: histogram()?, ledger }),
+            stats: Mutex::new(RunStats { summary, acked: histogram()?, refused: histogram()?, ledger }),
             turns: AtomicU64::new(0),
             turns_max: by_rate.unwrap_or(u64::MAX).min(by_records.unwrap_or(u64::MAX)),
             start: Instant::now(),
@@ -223,8 +223,8 @@ impl Shared {
         })
     }
 
-    fn books(&self) -> std::sync::MutexGuard<'_, RunStats> {
-        self.books.lock().unwrap_or_else(PoisonError::into_inner)
+    fn stats(&self) -> std::sync::MutexGuard<'_, RunStats> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn over(&self) -> bool {
@@ -235,8 +235,8 @@ impl Shared {
     async fn end(&self) {
         let mut stop = self.stop.clone();
         let stopped = async {
-            let nobody_can_stop_us = stop.wait_for(|s| *s).await.is_err();
-            if nobody_can_stop_us {
+            let is_sender_gone = stop.wait_for(|s| *s).await.is_err();
+            if is_sender_gone {
                 std::future::pending::<()>().await;
             }
         };
@@ -246,12 +246,12 @@ impl Shared {
         }
     }
 
-    fn book(&self, sender: u32, from: u64, count: u64, bytes: u64, since: Instant, outcome: &Outcome) {
+    fn account(&self, sender: u32, from: u64, count: u64, bytes: u64, since: Instant, outcome: &Outcome) {
         let now = Instant::now();
         let us = (now.saturating_duration_since(since).as_micros() as u64).clamp(1, LATENCY_US_MAX);
-        let mut books = self.books();
-        let RunStats { summary: s, acked, refused, ledger } = &mut *books;
-        ledger.book(sender, from, count, outcome);
+        let mut stats = self.stats();
+        let RunStats { summary: s, acked, refused, ledger } = &mut *stats;
+        ledger.account(sender, from, count, outcome);
         s.bytes += bytes;
         let row = (now - self.start).as_secs() as usize;
         if s.seconds.len() <= row {
@@ -280,10 +280,10 @@ impl Shared {
     }
 
     fn tick(&self, ticks: u64) {
-        let mut books = self.books();
-        books.ledger.flush();
+        let mut stats = self.stats();
+        stats.ledger.flush();
         if self.options.progress && ticks % 5 == 1 && ticks > 1 {
-            let s = &books.summary;
+            let s = &stats.summary;
             let _ = writeln!(
                 io::stderr(),
                 "{:4} s: acked {}, refused {}, broken {}, ack p99 {:.1} ms",
@@ -291,16 +291,16 @@ impl Shared {
                 s.acked,
                 s.refused,
                 s.broken,
-                books.acked.value_at_quantile(0.99) as f64 / 1e3
+                stats.acked.value_at_quantile(0.99) as f64 / 1e3
             );
         }
     }
 
     fn finish(&self) -> io::Result<Summary> {
-        let mut books = self.books();
+        let mut stats = self.stats();
         let elapsed = self.start.elapsed().as_secs_f64();
-        let (acked, refused) = (Latency::of(&books.acked), Latency::of(&books.refused));
-        let s = &mut books.summary;
+        let (acked, refused) = (Latency::of(&stats.acked), Latency::of(&stats.refused));
+        let s = &mut stats.summary;
         s.elapsed_s = elapsed;
         s.sent_rate = (s.acked + s.refused + s.broken) as f64 / elapsed.max(1e-9);
         s.acked_rate = s.acked as f64 / elapsed.max(1e-9);
@@ -310,7 +310,7 @@ impl Shared {
         }
         (s.acked_latency_us, s.refused_latency_us) = (acked, refused);
         let summary = s.clone();
-        let mut ledger = std::mem::replace(&mut books.ledger, Writer::create(None)?);
+        let mut ledger = std::mem::replace(&mut stats.ledger, Writer::create(None)?);
         ledger.flush();
         ledger.write(&send_log::Line::End(Box::new(summary.clone())));
         ledger.finish()?;
@@ -342,7 +342,7 @@ impl Worker {
                 if let Some(due) = due {
                     tokio::time::sleep_until(due).await;
                 }
-                self.line.channel(|_| shared.books().summary.connects_failed += 1).await
+                self.line.channel(|_| shared.stats().summary.connects_failed += 1).await
             };
             let channel = tokio::select! {
                 channel = connect => channel,
@@ -362,7 +362,7 @@ impl Worker {
         let bytes = body.len() as u64;
         let since = due.unwrap_or_else(Instant::now);
         let outcome = channel.export(&shared.target, body.clone(), shared.options.timeout).await;
-        shared.book(self.sender, from, count, bytes, since, &outcome);
+        shared.account(self.sender, from, count, bytes, since, &outcome);
         if let Ok(buffer) = body.try_into_mut() {
             self.buffer = buffer; // the transport has let go of it: no allocation for the next one
         }
@@ -371,9 +371,9 @@ impl Worker {
             Outcome::Refused(refusal) => {
                 self.line.put_back(channel).await;
                 if due.is_none() {
-                    let asked = refusal.retry_after_ms.map_or(PAUSE, Duration::from_millis).min(PAUSE_MAX);
+                    let requested = refusal.retry_after_ms.map_or(PAUSE, Duration::from_millis).min(PAUSE_MAX);
                     tokio::select! {
-                        () = tokio::time::sleep(asked) => {}
+                        () = tokio::time::sleep(requested) => {}
                         () = shared.end() => {}
                     }
                 }

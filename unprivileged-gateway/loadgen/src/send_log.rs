@@ -17,7 +17,7 @@ use std::path::Path;
 pub enum Outcome {
     /// 2xx or gRPC 0: the receiver answers for these records now.
     Acked,
-    /// An answer that says no: the sender still holds the records.
+    /// A refusal: the sender still holds the records.
     Refused(Refusal),
     /// No answer: the connection broke or the deadline passed. The records may have been kept or not.
     Unanswered(String),
@@ -76,7 +76,7 @@ impl Writer {
         }
     }
 
-    pub fn book(&mut self, sender: u32, from: u64, count: u64, outcome: &Outcome) {
+    pub fn account(&mut self, sender: u32, from: u64, count: u64, outcome: &Outcome) {
         match outcome {
             Outcome::Acked => match self.open.get_mut(&sender) {
                 Some(open) if open.1 == from => open.1 = from + count,
@@ -101,7 +101,7 @@ impl Writer {
         }
     }
 
-    /// The first error met: a diary with a hole must not be judged.
+    /// The first error met: a diary with a hole must not be checked.
     pub fn finish(mut self) -> io::Result<()> {
         self.flush();
         self.failed.map_or(Ok(()), Err)

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_ends_at_the_budget_and_says_so() {
+    fn memory_ends_at_the_budget_and_reports_it() {
         let (mut p, mut budget) = (SequenceSet::default(), Budget(1));
         p.insert(1, &mut budget);
         p.insert(PAGE_BITS, &mut budget);

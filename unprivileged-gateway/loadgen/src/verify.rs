@@ -30,7 +30,7 @@ pub struct Verification {
     pub lost_runs: Vec<(u32, u64, u64)>,
 }
 
-/// Where logs or traces of this report lie. Logs lie in Loki's lane unless only OTLP has any.
+/// Where logs or traces of this report are. Logs are in Loki's lane unless only OTLP has any.
 pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
     let has_loki = report.senders.iter().any(|s| s.lane == RecordKind::Loki);
     match signal {
@@ -40,18 +40,18 @@ pub fn lane_of(signal: Signal, report: &Report) -> RecordKind {
     }
 }
 
-/// Errors: the report cannot be judged (no runs in it, or numbers it could not track).
-pub fn judge(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Verification, String> {
+/// Errors: the report cannot be checked (no runs in it, or numbers it could not track).
+pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Verification, String> {
     if report.untracked > 0 {
         return Err(format!(
-            "the sink could not track {} numbers: its registers are full, nothing can be said",
+            "the sink could not track {} numbers: its registers are full, nothing can be verified",
             report.untracked
         ));
     }
     let mut present: BTreeMap<u32, &[(u64, u64)]> = BTreeMap::new();
     let mut verdict = Verification::default();
     for sender in report.senders.iter().filter(|s| s.lane == lane) {
-        let runs = sender.runs.as_deref().ok_or("the report holds no runs: ask for /report?runs=1")?;
+        let runs = sender.runs.as_deref().ok_or("the report holds no runs: request /report?runs=1")?;
         present.insert(sender.sender, runs);
         let ours = [&ledger.acked, &ledger.refused, &ledger.broken].iter().any(|r| r.contains_key(&sender.sender));
         if ours {
@@ -78,17 +78,17 @@ pub fn judge(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<Veri
     Ok(verdict)
 }
 
-/// Looks until nothing is lost, or until the sink has received nothing new for `patience`.
+/// Looks until nothing is lost, or until the sink has received nothing new for `max_wait`.
 pub fn verify_until_idle(
     ledger: &SendLog,
-    patience: Duration,
+    max_wait: Duration,
     mut report: impl FnMut() -> Result<Report, String>,
 ) -> Result<Verification, String> {
     let (mut seen, mut since) = (None, Instant::now());
     loop {
         let now = report()?;
-        let verdict = judge(ledger, &now, lane_of(ledger.signal.unwrap_or(Signal::Logs), &now))?;
-        if verdict.lost == 0 || (seen == Some(now.unique) && since.elapsed() >= patience) {
+        let verdict = evaluate(ledger, &now, lane_of(ledger.signal.unwrap_or(Signal::Logs), &now))?;
+        if verdict.lost == 0 || (seen == Some(now.unique) && since.elapsed() >= max_wait) {
             return Ok(verdict);
         }
         if seen != Some(now.unique) {

@@ -2,6 +2,8 @@
 //!
 //! One forward pass, nothing copied; every length is checked against what is left. Unknown fields are skipped; a group is an error.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use std::fmt;
 
 /// Not protobuf, or cut short.
@@ -23,7 +25,7 @@ pub enum Value<'a> {
     Bytes(&'a [u8]),
 }
 
-/// The fields of one message in the order in which they lie.
+/// The fields of one message in the order in which they occur.
 pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Iterator for Fields<'a> {
@@ -88,38 +90,12 @@ pub fn messages(bytes: &[u8], number: u32) -> impl Iterator<Item = Result<&[u8],
 
 /// Standard alphabet, padding optional, as in a gRPC `-bin` header.
 pub fn base64_decode(text: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut bits, mut held) = (0u32, 0);
-    for byte in text.iter().take_while(|b| **b != b'=') {
-        let six = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' | b'-' => 62,
-            b'/' | b'_' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(six);
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            out.push((bits >> held) as u8);
-        }
-    }
-    Some(out)
+    STANDARD_NO_PAD.decode(text.split(|byte| *byte == b'=').next()?).ok()
 }
 
 /// The counterpart of [`base64_decode`], without padding.
 pub fn base64_encode(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let word = chunk.iter().fold(0u32, |w, b| w << 8 | u32::from(*b)) << (8 * (3 - chunk.len()));
-        for i in 0..=chunk.len() {
-            out.push(char::from(ALPHABET[(word >> (18 - 6 * i) & 63) as usize]));
-        }
-    }
-    out
+    STANDARD_NO_PAD.encode(bytes)
 }
 
 /// A varint-tagged field holding `bytes`, appended to `out`.

@@ -1,10 +1,10 @@
-//! The load tool against its own sinks: before it may judge anything, it must see through a liar.
+//! The load tool against its own sinks: it must detect a sink that acknowledges records and loses them.
 
 use loadgen::run::{Options, Summary, run};
 use loadgen::send_log::SendLog;
 use loadgen::sink::fault::{Fault, InvalidResponse};
 use loadgen::sink::{self, Sink};
-use loadgen::verify::{Verification, judge, lane_of};
+use loadgen::verify::{Verification, evaluate, lane_of};
 use loadgen::{Compression, Endpoint, Protocol, Signal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -53,7 +53,7 @@ async fn send(mut options: Options, scratch: &Scratch) -> (Summary, SendLog) {
 
 fn verdict(ledger: &SendLog, sink: &Sink) -> Verification {
     let report = sink.report(true);
-    judge(ledger, &report, lane_of(ledger.signal.expect("a signal"), &report)).expect("a report that can be judged")
+    evaluate(ledger, &report, lane_of(ledger.signal.expect("a signal"), &report)).expect("a report that can be judged")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,13 +69,13 @@ async fn a_sink_that_forgets_exactly_137_records_is_found_out() {
     // The same through the binary: integers on stdout, exit code 3.
     let control = format!("http://{}", sink.control.expect("a control port"));
     let ledger = scratch.ledger();
-    let judged = tokio::task::spawn_blocking(move || {
+    let checked = tokio::task::spawn_blocking(move || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
         command.arg("judge").arg("--ledger").arg(ledger).args(["--report", &control]).output()
     });
-    let judged = judged.await.expect("no panic").expect("the binary runs");
-    let text = String::from_utf8_lossy(&judged.stdout);
-    assert!(text.contains("\"lost\": 137") && judged.status.code() == Some(3), "{text} {:?}", judged.status);
+    let checked = checked.await.expect("no panic").expect("the binary runs");
+    let text = String::from_utf8_lossy(&checked.stdout);
+    assert!(text.contains("\"lost\": 137") && checked.status.code() == Some(3), "{text} {:?}", checked.status);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,7 +179,7 @@ async fn bytes_that_are_no_push_are_malformed_and_the_sink_lives_on() {
     let client = |path: &'static str, at: Option<SocketAddr>, body: Vec<u8>| {
         tokio::task::spawn_blocking(move || {
             use std::io::{Read, Write};
-            let mut socket = std::net::TcpStream::connect(at.expect("a door")).expect("a listener");
+            let mut socket = std::net::TcpStream::connect(at.expect("a listener")).expect("a listener");
             write!(
                 socket,
                 "POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",

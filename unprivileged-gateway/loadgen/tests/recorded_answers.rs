@@ -1,4 +1,4 @@
-//! Requests that were sent to real servers, sent to the played ones: status, form and text must be what was recorded.
+//! Requests that were sent to real servers, sent to the simulated ones: status, form and text must be what was recorded.
 //!
 //! Recorded of Loki 3.7.6, Tempo 2.10.8 and Pyroscope 2.0.6. Times differ from run to run and are compared as `TIME`.
 

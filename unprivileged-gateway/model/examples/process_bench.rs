@@ -41,7 +41,7 @@ fn request() -> Vec<u8> {
 }
 
 fn chain(action: Action) -> StagePipeline {
-    let stage = Stage { name: "bench".to_owned(), over: StageSignal::Logs, selector: Vec::new(), action };
+    let stage = Stage { name: "bench".to_owned(), signal: StageSignal::Logs, selector: Vec::new(), action };
     StagePipeline::new(&[stage]).expect("a sound stage")
 }
 

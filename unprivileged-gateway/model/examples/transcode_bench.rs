@@ -35,7 +35,7 @@ fn main() {
     let intake_meta = IntakeMetadata::default();
     let mut bodies = [0; 2];
     let lanes: [(&str, &mut dyn FnMut() -> usize); 3] = [
-        ("check (structural walk at the door)", &mut || {
+        ("check (structural walk at intake)", &mut || {
             for _ in 0..REQUESTS {
                 black_box(check(RequestKind::Logs, black_box(&payload)).expect("legal"));
             }

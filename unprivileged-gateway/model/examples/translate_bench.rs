@@ -143,7 +143,7 @@ fn conventional(payload: &[u8]) -> Vec<u8> {
                     labels.extend(attributes.into_iter().map(|kv| pair(&label(&kv.key), text(kv.value))));
                     labels
                 };
-                let mut say = |name: &str, labels: &[Label], le: Option<String>, value: f64, time: u64| {
+                let mut emit = |name: &str, labels: &[Label], le: Option<String>, value: f64, time: u64| {
                     let mut labels = labels.to_vec();
                     labels.push(pair("__name__", name.to_owned()));
                     labels.extend(le.map(|le| pair("le", le)));
@@ -156,7 +156,7 @@ fn conventional(payload: &[u8]) -> Vec<u8> {
                         let name = metric(&one.name, &one.unit, Shape::Counter);
                         for point in sum.data_points {
                             let Some(m::number_data_point::Value::AsInt(value)) = point.value else { continue };
-                            say(&name, &labels(point.attributes), None, value as f64, point.time_unix_nano);
+                            emit(&name, &labels(point.attributes), None, value as f64, point.time_unix_nano);
                         }
                     }
                     Some(Data::Histogram(histogram)) => {
@@ -166,11 +166,11 @@ fn conventional(payload: &[u8]) -> Vec<u8> {
                             let (labels, mut below) = (labels(point.attributes), 0);
                             for (bound, count) in point.explicit_bounds.iter().zip(&point.bucket_counts) {
                                 below += count;
-                                say(&bucket, &labels, Some(bound.to_string()), below as f64, point.time_unix_nano);
+                                emit(&bucket, &labels, Some(bound.to_string()), below as f64, point.time_unix_nano);
                             }
-                            say(&bucket, &labels, Some("+Inf".to_owned()), point.count as f64, point.time_unix_nano);
-                            say(&count, &labels, None, point.count as f64, point.time_unix_nano);
-                            say(&total, &labels, None, point.sum.unwrap_or_default(), point.time_unix_nano);
+                            emit(&bucket, &labels, Some("+Inf".to_owned()), point.count as f64, point.time_unix_nano);
+                            emit(&count, &labels, None, point.count as f64, point.time_unix_nano);
+                            emit(&total, &labels, None, point.sum.unwrap_or_default(), point.time_unix_nano);
                         }
                     }
                     _ => {}

@@ -1,4 +1,4 @@
-//! Leaves the escape sequences of terminals out of text that is searched or judged. Destinations get lines with them.
+//! Leaves the escape sequences of terminals out of text that is searched or checked. Destinations get lines with them.
 
 use std::borrow::Cow;
 

@@ -68,7 +68,7 @@ impl ResourceAttributes {
         number.checked_sub(1).and_then(|at| self.sets.get(at)).map_or(&[], |set| &set.0)
     }
 
-    /// Each set of attributes, for whoever shows them.
+    /// Each set of attributes, for display.
     pub fn sets(&self) -> impl Iterator<Item = &[u8]> {
         self.sets.iter().map(|set| &set.0[..])
     }
@@ -100,7 +100,7 @@ impl ResourceAttributesBuilder {
         u32::try_from(self.table.sets.len()).unwrap_or_default()
     }
 
-    /// Says which set the next resource has; 0: none.
+    /// Records which set the next resource has; 0: none.
     pub fn next(&mut self, set: u32) {
         let resource = self.next;
         self.next = resource.saturating_add(1);
@@ -139,7 +139,7 @@ impl<'de> Deserialize<'de> for Set {
     }
 }
 
-/// Where in a request to go on. Opaque; `Place::default()` is its beginning.
+/// Where in a request to continue. Opaque; `Place::default()` is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
     at: usize,
@@ -148,8 +148,8 @@ pub struct ResumePoint {
 
 /// Copies an `Export{Logs,Trace,Metrics}ServiceRequest` from a place on, each resource with what `table` knows of it.
 ///
-/// Stops in front of the resource with which `out` would hold more than `max` bytes, and says where to go on; one resource is always
-/// taken. What is written is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then good for nothing.
+/// Stops in front of the resource with which `out` would hold more than `max` bytes, and returns where to continue; one resource is always taken.
+/// What is written is a whole request. Errors: bytes that [`crate::otlp::check`] refuses; `out` is then good for nothing.
 pub fn splice(
     request: &[u8],
     table: &ResourceAttributes,

@@ -51,13 +51,8 @@ impl PodLogPath {
 
 const LOG: &str = ".log";
 
-/// `7.log` of `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`.
 fn base_name(file: &str) -> Option<&str> {
-    let digits = file.bytes().take_while(u8::is_ascii_digit).count();
-    let end = digits + LOG.len();
-    let fits = (1..=10).contains(&digits) && file.get(digits..end) == Some(LOG);
-    let ends = file.len() == end || file.as_bytes().get(end) == Some(&b'.');
-    file.get(..end).filter(|_| fits && ends)
+    file.get(..ipc::container_log_base(file.as_bytes())?.len())
 }
 
 /// RFC 1123 label: lower-case letters, digits and `-`, none at an end.
@@ -93,7 +88,7 @@ pub struct LogFileInfo {
     pub pod: Option<PodLogPath>,
     /// As known at receipt.
     pub enrichment: Vec<(String, String)>,
-    /// What the operator's rules say of its lines: see [`FileRef::labels`].
+    /// Labels from the operator's rules: see [`FileRef::labels`].
     pub written: Vec<(String, String)>,
 }
 
@@ -139,7 +134,7 @@ impl LogFileInfo {
         self.known(&APP).or_else(|| self.pod.as_ref().map(|pod| pod.container.as_str()))
     }
 
-    /// What its lines of one output are told apart by beyond the file: a container's successive files are one thing.
+    /// What its lines of one output are distinguished by beyond the file: a container's successive files are one thing.
     pub fn key(&self, file: &FileRef) -> String {
         let base = self.pod.as_ref().and_then(|_| {
             let (folder, name) = file.path.rsplit_once('/')?;
@@ -152,7 +147,7 @@ impl LogFileInfo {
     }
 }
 
-/// Names under which the gateway may have learned what the API calls a pod whose folder says something else.
+/// Names under which the gateway may have learned what the API calls a pod whose folder has another name.
 pub const POD_NAME: &str = "k8s.pod.name";
 pub const POD_UID: &str = "k8s.pod.uid";
 /// Names under which the gateway may have learned of an application, a host and a runtime at receipt.

@@ -49,7 +49,7 @@ pub fn parse(line: &[u8]) -> Option<Record<'_>> {
         }
     };
     let (tag, content) = word(rest).unwrap_or((rest, b""));
-    // Tags may be chained with colons; the first one says whether the line goes on.
+    // Tags may be chained with colons; the first one shows whether the line continues.
     let (partial, content) = match tag.split(|&b| b == b':').next() {
         Some(b"P") => (true, content),
         Some(b"F") => (false, content),

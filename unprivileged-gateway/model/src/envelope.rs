@@ -30,7 +30,7 @@ pub enum Kind {
     Series = 5,
     Pprof = 6,
     Quarantined = 7,
-    /// What somebody sent to `/ingest`, in whatever form.
+    /// What a client sent to `/ingest`, in whatever form.
     PyroscopeIngest = 8,
 }
 
@@ -59,9 +59,9 @@ pub struct IntakeMetadata {
     pub received_at: u64,
     /// Address of the sender. At most [`PEER_BYTES_MAX`] bytes of it are kept.
     pub peer: String,
-    /// Known of everything in the frame; of an OTLP request, weaker than what its resources say.
+    /// Known of everything in the frame; of an OTLP request, weaker than its resources' attributes.
     pub enrichment: Vec<(String, String)>,
-    /// Known of each resource of an OTLP request, without what the resource says itself.
+    /// Known of each resource of an OTLP request, without its own attributes.
     #[serde(skip_serializing_if = "ResourceAttributes::is_empty")]
     pub resources: ResourceAttributes,
     /// For bytes of a log file: which file, and where in it.
@@ -70,8 +70,8 @@ pub struct IntakeMetadata {
 }
 
 impl IntakeMetadata {
-    /// What was known at receipt of a resource of an OTLP request, counted from 0, as names and values: the weakest first, and all of it
-    /// weaker than what the resource says itself.
+    /// What was known at receipt of a resource of an OTLP request, counted from 0, as names and values: the weakest first, and all of it weaker than
+    /// the resource's own attributes.
     pub fn known_of(&self, resource: usize) -> impl Iterator<Item = (&str, &str)> {
         let frame = self.enrichment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         frame.chain(attributes::pairs(self.resources.of(resource)))
@@ -97,8 +97,8 @@ pub struct FileRef {
     /// Bytes of the file that this piece stands for, where decoding or the operator's rules made it shorter or longer than that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub len: Option<u64>,
-    /// What the operator's rules say of all lines in the piece, stronger than anything else; an empty value: not to be said of them. At
-    /// most [`LABELS_BYTES_MAX`] bytes of it are kept.
+    /// Labels that the operator's rules set on all lines of the chunk. They override all others; an empty value removes a label. At most
+    /// [`LABELS_BYTES_MAX`] bytes of it are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<(String, String)>,
 }
@@ -118,9 +118,9 @@ pub const PATH_BYTES_MAX: usize = 4096;
 pub const INTAKE_META_BYTES_MAX: usize = u16::MAX as usize;
 /// Bytes that any intake metadata may take.
 const INTAKE_META_WIDE_BYTES_MAX: usize = INTAKE_META_BYTES_MAX + 3 * TABLE_BYTES_MAX;
-/// Levels of MessagePack that are followed. The intake metadata needs three; a stranger's nesting must not eat the stack.
+/// Levels of MessagePack that are followed. The intake metadata needs three; untrusted nesting must not overflow the stack.
 const DEPTH_MAX: usize = 16;
-/// Bytes of names and values that rules may say of a piece of a log file.
+/// Bytes of names and values that rules may set on a piece of a log file.
 pub const LABELS_BYTES_MAX: usize = 16 << 10;
 /// What a file reference adds beyond its path: keys, numbers, the root's name and the reason.
 const FILE_OVERHEAD_BYTES: usize = 512;
@@ -243,24 +243,25 @@ pub fn decode(payload: &[u8]) -> Result<(Kind, IntakeMetadata, &[u8]), Malformed
         VERSION => (FIXED_BYTES, usize::from(u16::from_le_bytes([low, high])), rest),
         VERSION_WIDE => {
             let (len, rest) =
-                rest.split_first_chunk().ok_or(bad("it ends within the sidecar's length", payload.len()))?;
+                rest.split_first_chunk().ok_or(bad("it ends within the intake metadata's length", payload.len()))?;
             (FIXED_BYTES + LENGTH_BYTES, u32::from_le_bytes(*len) as usize, rest)
         }
         _ => return Err(bad("unknown version; written by a later version?", 1)),
     };
-    let (intake_meta, raw) = rest.split_at_checked(len).ok_or(bad("the sidecar is longer than the frame", 2))?;
+    let (intake_meta, raw) =
+        rest.split_at_checked(len).ok_or(bad("the intake metadata is longer than the frame", 2))?;
     let mut reader = intake_meta;
     let mut decoder = rmp_serde::Deserializer::new(&mut reader);
     decoder.set_max_depth(DEPTH_MAX);
-    let known =
-        IntakeMetadata::deserialize(&mut decoder).map_err(|_| bad("the sidecar is not a MessagePack map", fixed))?;
+    let known = IntakeMetadata::deserialize(&mut decoder)
+        .map_err(|_| bad("the intake metadata is not a MessagePack map", fixed))?;
     if !reader.is_empty() {
-        return Err(bad("bytes follow the sidecar's map", fixed + len - reader.len()));
+        return Err(bad("bytes follow the intake metadata's map", fixed + len - reader.len()));
     }
     Ok((kind, known, raw))
 }
 
-/// Names under which the intake metadata keeps what the body cannot say itself.
+/// Names under which the intake metadata keeps what the body cannot carry itself.
 pub const QUERY: &str = "query";
 
 pub const CONTENT_TYPE: &str = "content_type";

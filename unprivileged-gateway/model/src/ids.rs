@@ -1,9 +1,9 @@
 //! Trace and span ids of other lengths than OTLP's 16 and 8 bytes.
 //!
-//! Backends refuse a whole request for one of them. An id that can be told is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
+//! Backends refuse a whole request for one of them. An id that can be recognised is written in OTLP's form: ids of 64 bits, ids as hexadecimal text,
 //! and such text that a JSON library took for base64. Others are left out, and a span that is left without its id goes with it.
 
-/// An id of `length` bytes. Empty: it is not set, or nothing can tell it.
+/// An id of `length` bytes. Empty: it is not set, or not recognisable.
 pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
     if given.len() == length || given.is_empty() {
         return given.to_vec();
@@ -12,21 +12,11 @@ pub(crate) fn id(given: &[u8], length: usize) -> Vec<u8> {
         // A shorter number: trace ids of 64 bits are written so in 128.
         return [&vec![0; length - given.len()], given].concat();
     }
-    let text = if given.len() == length * 3 / 2 { base64(given) } else { given.to_vec() };
+    let text = if given.len() == length * 3 / 2 { crate::base64::encode(given).into_bytes() } else { given.to_vec() };
     let digits: Vec<u8> = text.into_iter().filter(|byte| *byte != b'-').collect();
     let pair = |pair: &[u8; 2]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Option<Vec<u8>> = digits.as_chunks().0.iter().map(pair).collect();
     bytes.filter(|_| digits.len() == 2 * length && digits.iter().all(u8::is_ascii_hexdigit)).unwrap_or_default()
-}
-
-/// The text that base64 decoders make these bytes of; their number is a multiple of three.
-fn base64(bytes: &[u8]) -> Vec<u8> {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let four = |three: &[u8; 3]| {
-        let bits = u32::from_be_bytes([0, three[0], three[1], three[2]]);
-        [18, 12, 6, 0].map(|shift| DIGITS[(bits >> shift & 63) as usize])
-    };
-    bytes.as_chunks().0.iter().flat_map(four).collect()
 }
 
 #[cfg(test)]
@@ -65,7 +55,7 @@ mod tests {
             0xd1, 0xa7, 0xfb, 0xeb, 0x9d, 0x7d, 0xd7, 0xa7, 0x1d, 0xe3, 0x77, 0x5d, 0xf3, 0x8e, 0x3c, 0x79, 0xbd, 0xb5,
             0xd5, 0xcf, 0x34, 0xdf, 0x5f, 0x5c,
         ];
-        assert_eq!(base64(&decoded), HEX);
+        assert_eq!(crate::base64::encode(&decoded).as_bytes(), HEX);
         assert_eq!(id(&decoded, 16), ID);
         assert_eq!(id(&ID[8..], 16), [&[0; 8], &ID[8..]].concat());
         assert_eq!((id(b"", 16), id(&[7; 20], 16), id(&ID, 8)), (vec![], vec![], vec![]));
@@ -107,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_record_stays_without_the_id_that_cannot_be_told() {
+    fn a_log_record_stays_without_the_id_that_cannot_be_recognised() {
         let logs = |trace_id: &[u8]| {
             let record = LogRecord { trace_id: trace_id.into(), event_name: "e".into(), ..LogRecord::default() };
             let scope_logs = vec![ScopeLogs { log_records: vec![record], ..ScopeLogs::default() }];

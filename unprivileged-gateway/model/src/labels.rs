@@ -78,12 +78,12 @@ impl Labels {
     }
 }
 
-/// Garbage that may lie in an editor's text before it is swept out. Unit: bytes.
+/// Garbage that may remain in an editor's text before it is swept out. Unit: bytes.
 const GARBAGE_BYTES_MAX: usize = 4096;
 
 /// A label set that is being changed: sorted, unique names, no empty values.
 ///
-/// All texts lie in one string, new ones at its end, so that a change costs no allocation of its own. [`LabelsBuilder::clear`] keeps the memory.
+/// All texts are in one string, new ones at its end, so that a change costs no allocation of its own. [`LabelsBuilder::clear`] keeps the memory.
 #[derive(Clone, Default)]
 pub struct LabelsBuilder {
     text: String,

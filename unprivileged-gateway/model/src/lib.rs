@@ -31,7 +31,7 @@ mod snappy;
 pub mod translate;
 pub mod wire;
 
-/// Why foreign bytes could not be read. Nothing was changed and nothing was kept: whoever sent them still holds them.
+/// Why foreign bytes could not be read. Nothing was changed and nothing was kept: the sender still holds them.
 ///
 /// Shape: the kind of thing that was being read, what is wrong with it, and the byte (counted from the start of what was
 /// handed in) where reading stopped. Likely culprit: the sender, or damage that a checksum above should have caught.

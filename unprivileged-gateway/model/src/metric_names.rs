@@ -59,7 +59,7 @@ const PER: [(&str, &str); 7] =
 /// The name of a metric; never empty.
 pub fn metric(name: &str, unit: &str, shape: Shape) -> String {
     let mut out = String::with_capacity(name.len() + unit.len() + 16);
-    // What closes the name stands there once, wherever else it stood before.
+    // What closes the name is there once, wherever else it was before.
     let last = match shape {
         Shape::Counter => "total",
         Shape::Gauge if unit == "1" => "ratio",
@@ -124,7 +124,7 @@ pub fn label(name: &str) -> String {
 /// Appends what [`label`] gives for a name that is UTF-8.
 pub fn put_label(out: &mut Vec<u8>, name: &[u8]) {
     let from = out.len();
-    // One underscore a character: bytes that go on with one are passed over.
+    // One underscore a character: bytes that continue with one are passed over.
     let starts = name.iter().filter(|byte| **byte & 0xc0 != 0x80);
     out.extend(starts.map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' }));
     let prefix: &[u8] = match out[from..] {

@@ -16,7 +16,7 @@ pub use repair::{Repair, repaired};
 use crate::Malformed;
 use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError};
 
-/// Which request the bytes are said to be.
+/// Which request the bytes are reported to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     Logs,
@@ -32,10 +32,10 @@ pub struct Counts {
     pub odd_ids: bool,
 }
 
-/// Judges a whole `Export{Logs,Trace,Metrics}ServiceRequest` and counts its items. Allocates nothing.
+/// Checks a whole `Export{Logs,Trace,Metrics}ServiceRequest` and counts its items. Allocates nothing.
 ///
-/// Errors: [`Malformed`] where prost would refuse too; the sender should be told that the request is invalid and must not
-/// be sent again. Never panics. Source: opentelemetry-proto 1.x, prost 0.14 `encoding.rs`.
+/// Errors: [`Malformed`] where prost would refuse too; the sender should learn that the request is invalid and must not be sent again. Never panics.
+/// Source: opentelemetry-proto 1.x, prost 0.14 `encoding.rs`.
 pub fn check(kind: RequestKind, bytes: &[u8]) -> Result<Counts, Malformed> {
     check_message(kind.shape(), bytes, NESTING_MAX)
 }
@@ -372,7 +372,7 @@ static QUANTILE: MessageSchema = shape("ValueAtQuantile", &[(1, F64), (2, F64)])
 static EXEMPLAR: MessageSchema =
     shape("Exemplar", &[(2, F64), (3, F64), (4, Id(8)), (5, Id(16)), (6, F64), (7, M(&KEY_VALUE))]);
 
-/// A log record in which every singular field is there once, merged as protobuf says. Slow; for what no encoder writes.
+/// A log record in which every singular field is there once, merged as protobuf specifies. Slow; for what no encoder writes.
 pub(crate) fn merged_log_record(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &LOG_RECORD, NESTING_MAX)
 }
@@ -397,7 +397,7 @@ pub(crate) fn merged_value(bytes: &[u8]) -> Result<Vec<u8>, WireError> {
     merged(bytes, &ANY_VALUE, NESTING_MAX)
 }
 
-/// Copies a message and merges what appears twice: encodings of one message laid end to end are that message merged.
+/// Copies a message and merges what appears twice: encodings of one message appended end to end are that message merged.
 ///
 /// Of a oneof only what came last stays, together with the run of the same variant before it.
 fn merged(bytes: &[u8], shape: &'static MessageSchema, levels: u32) -> Result<Vec<u8>, WireError> {

@@ -3,9 +3,9 @@
 //! The format is `perftools.profiles.Profile` (github.com/google/pprof, `proto/profile.proto`). [`build()`] interns names, functions,
 //! locations and mappings, and begins a new profile at Pyroscope's size limit. [`read()`] borrows from its input.
 //!
-//! What the form has no field for stands where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the
-//! process and how its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`).
-//! A *text* label would be neater, but Pyroscope makes a series of each value.
+//! What the form has no field for is stored where readers look anyway: the kind of a frame in its mapping (`[kernel]`, `[python]`), the process and
+//! how its stack ended in numeric labels (`pid`, `end`), and the processes' names in comments (`process 4242 python3`). A *text* label would be
+//! neater, but Pyroscope makes a series of each value.
 //!
 //! Limitation: the reader understands what the writer writes. Inlined lines beyond the first and further value types are passed over.
 
@@ -28,7 +28,7 @@ pub enum Kind {
     User,
     Kernel,
     Python,
-    /// Not a frame but the place where a stack broke off; it stands outermost.
+    /// Not a frame but the place where a stack broke off; it is outermost.
     Truncated,
 }
 

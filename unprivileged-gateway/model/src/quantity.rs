@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_huge_quantities_are_told_apart() {
+    fn malformed_and_huge_quantities_are_distinguished() {
         for text in ["", "MiB", "-1MiB", "1.5GiB", "8 GiB", "8gib", "8Gi", "1MiB2KiB"] {
             assert_eq!(parse_size(text), Err(NotAQuantity::Malformed), "{text}");
         }

@@ -7,7 +7,7 @@
 //!
 //! - Where `labelmap` turns two names into one, the last by name wins, not the last that was written.
 //! - A `labelmap` whose result is an empty name does nothing.
-//! - An expression must be whole by itself: `a)|(b` is refused.
+//! - An expression must be whole on its own: `a)|(b` is refused.
 //! - Rules do not make a set larger than 4 MiB or 4,096 labels, nor a value longer than 1 MiB: what would is not written. Thirty rules
 //!   that double something would otherwise fill the memory.
 
@@ -110,7 +110,7 @@ impl Default for Rule {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rule {}: {why}", at + 1)]
 pub struct RuleError {
-    /// Counts from 0; people read it from 1.
+    /// Counts from 0; users read it from 1.
     pub at: usize,
     pub why: String,
 }
@@ -130,7 +130,7 @@ struct CompiledRule {
     modulus: u64,
     target: Template,
     replacement: Template,
-    /// Whether `replace` asks for more than the whole match.
+    /// Whether `replace` requests more than the whole match.
     wants_groups: bool,
 }
 
@@ -161,12 +161,12 @@ impl Rules {
     /// Sends one set through. False: it is dropped, and what is left of it means nothing.
     pub fn apply(&self, labels: &mut LabelsBuilder) -> bool {
         let mut scratch = Scratch::default();
-        self.0.iter().all(|station| station.apply(labels, &mut scratch))
+        self.0.iter().all(|stage| stage.apply(labels, &mut scratch))
     }
 
     /// Sends one set through a single rule; true if there is no such rule.
     pub fn apply_one(&self, at: usize, labels: &mut LabelsBuilder) -> bool {
-        self.0.get(at).is_none_or(|station| station.apply(labels, &mut Scratch::default()))
+        self.0.get(at).is_none_or(|stage| stage.apply(labels, &mut Scratch::default()))
     }
 }
 
@@ -197,13 +197,13 @@ impl CompiledRule {
             Action::LabelDrop => labels.retain(|name| !self.pattern.is_match(name)),
             Action::LabelKeep => labels.retain(|name| self.pattern.is_match(name)),
             Action::LabelMap => self.map(labels),
-            _ => return self.judge(labels, scratch),
+            _ => return self.evaluate(labels, scratch),
         }
         true
     }
 
     /// The actions that read values.
-    fn judge(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
+    fn evaluate(&self, labels: &mut LabelsBuilder, scratch: &mut Scratch) -> bool {
         let Scratch { joined, name, value } = scratch;
         let (text, absent) = match self.source_labels.as_slice() {
             [] => ("", true),

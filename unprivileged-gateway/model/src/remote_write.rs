@@ -3,13 +3,13 @@
 //! Series are copied unchanged. They are decoded only for relabelling, for histograms that the protocol lacks, and for the symbol table
 //! of protocol 2.
 //!
-//! The same record and the same [`Options`] give the same parts, whenever and however often they are asked for: a retry and a start
-//! after a crash depend on it. Parts of different records of protocol 1 may travel in one request ([`body`]).
+//! The same record and the same [`Options`] give the same parts, whenever and however often they are requested: a retry and a start after a crash
+//! depend on it. Parts of different records of protocol 1 may travel in one request ([`body`]).
 //!
-//! Series that a receiver is likely to refuse are kept apart from the others ([`Part::doubt`]): whoever sends them in a request of their
-//! own has only that one refused.
+//! Series that a receiver is likely to refuse are kept apart from the others ([`Part::doubt`]): a caller that sends them in a request of their own
+//! has only that one refused.
 //!
-//! Limitation: a part is compressed by itself, so the labels of two targets in one request are not shared between them.
+//! Limitation: a part is compressed separately, so the labels of two targets in one request are not shared between them.
 
 mod bisect;
 mod families;
@@ -91,7 +91,7 @@ pub struct Part {
     packed: Vec<u8>,
     raw_bytes: usize,
     pub tally: ItemCounts,
-    /// A hash of each series, where the record was cut so that none stands twice in a part.
+    /// A hash of each series, where the record was cut so that none occurs twice in a part.
     pub series: Vec<u64>,
     /// Why a receiver may refuse its series; such a part belongs into a request of its own.
     pub doubt: Option<Doubt>,
@@ -129,11 +129,11 @@ pub fn body<'a>(parts: impl Iterator<Item = &'a Part> + Clone) -> Vec<u8> {
 /// How one record is to be cut.
 #[derive(Clone, Copy, Default)]
 pub struct SplitOptions<'a> {
-    /// No series stands twice in a part.
+    /// No series occurs twice in a part.
     pub once: bool,
     /// Whether a series belongs into a part apart from the others, by its [`identity`] as the receiver knows it.
     pub apart: Option<&'a dyn Fn(u64) -> bool>,
-    /// Late samples, which all belong there. What their families are was said in the record before.
+    /// Late samples, which all belong there. What their families are was reported in the record before.
     pub late: bool,
 }
 
@@ -301,33 +301,33 @@ impl Encoder {
         how: SplitOptions<'_>,
         cuts: &mut SplitRecord,
     ) -> Result<(), WireError> {
-        let glance = look(&self.options, series)?;
-        let tally = glance.tally;
+        let summary = look(&self.options, series)?;
+        let tally = summary.tally;
         // Exemplars alone: of a histogram that is left out, or not allowed by protocol 2.
-        let exemplars_fit = glance.unfit.is_none() && self.options.protocol == Protocol::One;
+        let exemplars_fit = summary.unfit.is_none() && self.options.protocol == Protocol::One;
         if tally.items() == 0 && (tally.exemplars == 0 || !exemplars_fit) {
-            cuts.leave_out(glance.unfit);
+            cuts.leave_out(summary.unfit);
             return Ok(());
         }
         let untouched = self.options.external_labels.is_empty() && self.options.relabel.is_empty();
-        if untouched && how.apart.is_some_and(|apart| apart(xxh3_64(&series[..glance.labels_end]))) {
+        if untouched && how.apart.is_some_and(|apart| apart(xxh3_64(&series[..summary.labels_end]))) {
             self.apart.extend_from_slice(whole);
             return Ok(());
         }
-        let hash = how.once.then(|| xxh3_64(&series[..glance.labels_end]));
+        let hash = how.once.then(|| xxh3_64(&series[..summary.labels_end]));
         let full = self.open.tally.items() + tally.items() > self.options.samples_max
             || self.open.raw.len() + self.symbols.bytes() + whole.len() > PART_BYTES;
         let begun = self.open.tally.items() + self.open.tally.exemplars > 0;
         if begun && (full || hash.is_some_and(|hash| self.open.known.contains(&hash))) {
             self.close(cuts);
         }
-        if untouched && glance.unfit.is_none() && self.options.protocol == Protocol::One {
+        if untouched && summary.unfit.is_none() && self.options.protocol == Protocol::One {
             self.open.raw.extend_from_slice(whole);
         } else {
             match self.rewrite(series, how.apart.filter(|_| !untouched))? {
                 Written::Yes => {}
                 Written::Dropped => {
-                    cuts.leave_out(glance.unfit);
+                    cuts.leave_out(summary.unfit);
                     cuts.leave_out(Some((RELABELLED, tally.items())));
                     return Ok(());
                 }
@@ -337,7 +337,7 @@ impl Encoder {
                 }
             }
         }
-        cuts.leave_out(glance.unfit);
+        cuts.leave_out(summary.unfit);
         self.open.tally += tally;
         if let Some(hash) = hash {
             self.open.known.insert(hash);
@@ -407,22 +407,22 @@ impl Encoder {
 }
 
 fn look(options: &Options, series: &[u8]) -> Result<SeriesSummary, WireError> {
-    let mut glance = SeriesSummary::default();
+    let mut summary = SeriesSummary::default();
     let mut fields = Fields(series);
     while let Some(field) = fields.next() {
         match field? {
-            (1, Value::Bytes(_)) => glance.labels_end = series.len() - fields.0.len(),
-            (2, Value::Bytes(_)) => glance.tally.samples += 1,
-            (3, Value::Bytes(_)) => glance.tally.exemplars += 1,
+            (1, Value::Bytes(_)) => summary.labels_end = series.len() - fields.0.len(),
+            (2, Value::Bytes(_)) => summary.tally.samples += 1,
+            (3, Value::Bytes(_)) => summary.tally.exemplars += 1,
             (4, Value::Bytes(histogram)) => match fits(options, histogram)? {
-                Ok(()) => glance.tally.histograms += 1,
-                Err(rule) => glance.unfit = Some((rule, glance.unfit.map_or(1, |(_, count)| count + 1))),
+                Ok(()) => summary.tally.histograms += 1,
+                Err(rule) => summary.unfit = Some((rule, summary.unfit.map_or(1, |(_, count)| count + 1))),
             },
             (1..=4, _) => return Err(WireError::Type),
             _ => {}
         }
     }
-    Ok(glance)
+    Ok(summary)
 }
 
 /// Whether a histogram can go; if not, the rule that keeps it back.

@@ -25,7 +25,7 @@ pub const SERIES_SAMPLES_MAX: usize = 100_000;
 /// The label that holds a series' name.
 pub const NAME: &str = "__name__";
 
-/// The value that says "this series has ended": a NaN with these bits. In a native histogram it stands in the sum.
+/// The value that means "this series has ended": a NaN with these bits. In a native histogram it is in the sum.
 pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 
 /// What a family of series is; the numbers are those of `prometheus.MetricMetadata.MetricType`.
@@ -95,7 +95,7 @@ impl SeriesWriter {
         SeriesWriter { out: Vec::new(), target, samples: 0, cut: 0 }
     }
 
-    /// What the series of a family are; `help` is a sentence for people.
+    /// What the series of a family are; `help` is a sentence for users.
     pub fn family(&mut self, name: &str, kind: Type, help: &str) {
         if self.out.len() + name.len() + help.len() > REQUEST_BYTES_MAX {
             return;

@@ -1,4 +1,4 @@
-//! Snappy in pieces that are laid side by side.
+//! Snappy in pieces that are appended side by side.
 //!
 //! Bricks instead of a cast wall: snappy cuts its input into blocks of 64 KiB and no block reaches back into another. So what was
 //! compressed apart becomes one message by putting one length before it, and nothing is compressed twice.

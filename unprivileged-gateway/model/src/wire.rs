@@ -19,13 +19,13 @@ pub enum WireError {
 }
 
 impl WireError {
-    /// For people: what is wrong, without the place.
+    /// For users: what is wrong, without the place.
     pub fn text(self) -> &'static str {
         match self {
             WireError::Varint => "a number is cut off, longer than ten bytes or larger than 64 bits",
             WireError::Key => "a field has the number 0 or one beyond 32 bits",
             WireError::WireType => "a field has a wire type that protobuf does not define",
-            WireError::Short => "a field says it is longer than what is left",
+            WireError::Short => "a field is longer than what is left",
             WireError::Group => "a group is closed that was not opened",
             WireError::Depth => "messages are nested deeper than 100 levels",
             WireError::Text => "a text field is not UTF-8",
@@ -116,7 +116,7 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
     take(b, len)
 }
 
-/// Steps over a field that nobody asked for. `levels` is what is left of [`NESTING_MAX`]; groups use it up as in prost.
+/// Skips a field. `levels` is what is left of [`NESTING_MAX`]; groups use it up as in prost.
 pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), WireError> {
     if levels == 0 {
         return Err(WireError::Depth);

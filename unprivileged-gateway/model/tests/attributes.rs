@@ -24,7 +24,7 @@ fn table(d: &mut Prng) -> ResourceAttributes {
     writer.finish()
 }
 
-/// The attributes of a resource in any order: of a resource that is there twice, ours may stand in the middle.
+/// The attributes of a resource in any order: of a resource that is there twice, ours may be in the middle.
 fn add(resource: &mut Option<Resource>, extra: &[u8]) {
     let extra = Resource::decode(extra).expect("attributes").attributes;
     if !extra.is_empty() {

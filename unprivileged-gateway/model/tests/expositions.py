@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Asks a real Prometheus for its verdict on every body of expositions.txt, and writes it into the third column.
+"""Queries a real Prometheus for its verdict on every body of expositions.txt, and writes it into the third column.
 
     expositions.py /path/to/prometheus
 
@@ -52,7 +52,7 @@ def serve(rows):
     return server.server_port
 
 
-def ask(port, what, **parameters):
+def fetch(port, what, **parameters):
     url = f"http://127.0.0.1:{port}/api/v1/{what}?" + urllib.parse.urlencode(parameters)
     return json.load(urllib.request.urlopen(url))["data"]
 
@@ -62,14 +62,14 @@ def verdicts(port, count):
     while True:
         time.sleep(1)
         try:
-            if len(ask(port, "query", query="up")["result"]) == count:
+            if len(fetch(port, "query", query="up")["result"]) == count:
                 break
         except OSError:
             pass
     time.sleep(2)
-    by_job = lambda name: {r["metric"]["job"]: r["value"][1] for r in ask(port, "query", query=name)["result"]}
+    by_job = lambda name: {r["metric"]["job"]: r["value"][1] for r in fetch(port, "query", query=name)["result"]}
     up, scraped, series = by_job("up"), by_job("scrape_samples_scraped"), {}
-    for row in ask(port, "query", query='{job!=""}')["result"]:
+    for row in fetch(port, "query", query='{job!=""}')["result"]:
         labels = row["metric"]
         job, name = labels.pop("job"), labels.pop("__name__", "")
         labels.pop("instance", None)

@@ -63,8 +63,8 @@ fn verdicts_are_those_of_prometheus() {
         let columns: Vec<&str> = line.split('\t').collect();
         let format = if columns[0] == "text" { Format::Text } else { Format::OpenMetrics };
         let expected = columns.get(3).unwrap_or(&columns[2]);
-        let judged = scrape(&mut TargetCache::new(1), &body(columns[1]), format, AT_MS);
-        let verdict = match &judged {
+        let checked = scrape(&mut TargetCache::new(1), &body(columns[1]), format, AT_MS);
+        let verdict = match &checked {
             Err(_) => "bad".to_owned(),
             Ok((scraped, rows)) => {
                 let rows: Vec<String> = rows.iter().map(|(name, value)| format!("{name} {}", go(*value))).collect();
@@ -74,7 +74,7 @@ fn verdicts_are_those_of_prometheus() {
         cases += 1;
         differences += usize::from(columns.len() > 3);
         if verdict != **expected {
-            wrong.push(format!("{}\n  expected {expected}\n  but got  {verdict} ({:?})", columns[1], judged.err()));
+            wrong.push(format!("{}\n  expected {expected}\n  but got  {verdict} ({:?})", columns[1], checked.err()));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

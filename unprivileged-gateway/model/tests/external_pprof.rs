@@ -127,7 +127,7 @@ proptest! {
         still.iter_mut().for_each(|(.., values)| (values[0], values[1]) = (0, 0));
         prop_assert_eq!(by_names(&begun), naive(&still), "the first one says nothing of what is summed up");
 
-        // Allocations grow; what is in use is what `more` says.
+        // Allocations grow; what is in use is what `more` specifies.
         let mut second = still.clone();
         second.iter_mut().zip(&first).for_each(|(now, then)| now.2 = [then.2[0], then.2[1], 0, 0]);
         second.extend(more.iter().cloned());
@@ -168,7 +168,7 @@ fn a_process_that_began_again_is_not_compared_with_its_former_life() {
 }
 
 #[test]
-fn what_lacks_the_types_that_are_asked_for_is_refused_and_forgets_nothing() {
+fn what_lacks_the_types_that_are_requested_is_refused_and_forgets_nothing() {
     let raw = heap(&[(vec![1], 1, [1; 4])], 0);
     let profile = ExternalProfile::open(&raw).expect("a profile");
     assert!(PreviousProfile::default().difference(&profile, &["contentions", "delay"], NONE).is_err());

@@ -1,4 +1,4 @@
-//! What the encoder writes against what the interface says, computed once more by a slow reference.
+//! What the encoder writes against what the interface specifies, computed again by a slow reference.
 
 mod common;
 
@@ -282,7 +282,7 @@ mod tables {
     }
 
     #[test]
-    fn a_long_line_is_cut_between_characters_and_says_so() {
+    fn a_long_line_is_cut_between_characters_and_reports_it() {
         let record = |body: &str| LogRecord { body: string(body), ..Default::default() };
         let limits = Limits { line_bytes: 20, ..Default::default() };
         let options = Options { limits, ..Default::default() };
@@ -304,7 +304,7 @@ mod tables {
     }
 
     #[test]
-    fn metadata_over_a_limit_is_cut_and_the_line_goes_on() {
+    fn metadata_over_a_limit_is_cut_and_the_line_continues() {
         let many = |n: usize| (0..n).map(|i| kv(&format!("k{i}"), "v")).collect::<Vec<_>>();
         let record = |attributes| LogRecord { attributes, body: string("line"), ..Default::default() };
         let records = vec![

@@ -224,13 +224,13 @@ fn go_tool_pprof_reads_it() {
     let pieces = build(&shape(), tables, stacks, Limits::default()).unwrap();
     let file = std::env::temp_dir().join(format!("bulkhead-pprof-{}.pb", std::process::id()));
     std::fs::write(&file, &pieces[0].pprof).unwrap();
-    let ask = |args: &[&str]| {
+    let visit = |args: &[&str]| {
         let out = Command::new("go").args(["tool", "pprof"]).args(args).arg(&file).output().unwrap();
-        let (text, said) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-        assert!(out.status.success(), "{text}{said}");
+        let (text, reported) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+        assert!(out.status.success(), "{text}{reported}");
         text.into_owned()
     };
-    let (raw, top) = (ask(&["-raw"]), ask(&["-top"]));
+    let (raw, top) = (visit(&["-raw"]), visit(&["-top"]));
     std::fs::remove_file(&file).unwrap();
     for part in ["PeriodType: cpu nanoseconds", "Period: 10309278", "[kernel]", "pid:[42]", "abcd1234", "work"] {
         assert!(raw.contains(part), "{part} is missing in:\n{raw}");

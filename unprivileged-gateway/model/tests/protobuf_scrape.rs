@@ -148,14 +148,14 @@ fn a_histogram_is_kept_in_both_forms_or_in_one() {
     let (rows, native) = read(&scrape(&mut TargetCache::new(1), &classic_only, &bytes, AT_MS).unwrap().1);
     assert_eq!((&rows[..], native.len()), (&CLASSIC.map(str::to_owned)[..], 0));
 
-    // Gone: the marker of a native histogram lies in its sum.
+    // Gone: the marker of a native histogram is in its sum.
     let (rows, native) = read(&scrape(&mut memory, &both, &[], AT_MS + 5).unwrap().1);
     assert_eq!((rows.len(), native.len()), (5, 1));
     assert_eq!((native[0].1.sum.to_bits(), native[0].1.count), (STALE, series::Count::Whole(0)));
 }
 
 #[test]
-fn fractions_and_gauges_are_told_apart() {
+fn fractions_and_gauges_are_distinguished() {
     let float = Histogram {
         sample_count: 0,
         sample_count_float: 2.5,

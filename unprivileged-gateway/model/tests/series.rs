@@ -44,7 +44,7 @@ fn official(it: series::Histogram) -> Histogram {
     }
 }
 
-/// What ours says, as prost's structs.
+/// Our decoder's result, as prost's structs.
 fn read(raw: &[u8]) -> Result<WriteRequest, model::Malformed> {
     let mut request = WriteRequest::default();
     for part in parts(raw) {
@@ -125,7 +125,7 @@ fn what_does_not_fit_is_left_out_and_counted() {
 }
 
 #[test]
-fn strangers_fields_are_stepped_over_and_unsorted_labels_are_refused() {
+fn unknown_fields_are_stepped_over_and_unsorted_labels_are_refused() {
     let label = |name: &str| Label { name: name.into(), value: "v".into() };
     let series = TimeSeries { labels: vec![label("a"), label("b")], ..TimeSeries::default() };
     let request = WriteRequest { timeseries: vec![series.clone()], metadata: Vec::new() };

@@ -1,6 +1,6 @@
 //! Binds a port, and names the process that holds it if it is in use.
 //!
-//! Processes of other users cannot be identified; the error then says how to find out.
+//! Processes of other users cannot be identified; the error then explains how to find out.
 
 use nix::sys::resource::Resource;
 use nix::sys::resource::getrlimit;
@@ -27,12 +27,12 @@ pub enum BindError {
     Failed { key: &'static str, address: SocketAddr, source: io::Error },
     #[error("{0}")]
     Tls(#[from] crate::tls::TlsError),
-    /// An open listener off loopback that nobody asked for.
+    /// An open listener off loopback without `auth: none`.
     #[error(
         "{key} listens on {address}, which others can reach, without auth: set receive.otlp.auth, or write `auth: none`"
     )]
     Unprotected { key: &'static str, address: SocketAddr },
-    /// Client certificates are asked for, but nothing says whose.
+    /// Client certificates are requested, but no authority is configured.
     #[error("receive.otlp.auth is mtls, which needs receive.otlp.tls with client_ca_file: name the file")]
     NoClientCa,
 }

@@ -1,4 +1,4 @@
-//! TLS towards backends: which authorities are trusted, and who we say we are.
+//! TLS towards backends: which authorities are trusted, and our client certificate.
 //!
 //! One rustls configuration serves HTTP and gRPC alike. The provider is named here and nowhere else, so that no crate picks its own.
 
@@ -35,7 +35,7 @@ pub fn client_config(tls: &ClientTls, alpn: &[&[u8]]) -> Result<ClientConfig, Cl
         None => builder.with_webpki_verifier(webpki),
         Some(name) => {
             let name = ServerName::try_from(name.clone()).map_err(|e| other(&format!("server_name {name}: {e}")))?;
-            // Not a weaker check: the same verifier, asked about the name the operator gave.
+            // Not a weaker check: the same verifier, applied to the name the operator gave.
             builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerNameVerifier { webpki, name }))
         }
     };
@@ -52,7 +52,7 @@ pub fn client_config(tls: &ClientTls, alpn: &[&[u8]]) -> Result<ClientConfig, Cl
 }
 
 /// For plain text URLs: no handshake can succeed with it, and none is tried.
-pub fn trusts_nobody() -> Result<ClientConfig, ClientTlsError> {
+pub fn without_roots() -> Result<ClientConfig, ClientTlsError> {
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| ClientTlsError::Other(e.to_string()))?;
     Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
@@ -74,7 +74,7 @@ fn roots(tls: &ClientTls) -> Result<RootCertStore, ClientTlsError> {
     }
 }
 
-/// Says which key of the configuration names a file that cannot be used.
+/// Reports which key of the configuration names a file that cannot be used.
 fn of(what: &'static str) -> impl Fn(TlsError) -> ClientTlsError {
     move |source| ClientTlsError::File { what, source: source.into() }
 }

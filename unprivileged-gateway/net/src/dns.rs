@@ -1,8 +1,8 @@
 //! Asynchronous name resolution.
 //!
-//! `/etc/hosts` first, then the servers of `/etc/resolv.conf` with its search list, answers kept as long as they say. The C library's
-//! resolver blocks a thread a question, so that some hundred dead names would stop all others. Limitation: `nsswitch.conf` is not read;
-//! names that only mDNS or LDAP know are not found.
+//! `/etc/hosts` first, then the servers of `/etc/resolv.conf` with its search list, answers kept for their TTL. The C library's resolver blocks a
+//! thread a question, so that some hundred dead names would stop all others. Limitation: `nsswitch.conf` is not read; names that only mDNS or LDAP
+//! know are not found.
 
 use hickory_resolver::TokioResolver;
 use hickory_resolver::proto::rr::RData;
@@ -20,7 +20,7 @@ impl DnsResolver {
         DnsResolver(resolver.map(Arc::new).map_err(|e| format!("/etc/resolv.conf cannot be used: {e}").into()))
     }
 
-    /// The same, but nothing is remembered: for names whose answer is whoever lives now.
+    /// The same, but nothing is remembered: for names whose answer is the current set of pods.
     pub fn uncached() -> DnsResolver {
         let resolver = TokioResolver::builder_tokio().and_then(|mut builder| {
             builder.options_mut().cache_size = 0;

@@ -3,7 +3,7 @@
 //! Redirects are not followed (a backend must not send our data elsewhere) and answers are read with a cap, because a backend's
 //! bytes are foreign too.
 
-use crate::client_tls::{ClientTlsError, client_config, trusts_nobody};
+use crate::client_tls::{ClientTlsError, client_config, without_roots};
 use crate::oauth2::TokenSource;
 use crate::proxy::{is_here, proxy_of};
 use bytes::Bytes;
@@ -45,7 +45,7 @@ pub struct HttpClient {
     url: String,
     headers: http::HeaderMap,
     common: Common,
-    tickets: Option<Box<TokenSource>>,
+    tokens: Option<Box<TokenSource>>,
     /// Named in errors that may be its own.
     proxy: Option<String>,
 }
@@ -67,8 +67,8 @@ impl HttpClient {
             .user_agent(concat!("bulkhead/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|e| SetupError::Other { destination: destination.into(), why: format!("no HTTP client: {e}") })?;
-        let tickets = tickets(common).map_err(|source| SetupError::Tls { destination: destination.into(), source })?;
-        Ok(HttpClient { client, url: url.into(), headers, common: common.clone(), tickets, proxy: proxy_of(url) })
+        let tokens = tokens(common).map_err(|source| SetupError::Tls { destination: destination.into(), source })?;
+        Ok(HttpClient { client, url: url.into(), headers, common: common.clone(), tokens, proxy: proxy_of(url) })
     }
 
     /// One POST. `Err` holds the text of what went wrong below HTTP (refused, timeout, TLS): always a reason to try again.
@@ -92,8 +92,8 @@ impl HttpClient {
         if let Some(value) = self.common.authorization().map_err(|e| e.to_string())? {
             request = request.header(http::header::AUTHORIZATION, value.expose());
         }
-        let token = match &self.tickets {
-            Some(tickets) => Some(tickets.token().await?),
+        let token = match &self.tokens {
+            Some(tokens) => Some(tokens.token().await?),
             None => None,
         };
         if let Some(token) = &token {
@@ -105,8 +105,8 @@ impl HttpClient {
         };
         let mut response = request.send().await.map_err(|e| through(chain(&e)))?;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        if let (401, Some(tickets), Some(token)) = (status, &self.tickets, &token) {
-            tickets.invalidate(token).await;
+        if let (401, Some(tokens), Some(token)) = (status, &self.tokens, &token) {
+            tokens.invalidate(token).await;
         }
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(|e| chain(&e))? {
@@ -124,14 +124,14 @@ impl HttpClient {
 }
 
 /// The destination's tokens, if it has any. They are fetched with its own certificates.
-pub fn tickets(common: &Common) -> Result<Option<Box<TokenSource>>, ClientTlsError> {
-    let tickets = common.oauth2.as_ref().map(|who| TokenSource::new(who.into(), &client_tls(common)));
-    Ok(tickets.transpose()?.map(Box::new))
+pub fn tokens(common: &Common) -> Result<Option<Box<TokenSource>>, ClientTlsError> {
+    let tokens = common.oauth2.as_ref().map(|who| TokenSource::new(who.into(), &client_tls(common)));
+    Ok(tokens.transpose()?.map(Box::new))
 }
 
 /// A client builder with our TLS. Plain text must work where there are no root certificates at all.
 pub fn builder(url: &str, tls: &ClientTls) -> Result<reqwest::ClientBuilder, ClientTlsError> {
-    let config = if url.starts_with("https://") { client_config(tls, &[b"http/1.1"])? } else { trusts_nobody()? };
+    let config = if url.starts_with("https://") { client_config(tls, &[b"http/1.1"])? } else { without_roots()? };
     let builder = reqwest::Client::builder().use_preconfigured_tls(config);
     Ok(if is_here(url) { builder.no_proxy() } else { builder })
 }

@@ -62,7 +62,7 @@ impl TokenSource {
         Ok(TokenSource { client, who, held: Mutex::default() })
     }
 
-    /// A token that is good now. Errors: a sentence that names the server and what it said; never the secret.
+    /// A token that is good now. Errors: a sentence that names the server and what it returned; never the secret.
     pub async fn token(&self) -> Result<Secret, String> {
         let mut held = self.held.lock().await;
         if let Some((token, ends)) = &held.token
@@ -71,24 +71,24 @@ impl TokenSource {
             return Ok(token.clone());
         }
         held.token = None;
-        let asked = Instant::now();
-        let answer = match self.ask(held.in_body).await {
-            // Servers differ in where they look for the secret, and do not say which way is theirs.
+        let requested = Instant::now();
+        let answer = match self.request(held.in_body).await {
+            // Servers differ in where they look for the secret, and do not advertise which way is theirs.
             Err((true, _)) => {
-                let other = self.ask(!held.in_body).await.map_err(|(_, why)| why)?;
+                let other = self.request(!held.in_body).await.map_err(|(_, why)| why)?;
                 held.in_body = !held.in_body;
                 other
             }
             other => other.map_err(|(_, why)| why)?,
         };
         let seconds = answer.expires_in.as_ref().and_then(|v| v.as_u64().or_else(|| v.as_str()?.parse().ok()));
-        let ends = seconds.and_then(|s| asked.checked_add(Duration::from_secs(s)));
+        let ends = seconds.and_then(|s| requested.checked_add(Duration::from_secs(s)));
         let token = Secret::new(answer.access_token);
         held.token = Some((token.clone(), ends));
         Ok(token)
     }
 
-    /// A listener did not take this token: the next one who asks gets another.
+    /// A listener did not take this token: the next caller gets another.
     pub async fn invalidate(&self, token: &Secret) {
         let mut held = self.held.lock().await;
         if held.token.as_ref().is_some_and(|(known, _)| known == token) {
@@ -97,7 +97,7 @@ impl TokenSource {
     }
 
     /// Errors: whether the other way may help, and a sentence.
-    async fn ask(&self, in_body: bool) -> Result<Answer, (bool, String)> {
+    async fn request(&self, in_body: bool) -> Result<Answer, (bool, String)> {
         let url = &self.who.token_url;
         let read = |source: &config::SecretSource| source.read().map_err(|e| (false, e.to_string()));
         let (id, secret) = (read(&self.who.client_id)?, read(&self.who.client_secret)?);
@@ -169,12 +169,12 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// A counter that answers each request with the next of `answers` (status and body) and keeps what was asked.
+    /// A server that answers each request with the next of `answers` (status and body) and keeps the requests.
     async fn counter(answers: Vec<(u16, String)>) -> (String, Arc<Shared<Vec<String>>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}/token", listener.local_addr().expect("bound"));
-        let asked = Arc::new(Shared::new(Vec::new()));
-        let kept = asked.clone();
+        let requested = Arc::new(Shared::new(Vec::new()));
+        let kept = requested.clone();
         tokio::spawn(async move {
             for (status, body) in answers {
                 let (mut socket, _) = listener.accept().await.expect("a caller");
@@ -190,7 +190,7 @@ mod tests {
                 socket.write_all(format!("{head}{body}").as_bytes()).await.expect("an answer");
             }
         });
-        (url, asked)
+        (url, requested)
     }
 
     fn who(token_url: String) -> crate::oauth2::OAuth2 {
@@ -204,7 +204,7 @@ mod tests {
         }
     }
 
-    fn tickets(token_url: String) -> TokenSource {
+    fn tokens(token_url: String) -> TokenSource {
         TokenSource::new(who(token_url), &ClientTls::default()).expect("plain text needs no certificates")
     }
 
@@ -214,38 +214,45 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_is_kept_until_it_is_refused_or_near_its_end() {
-        let (url, asked) = counter(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
-        let tickets = tickets(url);
-        let get = async || tickets.token().await.map(|token| token.expose().to_owned());
+        let (url, requested) = counter(vec![token("a", 3600), token("b", 5), token("c", 3600)]).await;
+        let tokens = tokens(url);
+        let get = async || tokens.token().await.map(|token| token.expose().to_owned());
         assert_eq!((get().await, get().await), (Ok("a".into()), Ok("a".into())));
-        tickets.invalidate(&Secret::new("another")).await;
+        tokens.invalidate(&Secret::new("another")).await;
         assert_eq!(get().await, Ok("a".into()));
-        tickets.invalidate(&Secret::new("a")).await;
+        tokens.invalidate(&Secret::new("a")).await;
         assert_eq!(get().await, Ok("b".into()));
         assert_eq!(get().await, Ok("c".into()), "5 s are less than what we keep clear of");
-        let asked = asked.lock().expect("no panic");
-        assert_eq!(asked.len(), 3);
+        let requested = requested.lock().expect("no panic");
+        assert_eq!(requested.len(), 3);
         let basic = base64::encode(b"me+%26+co:hunter2");
-        assert!(asked[0].contains(&format!("Basic {basic}")), "{}", asked[0]);
-        assert!(asked[0].ends_with("grant_type=client_credentials&scope=write+read&audience=mimir"), "{}", asked[0]);
+        assert!(requested[0].contains(&format!("Basic {basic}")), "{}", requested[0]);
+        assert!(
+            requested[0].ends_with("grant_type=client_credentials&scope=write+read&audience=mimir"),
+            "{}",
+            requested[0]
+        );
     }
 
     #[tokio::test]
     async fn a_server_that_wants_the_secret_in_the_body_gets_it_there_from_then_on() {
         let refusal = (401, r#"{"error":"invalid_client"}"#.to_owned());
-        let (url, asked) = counter(vec![refusal, token("a", 1), token("b", 3600)]).await;
-        let tickets = tickets(url);
-        assert_eq!(tickets.token().await, Ok(Secret::new("a")));
-        assert_eq!(tickets.token().await, Ok(Secret::new("b")));
-        let asked = asked.lock().expect("no panic");
-        assert!(asked[1..].iter().all(|r| r.contains("client_secret=hunter2") && !r.contains("Basic")), "{asked:?}");
+        let (url, requested) = counter(vec![refusal, token("a", 1), token("b", 3600)]).await;
+        let tokens = tokens(url);
+        assert_eq!(tokens.token().await, Ok(Secret::new("a")));
+        assert_eq!(tokens.token().await, Ok(Secret::new("b")));
+        let requested = requested.lock().expect("no panic");
+        assert!(
+            requested[1..].iter().all(|r| r.contains("client_secret=hunter2") && !r.contains("Basic")),
+            "{requested:?}"
+        );
     }
 
     #[tokio::test]
     async fn what_the_server_says_is_passed_on_without_the_secret() {
         let refusal = (403, "go away".to_owned());
         let (url, _) = counter(vec![refusal.clone(), refusal]).await;
-        let why = tickets(url).token().await.expect_err("it was refused");
+        let why = tokens(url).token().await.expect_err("it was refused");
         assert!(why.contains("go away") && !why.contains("hunter2"), "{why}");
     }
 }

@@ -24,7 +24,7 @@ use tokio_rustls::server::TlsStream;
 
 /// How often the files are looked at.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
-/// Names of the protocols, as a TLS client asks for them.
+/// Names of the protocols, as a TLS client requests them.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 pub const ALPN_HTTP2: &[u8] = b"h2";
 /// Largest PEM file that is read, in bytes; a larger one is a wrong path.
@@ -57,7 +57,7 @@ pub struct Server {
     seen: Mutex<Vec<Option<FileVersion>>>,
 }
 
-/// What tells a changed file from an unchanged one. Following links, so that Kubernetes' swapped folders count as a change.
+/// What distinguishes a changed file from an unchanged one. Following links, so that Kubernetes' swapped folders count as a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileVersion {
     modified: Option<SystemTime>,
@@ -186,7 +186,7 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsErro
     })
 }
 
-/// A listener's certificate, for its owner to show where he is the caller.
+/// A listener's certificate, for use as a client certificate.
 pub fn identity(files: &ServerTls) -> Result<CertifiedKey, TlsError> {
     let (chain, key) = chain_and_key(files)?;
     CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())

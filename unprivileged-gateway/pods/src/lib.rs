@@ -23,7 +23,7 @@ const FIRST_LIST: Duration = Duration::from_secs(2);
 /// Deleted pods that are still found, at most; the oldest go first.
 const KEPT_MAX: usize = 4_096;
 
-/// The index. Cheap to clone; all clones are the same one. Without a watch that feeds it, it is empty and costs one load to ask.
+/// The index. Cheap to clone; all clones are the same one. Without a watch that feeds it, it is empty and costs one load to query.
 #[derive(Clone, Default)]
 pub struct PodIndex(Arc<Shared>);
 
@@ -68,7 +68,7 @@ impl PodIndex {
         }
     }
 
-    /// Returns at once, except while the first list is waited for.
+    /// Returns immediately, except while the first list is waited for.
     pub async fn listed(&self) {
         let mut changes = self.changes();
         while self.is_expected() {
@@ -85,7 +85,7 @@ impl PodIndex {
         self.0.changes.send_replace(());
     }
 
-    /// The watch works, or it does not: then nobody waits for a pod that is not here yet.
+    /// The watch works, or it does not: then no caller waits for a pod that is not here yet.
     pub fn watched(&self, works: bool) {
         self.0.watched.store(works, Relaxed);
         if !works {
@@ -109,12 +109,12 @@ impl PodIndex {
         self.0.changes.subscribe()
     }
 
-    /// The pod that has this address. Pods in their node's network are never found by it: the address is everybody's.
+    /// The pod that has this address. Pods in their node's network are never found by it: the address is shared.
     pub fn by_ip(&self, ip: IpAddr) -> Option<Arc<Pod>> {
         self.find(&Key::Ip(ip.to_canonical()))
     }
 
-    /// By the API object's uid, or by the hash under which the logs of a static pod lie.
+    /// By the API object's uid, or by the hash under which the logs of a static pod are stored.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Pod>> {
         self.find(&Key::Uid(uid))
     }
@@ -128,7 +128,7 @@ impl PodIndex {
         self.find(&Key::Name(namespace, name))
     }
 
-    /// What runs containers on a node (`containerd`), as any container of it told.
+    /// What runs containers on a node (`containerd`), as any container of it reported.
     pub fn runtime_of(&self, node: &str) -> Option<Arc<str>> {
         self.read().runtimes.get(node).cloned()
     }
@@ -242,7 +242,7 @@ impl Index {
             let hash = self.seed.hash_one(key);
             let holder = self.by_key.get(&hash).and_then(|&holder| self.room(holder));
             let may = holder.is_none_or(|holder| {
-                // Whoever got an address last has it: a change in another field does not win it back.
+                // The pod that got an address last has it: a change in another field does not win it back.
                 let is_new = before.as_ref().is_none_or(|before| !key.is_of(before));
                 holder.gone.is_some() || has_terminated(&holder.pod) || is_new && !has_terminated(&pod)
             });
@@ -276,7 +276,7 @@ impl Index {
         pods.into_iter().for_each(|pod| self.put(pod, now));
     }
 
-    /// Forgets whoever has been gone for long enough.
+    /// Evicts pods that were deleted long enough ago.
     fn expire(&mut self, now: Instant) {
         while let Some(&(since, at)) = self.gone.front()
             && (self.gone.len() > KEPT_MAX || now.saturating_duration_since(since) >= KEPT)

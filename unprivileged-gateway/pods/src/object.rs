@@ -45,7 +45,7 @@ pub struct Pod {
     pub controller: Option<(String, String)>,
     /// Init containers first, as they are listed.
     pub containers: Vec<Container>,
-    /// `metadata.annotations["kubernetes.io/config.mirror"]`: logs of a static pod lie under this instead of its uid.
+    /// `metadata.annotations["kubernetes.io/config.mirror"]`: logs of a static pod are under this instead of its uid.
     pub mirror: Option<String>,
 }
 
@@ -100,7 +100,7 @@ pub struct Endpoint {
     pub ready: Option<bool>,
     pub hostname: String,
     pub node: String,
-    /// Kind (`Pod`, `Node`), namespace and name of what stands behind it.
+    /// Kind (`Pod`, `Node`), namespace and name of what is behind it.
     pub target: Option<(String, Key)>,
 }
 

@@ -27,8 +27,8 @@ fn a_pod_is_found_by_everything_that_names_it() {
     ];
     assert_eq!(found.map(who), [const { "a" }; 6].map(|uid| Some(uid.to_owned())));
     assert_eq!(pods.runtime_of("n1").as_deref(), Some("containerd"));
-    let nobody = [pods.by_uid(""), pods.by_container("c"), pods.by_name("cart-a", "shop"), pods.by_uid("c-a")];
-    assert_eq!(nobody.map(who), [const { None }; 4]);
+    let absent = [pods.by_uid(""), pods.by_container("c"), pods.by_name("cart-a", "shop"), pods.by_uid("c-a")];
+    assert_eq!(absent.map(who), [const { None }; 4]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn an_address_is_whose_it_became_last_whatever_else_changes() {
     index.put(Arc::new(Pod { ready: Some(false), ..pod("old", "10.0.0.1") }), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"));
     index.put(Arc::new(Pod { phase: "Succeeded".into(), ..pod("new", "10.0.0.1") }), now);
-    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"), "nobody else has asked for it");
+    assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("new"), "nothing else has requested it");
     index.put(Arc::new(pod("old", "10.0.0.1")), now);
     assert_eq!(at(&index, "10.0.0.1").as_deref(), Some("old"));
     index.put(Arc::new(Pod { phase: "Failed".into(), ..pod("late", "10.0.0.1") }), now);
@@ -80,7 +80,7 @@ fn an_address_is_whose_it_became_last_whatever_else_changes() {
 }
 
 #[test]
-fn a_new_list_buries_whoever_is_not_on_it() {
+fn a_new_list_removes_pods_that_are_not_on_it() {
     let (mut index, now) = (Index::default(), Instant::now());
     let started = |uid, at: &str| Pod { started: Some(at.into()), ..pod(uid, "10.0.0.1") };
     let over = Pod { phase: "Succeeded".into(), ..started("over", "2026-01-01T00:00:09Z") };

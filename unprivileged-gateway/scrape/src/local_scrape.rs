@@ -38,7 +38,7 @@ pub(super) struct LocalScrape<I> {
     pub telemetry: Telemetry,
 }
 
-/// The series of the last scrape, to tell which are new and which have gone.
+/// The series of the last scrape, to find which are new and which have gone.
 #[derive(Default)]
 struct PreviousScrape {
     raw: Vec<u8>,
@@ -46,7 +46,7 @@ struct PreviousScrape {
 }
 
 impl<I: Intake> LocalScrape<I> {
-    /// Scrapes now and then at each interval, until `stop` says true.
+    /// Scrapes now and then at each interval, until `stop` is true.
     pub(super) async fn run(self, interval: Duration, mut stop: watch::Receiver<bool>) {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -68,7 +68,7 @@ impl<I: Intake> LocalScrape<I> {
         let (target, instance) = (self.target.clone(), self.instance.clone());
         let read = tokio::task::spawn_blocking(move || scrape(&*target, &instance, last, now_ns())).await;
         let Ok(scraped) = read else {
-            tracing::error!(job = self.target.job(), "a scrape ended by a bug; the next one begins anew");
+            tracing::error!(job = self.target.job(), "a scrape ended by a bug; the next one begins without state");
             return PreviousScrape::default();
         };
         let (source, items, length) = (self.target.source(), scraped.items, scraped.last.raw.len() as u64);
@@ -238,17 +238,21 @@ mod tests {
 
     async fn rounds(script: Vec<Vec<(&'static str, f64)>>, full: bool, until: usize) -> (Kept, Telemetry) {
         let (written, mut seen) = watch::channel(0);
-        let book = FakeIntake { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
+        let fake_intake = FakeIntake { kept: Kept::default(), full: Arc::new(Mutex::new(full)), written };
         let (stop, stopped) = watch::channel(false);
         let telemetry = Telemetry::new();
         let target = Arc::new(Script(AtomicUsize::new(0), script));
-        let round =
-            LocalScrape { target, instance: "n1".to_owned(), intake: book.clone(), telemetry: telemetry.clone() };
+        let round = LocalScrape {
+            target,
+            instance: "n1".to_owned(),
+            intake: fake_intake.clone(),
+            telemetry: telemetry.clone(),
+        };
         let task = tokio::spawn(round.run(Duration::from_millis(5), stopped));
         seen.wait_for(|n| *n >= until).await.unwrap();
         stop.send_replace(true);
         task.await.unwrap();
-        (book.kept, telemetry)
+        (fake_intake.kept, telemetry)
     }
 
     #[tokio::test]
@@ -284,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_scrape_that_the_log_refuses_is_dropped_with_the_reason_and_held_by_nobody() {
+    async fn a_scrape_that_the_log_refuses_is_dropped_with_the_reason() {
         let (kept, telemetry) = rounds(vec![vec![("a", 1.0)]], true, 3).await;
         assert!(kept.lock().unwrap().is_empty());
         let dropped = telemetry.dropped_by_rule(Signal::Metrics, &telemetry::StatusSnapshot::default());

@@ -103,13 +103,13 @@ impl<I: Intake> TargetTask for MetricsScraper<I> {
             visit.at_ms,
             &mut body,
         );
-        // What the log refuses is counted; nobody is left to whom it could be said.
+        // What the log refuses is counted; there is no sender to report it to.
         let _ = self.write(visit, ScrapeRecord { body, sums }).await;
     }
 }
 
 impl<I: Intake> MetricsScraper<I> {
-    /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
+    /// Into the log, and waits for the sync. Errors: the log refused it, and it is lost.
     async fn write(&self, visit: &ScheduledScrape, page: ScrapeRecord) -> Result<(), String> {
         if page.sums.items == 0 {
             return Ok(());
@@ -149,7 +149,7 @@ impl<I: Intake> MetricsScraper<I> {
     }
 }
 
-/// What the settings of a job say to whoever reads its bodies.
+/// The parser's options from the settings of a job.
 pub fn how(settings: &Settings, beginnings: bool) -> ScrapeOptions {
     let limits = &settings.limits;
     ScrapeOptions {
@@ -189,9 +189,9 @@ async fn read(
         let page = parse(&how, &target, &answer, format, stamp, &mut moved);
         (page, moved)
     });
-    let (page, back) = work
-        .await
-        .map_err(|_| FetchError::new("broken", "reading the body ended by a bug; the next scrape begins anew"))?;
+    let (page, back) = work.await.map_err(|_| {
+        FetchError::new("broken", "reading the body ended by a bug; the next scrape begins without state")
+    })?;
     *series = back;
     page
 }

@@ -27,17 +27,17 @@ pub fn sample_timestamp(tick_ms: i64, begun_ms: i64, interval: Duration) -> i64 
     if (begun_ms - tick_ms).abs() <= near { tick_ms } else { begun_ms }
 }
 
-/// Least time after a tick at which a visit may still begin. Unit: milliseconds.
+/// Least time after a tick at which a scrape may still begin. Unit: milliseconds.
 const LATE_MS: i64 = 500;
 
-/// Is it better to leave this tick out? A gateway without processor time asks as many targets as it can at their moments, instead of
-/// all of them at any moment. A tenth of the interval is late; half of it, for whoever was left out last time: so nobody is always the one.
+/// Is it better to leave this tick out? A gateway without processor time scrapes as many targets as it can at their moments, instead of all of them
+/// at any moment. A tenth of the interval is late; half of it, for a target that was left out last time: so no target is always the one.
 pub fn too_late(tick_ms: i64, begun_ms: i64, interval: Duration, left_out: bool) -> bool {
     let share = if left_out { 2 } else { 10 };
     begun_ms - tick_ms > (millis(interval) / share).max(LATE_MS)
 }
 
-/// Who is next. An entry cannot be taken out: whoever takes it down checks whether it still counts.
+/// Who is next. An entry cannot be taken out: the loop checks whether it still counts.
 #[derive(Debug)]
 pub struct DueQueue<T>(BinaryHeap<Reverse<(i64, T)>>);
 
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenth_of_the_interval_is_late_and_half_of_it_for_whoever_was_left_out() {
+    fn a_tenth_of_the_interval_is_late_and_half_of_it_for_a_target_that_was_left_out() {
         let late = |late_ms: i64, seconds, left_out| {
             too_late(10_000, 10_000 + late_ms, Duration::from_secs(seconds), left_out)
         };

@@ -21,16 +21,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Longest time between two looks at the wall clock, which may be set at any moment.
 const LOOK: Duration = Duration::from_secs(5);
-/// How long visits under way may take once the gateway ends: nobody else asks for the moments at which they began.
+/// How long running scrapes may take at shutdown: no other member covers their ticks.
 const LAST_VISITS: Duration = Duration::from_secs(1);
-/// Why a visit brought nothing home.
+/// Why a scrape failed.
 #[derive(Debug)]
 pub enum ScrapeFailure {
-    /// The target gave no usable answer: what happened, for people.
+    /// The target gave no usable answer: what happened, for users.
     Target(String),
     /// The timeout passed while this gateway had no connection or memory for it. The target counts as down.
     Busy(String),
-    /// This gateway did not get round to it, which says nothing about the target: a reason from a small fixed set, and a text.
+    /// This gateway did not get round to it, which proves nothing about the target: a reason from a small fixed set, and a text.
     Ours(&'static str, String),
 }
 
@@ -51,32 +51,32 @@ pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// What is done at a target.
 pub trait TargetTask: Send + Sync + 'static {
-    /// Remembered of each target from one visit to the next.
+    /// Remembered of each target from one scrape to the next.
     type Memory: Default + Send + 'static;
 
-    /// Asks once, within the job's timeout.
+    /// Scrapes once, within the job's timeout.
     fn fetch(
         &self,
         visit: &ScheduledScrape,
         memory: &mut Self::Memory,
     ) -> impl Future<Output = Result<(), ScrapeFailure>> + Send;
 
-    /// The target is gone for good; `visit.at_ms` is when it would have been asked next.
+    /// The target is gone permanently; `visit.at_ms` is when it would have been scraped next.
     fn target_removed(&self, visit: &ScheduledScrape, memory: Self::Memory) -> impl Future<Output = ()> + Send;
 }
 
-/// One visit to one target.
+/// One scrape of one target.
 pub struct ScheduledScrape {
     pub watched: Arc<ActiveTarget>,
     /// The time that what is found carries. Unit: Unix milliseconds.
     pub at_ms: i64,
-    /// Since the last visit began; none: this is the first.
+    /// Since the last scrape began; none: this is the first.
     pub since: Option<Duration>,
-    /// How long the target took, where the visit goes on after its answer.
+    /// How long the target took, where the scrape continues after its answer.
     pub took: OnceLock<Duration>,
 }
 
-/// Who is asked now, for the page, and what the loop has counted. Cheap to clone.
+/// The active targets, for the web UI, and the loop's counters. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct LoopStatus(Arc<Inner>);
 
@@ -89,7 +89,7 @@ struct Inner {
     plan: Mutex<Option<LoopSchedule>>,
 }
 
-/// When the loop means to look at its calendar next, and the interval of whoever is due then.
+/// The loop's next wake-up, and the interval of the target that is due then.
 #[derive(Clone, Copy)]
 struct LoopSchedule {
     at: Instant,
@@ -97,11 +97,11 @@ struct LoopSchedule {
 }
 
 impl LoopStatus {
-    /// A roll that nobody keeps, for tests of what shows it.
-    pub fn played(watched: Vec<Arc<ActiveTarget>>) -> LoopStatus {
-        let roll = LoopStatus::default();
-        roll.0.watched.store(Arc::new(watched));
-        roll
+    /// A status without a loop, for tests.
+    pub fn fake(watched: Vec<Arc<ActiveTarget>>) -> LoopStatus {
+        let loop_status = LoopStatus::default();
+        loop_status.0.watched.store(Arc::new(watched));
+        loop_status
     }
 
     /// By job and address.
@@ -126,8 +126,8 @@ impl LoopStatus {
 
     /// For the cluster's watchdog.
     pub fn lag_check(&self) -> IsBehind {
-        let roll = self.clone();
-        Box::new(move |now| roll.is_lagging(now))
+        let loop_status = self.clone();
+        Box::new(move |now| loop_status.is_lagging(now))
     }
 
     /// True if the loop is two intervals behind its own plan, and no less than [`LOOK`]: it stands still, or this machine does.
@@ -136,8 +136,8 @@ impl LoopStatus {
         lock(&self.0.plan).is_some_and(late)
     }
 
-    /// Ticks that brought nothing home through no fault of the target, by reason: `running` (the last visit was not over), `late`
-    /// (this machine was busy or slept), `busy`, and those of [`ScrapeFailure::Ours`].
+    /// Ticks that yielded no samples through no fault of the target, by reason: `running` (the last scrape was not over), `late` (this machine was
+    /// busy or slept), `busy`, and those of [`ScrapeFailure::Ours`].
     pub fn missed(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.missed).clone()
     }
@@ -149,17 +149,17 @@ impl LoopStatus {
 
 /// The dispatcher.
 pub struct ScrapeLoop<E> {
-    pub board: JobRegistry,
+    pub registry: JobRegistry,
     pub owner: Arc<dyn TargetOwnership>,
     pub task: Arc<E>,
     pub clock: Clock,
-    pub roll: LoopStatus,
+    pub loop_status: LoopStatus,
 }
 
 impl<E: TargetTask> ScrapeLoop<E> {
-    /// Until `stop` says true and the visits under way are over, or take too long. Nothing is ended, the next process goes on.
+    /// Until `stop` is true and the scrapes under way are over, or take too long. Nothing is ended, the next process continues.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
-        let mut board = self.board.changes();
+        let mut registry = self.registry.changes();
         let mut owners = self.owner.changes();
         let mut target_set = TargetSet::new();
         let mut visits = JoinSet::new();
@@ -168,7 +168,7 @@ impl<E: TargetTask> ScrapeLoop<E> {
         loop {
             let now_ms = (self.clock)();
             if now_ms < last_ms - SET_BACK_MS {
-                tracing::warn!("the clock went back by {} ms: targets are asked at its new times", last_ms - now_ms);
+                tracing::warn!("the clock went back by {} ms: targets are scraped at its new times", last_ms - now_ms);
                 target_set.reset(now_ms);
             }
             last_ms = now_ms;
@@ -178,11 +178,11 @@ impl<E: TargetTask> ScrapeLoop<E> {
             while visits.try_join_next().is_some() {}
             let (next_ms, interval) = target_set.next().unwrap_or((i64::MAX, LOOK));
             let wait = Duration::from_millis(u64::try_from(next_ms.saturating_sub(now_ms)).unwrap_or(0)).min(LOOK);
-            *lock(&self.roll.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
+            *lock(&self.loop_status.0.plan) = Some(LoopSchedule { at: Instant::now() + wait, interval });
             tokio::select! {
                 _ = stop.wait_for(|stop| *stop) => break,
-                Ok(()) = board.changed() => {
-                    board.mark_unchanged();
+                Ok(()) = registry.changed() => {
+                    registry.mark_unchanged();
                     self.read(&mut target_set, false, now_ms);
                 }
                 Ok(()) = owners.changed() => self.read(&mut target_set, true, now_ms),
@@ -194,22 +194,22 @@ impl<E: TargetTask> ScrapeLoop<E> {
 
     fn read(&self, target_set: &mut TargetSet<E::Memory>, owners_changed: bool, now_ms: i64) {
         let begun = Instant::now();
-        target_set.read(&self.board.jobs(), &*self.owner, owners_changed, now_ms);
-        self.roll.0.watched.store(Arc::new(target_set.watched()));
-        *lock(&self.roll.0.tally) = target_set.tally;
-        lock(&self.roll.0.sync_lengths).note(begun.elapsed());
+        target_set.read(&self.registry.jobs(), &*self.owner, owners_changed, now_ms);
+        self.loop_status.0.watched.store(Arc::new(target_set.watched()));
+        *lock(&self.loop_status.0.tally) = target_set.tally;
+        lock(&self.loop_status.0.sync_lengths).note(begun.elapsed());
     }
 
     fn send(&self, visits: &mut JoinSet<()>, due: DueAction<E::Memory>) {
-        let (task, clock, roll) = (self.task.clone(), self.clock.clone(), self.roll.clone());
+        let (task, clock, loop_status) = (self.task.clone(), self.clock.clone(), self.loop_status.clone());
         match due {
-            DueAction::Ask { watched, state, tick_ms } => {
+            DueAction::Request { watched, state, tick_ms } => {
                 visits.spawn(async move {
                     let Some(mut out) = BorrowedState::take(state) else { return };
                     let (begun_ms, last) = (clock(), watched.last());
                     if too_late(tick_ms, begun_ms, watched.target.interval, last.skipped.is_some()) {
                         watched.set_skipped("this gateway had no processor time for it when it was due");
-                        return roll.miss("late");
+                        return loop_status.miss("late");
                     }
                     let since = last
                         .begun_ms
@@ -226,19 +226,19 @@ impl<E: TargetTask> ScrapeLoop<E> {
                         Ok(()) => None,
                         Err(ScrapeFailure::Target(text)) => Some(text.into()),
                         Err(ScrapeFailure::Busy(text)) => {
-                            roll.miss(FetchError::BUSY);
+                            loop_status.miss(FetchError::BUSY);
                             Some(text.into())
                         }
                         Err(ScrapeFailure::Ours(reason, text)) => {
                             visit.watched.set_skipped(&text);
-                            return roll.miss(reason);
+                            return loop_status.miss(reason);
                         }
                     };
                     let took = visit.took.get().copied().unwrap_or_else(|| begun.elapsed());
                     visit.watched.set_last(LastScrape { begun_ms: Some(begun_ms), took, error, skipped: None });
                 });
             }
-            DueAction::Busy => roll.miss("running"),
+            DueAction::Busy => loop_status.miss("running"),
             DueAction::End { watched, memory, at_ms } => {
                 visits.spawn(async move {
                     task.target_removed(&ScheduledScrape { watched, at_ms, since: None, took: OnceLock::new() }, memory)
@@ -265,7 +265,7 @@ impl<M: Default> BorrowedState<M> {
 impl<M: Default> Drop for BorrowedState<M> {
     fn drop(&mut self) {
         let memory = std::mem::take(&mut self.memory);
-        // What a panic left half written is not to be trusted: the next visit begins again.
+        // What a panic left half written is not to be trusted: the next scrape begins again.
         *lock(&self.home) = Some(if std::thread::panicking() { M::default() } else { memory });
     }
 }

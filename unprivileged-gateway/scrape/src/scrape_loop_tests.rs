@@ -1,4 +1,4 @@
-//! The loop under a clock that is only played: hours pass in milliseconds, and nothing depends on how busy this machine is.
+//! The loop under a clock that is only simulated: hours pass in milliseconds, and nothing depends on how busy this machine is.
 
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
@@ -8,26 +8,26 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 /// What happened at the endpoints: (virtual ms, instance, event).
-type Diary = Arc<Mutex<Vec<(i64, String, String)>>>;
+type EventLog = Arc<Mutex<Vec<(i64, String, String)>>>;
 
 #[derive(Default)]
 struct FakeTargets {
-    diary: Diary,
-    /// Instances whose visits last this long.
+    events: EventLog,
+    /// Instances whose scrapes last this long.
     slow: BTreeMap<String, Duration>,
-    /// Instances whose visits end by a bug.
+    /// Instances whose scrapes end by a bug.
     bad: Vec<String>,
 }
 
 impl FakeTargets {
     fn write(&self, visit: &ScheduledScrape, event: String) {
         let instance = visit.watched.target.labels.get("instance").to_owned();
-        self.diary.lock().unwrap().push((visit.at_ms, instance, event));
+        self.events.lock().unwrap().push((visit.at_ms, instance, event));
     }
 }
 
 impl TargetTask for FakeTargets {
-    /// How often it was asked.
+    /// How often it was scraped.
     type Memory = u32;
 
     async fn fetch(&self, visit: &ScheduledScrape, memory: &mut u32) -> Result<(), ScrapeFailure> {
@@ -48,7 +48,7 @@ impl TargetTask for FakeTargets {
 }
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// When the played clock begins.
+/// When the simulated clock begins.
 const START_MS: i64 = 1_700_000_000_000;
 
 /// `id` with targets; `path` is no label of a series.
@@ -63,9 +63,9 @@ fn job_with(id: &str, path: &str, addresses: &[&str], settings: Settings) -> Arc
 }
 
 struct LoopTest {
-    board: JobRegistry,
-    diary: Diary,
-    roll: LoopStatus,
+    registry: JobRegistry,
+    events: EventLog,
+    loop_status: LoopStatus,
     stop: watch::Sender<bool>,
     loop_: tokio::task::JoinHandle<()>,
 }
@@ -74,14 +74,20 @@ impl LoopTest {
     fn new(endpoints: FakeTargets, owner: Arc<dyn TargetOwnership>) -> LoopTest {
         let begun = Instant::now();
         let clock: Clock = Arc::new(move || START_MS + begun.elapsed().as_millis() as i64);
-        let (board, roll, diary) = (JobRegistry::default(), LoopStatus::default(), endpoints.diary.clone());
-        let rounds = ScrapeLoop { board: board.clone(), owner, task: endpoints.into(), clock, roll: roll.clone() };
+        let (registry, loop_status, events) = (JobRegistry::default(), LoopStatus::default(), endpoints.events.clone());
+        let rounds = ScrapeLoop {
+            registry: registry.clone(),
+            owner,
+            task: endpoints.into(),
+            clock,
+            loop_status: loop_status.clone(),
+        };
         let (stop, stopped) = watch::channel(false);
-        LoopTest { board, diary, roll, stop, loop_: tokio::spawn(rounds.run(stopped)) }
+        LoopTest { registry, events, loop_status, stop, loop_: tokio::spawn(rounds.run(stopped)) }
     }
 
     fn pin(&self, jobs: &[&Arc<Job>]) {
-        self.board.replace_jobs("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
+        self.registry.replace_jobs("test", jobs.iter().map(|job| (job.id.clone(), Arc::clone(job))).collect::<Jobs>());
     }
 
     async fn pass(&self, seconds: u64) {
@@ -90,7 +96,7 @@ impl LoopTest {
 
     /// Events so far, and forgets them.
     fn read(&self) -> Vec<(i64, String, String)> {
-        std::mem::take(&mut *self.diary.lock().unwrap())
+        std::mem::take(&mut *self.events.lock().unwrap())
     }
 
     fn events(&self) -> Vec<String> {
@@ -99,114 +105,114 @@ impl LoopTest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_target_is_asked_at_its_own_tick_and_carries_its_time() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+async fn every_target_is_scraped_at_its_own_tick_and_carries_its_time() {
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let addresses: Vec<String> = (0..500).map(|n| format!("10.0.{}.{}:1", n / 250, n % 250)).collect();
     let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
     let job = job("static/a", "/", &addresses);
-    play.pin(&[&job]);
-    play.pass(300).await;
-    let diary = play.read();
-    assert_eq!(diary.len(), 5000, "500 targets, ten rounds");
+    loop_test.pin(&[&job]);
+    loop_test.pass(300).await;
+    let events = loop_test.read();
+    assert_eq!(events.len(), 5000, "500 targets, ten rounds");
     for target in &job.targets {
         let times: Vec<i64> =
-            diary.iter().filter(|(_, i, _)| i == target.labels.get("instance")).map(|(at, ..)| *at).collect();
+            events.iter().filter(|(_, i, _)| i == target.labels.get("instance")).map(|(at, ..)| *at).collect();
         assert!(times.iter().all(|at| *at as u64 % 30_000 == target.key % 30_000), "{times:?}");
         assert!(times.windows(2).all(|pair| pair[1] - pair[0] == 30_000));
     }
     // Spread over the interval: no second has three times its share.
     let mut seconds = [0; 30];
-    diary.iter().take(500).for_each(|(at, ..)| seconds[(at / 1000 % 30) as usize] += 1);
+    events.iter().take(500).for_each(|(at, ..)| seconds[(at / 1000 % 30) as usize] += 1);
     assert!(seconds.iter().all(|count| *count < 50), "{seconds:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_target_that_is_gone_ends_after_two_rounds_and_one_that_returns_does_not() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let both = job("static/a", "/", &["a:1", "b:1"]);
-    play.pin(&[&both]);
-    play.pass(30).await;
-    let last = play.read();
+    loop_test.pin(&[&both]);
+    loop_test.pass(30).await;
+    let last = loop_test.read();
     let at = |name: &str| last.iter().find(|(_, instance, _)| instance == name).unwrap().0;
-    play.pin(&[&job("static/a", "/", &["a:1"])]);
-    play.pass(29).await;
-    assert_eq!(play.events(), ["a:1/ 2"], "not yet");
-    play.pass(60).await;
-    let diary = play.read();
-    let ends: Vec<_> = diary.iter().filter(|(_, instance, _)| instance == "b:1").collect();
+    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.pass(29).await;
+    assert_eq!(loop_test.events(), ["a:1/ 2"], "not yet");
+    loop_test.pass(60).await;
+    let events = loop_test.read();
+    let ends: Vec<_> = events.iter().filter(|(_, instance, _)| instance == "b:1").collect();
     assert_eq!(
         ends,
         [&(at("b:1") + 30_000, "b:1".to_owned(), "ends after 1".to_owned())],
         "with the time of its next stroke"
     );
 
-    play.pin(&[&both]);
-    play.pass(30).await;
-    play.pin(&[&job("static/a", "/", &["a:1"])]);
-    play.pass(30).await;
-    play.pin(&[&both]);
-    play.read();
-    play.pass(120).await;
-    assert!(play.events().contains(&"b:1/ 2".to_owned()), "it went on where it was");
-    assert!(play.events().iter().all(|event| !event.contains("ends")));
+    loop_test.pin(&[&both]);
+    loop_test.pass(30).await;
+    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.pass(30).await;
+    loop_test.pin(&[&both]);
+    loop_test.read();
+    loop_test.pass(120).await;
+    assert!(loop_test.events().contains(&"b:1/ 2".to_owned()), "it went on where it was");
+    assert!(loop_test.events().iter().all(|event| !event.contains("ends")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_path_or_another_job_goes_on_with_what_was_remembered() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    play.pin(&[&job("static/a", "/old", &["a:1"])]);
-    play.pass(30).await;
-    play.pin(&[&job("static/a", "/new", &["a:1"])]);
-    play.pass(60).await;
-    play.pin(&[&job("serviceMonitor/x/y/0", "/new", &["a:1"])]);
-    play.pass(120).await;
-    let events = play.events();
+async fn another_path_or_another_job_continues_with_what_was_remembered() {
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    loop_test.pin(&[&job("static/a", "/old", &["a:1"])]);
+    loop_test.pass(30).await;
+    loop_test.pin(&[&job("static/a", "/new", &["a:1"])]);
+    loop_test.pass(60).await;
+    loop_test.pin(&[&job("serviceMonitor/x/y/0", "/new", &["a:1"])]);
+    loop_test.pass(120).await;
+    let events = loop_test.events();
     assert_eq!(events[..3], ["a:1/old 1", "a:1/new 2", "a:1/new 3"]);
     assert!(events.iter().all(|event| !event.contains("ends")), "{events:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_asked_twice_at_once_and_a_bug_costs_one_visit() {
+async fn scrapes_of_a_target_never_overlap_and_a_panic_costs_one() {
     let slow = BTreeMap::from([("slow:1".to_owned(), Duration::from_secs(45))]);
     let endpoints = FakeTargets { slow, bad: vec!["bad:1".to_owned()], ..FakeTargets::default() };
-    let play = LoopTest::new(endpoints, Arc::new(SingleNode));
-    play.pin(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
-    play.pass(180).await;
-    let events = play.events();
+    let loop_test = LoopTest::new(endpoints, Arc::new(SingleNode));
+    loop_test.pin(&[&job("static/a", "/", &["slow:1", "bad:1", "good:1"])]);
+    loop_test.pass(180).await;
+    let events = loop_test.events();
     let count = |name: &str| events.iter().filter(|event| event.starts_with(name)).count();
     assert_eq!((count("slow"), count("bad"), count("good")), (3, 6, 6), "{events:?}");
-    assert_eq!(play.roll.missed(), BTreeMap::from([("running", 3)]));
+    assert_eq!(loop_test.loop_status.missed(), BTreeMap::from([("running", 3)]));
     assert!(events.contains(&"slow:1/ 3".to_owned()));
-    assert_eq!(events.iter().filter(|event| *event == "bad:1/ 1").count(), 6, "what a bug touched is begun anew");
-    let watched = play.roll.watched();
+    assert_eq!(events.iter().filter(|event| *event == "bad:1/ 1").count(), 6, "what a bug touched is reset");
+    let watched = loop_test.loop_status.watched();
     let good = watched.iter().find(|w| w.target.labels.get("instance") == "good:1").unwrap();
     assert_eq!(good.last().error.as_deref(), Some("down"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_tick_for_which_this_machine_has_no_time_is_left_out_and_says_nothing_of_the_target() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let job = job("static/a", "/", &["a:1"]);
     let begun = Instant::now();
-    play.pin(&[&job]);
-    play.pass(1).await;
-    // Jumps over the next tick: nobody looks at the clock before 4 s after it.
+    loop_test.pin(&[&job]);
+    loop_test.pass(1).await;
+    // Jumps over the next tick: nothing looks at the clock before 4 s after it.
     let oversleep = async || {
         let now_ms = START_MS + begun.elapsed().as_millis() as i64;
         let next_ms = crate::schedule::next_slot(job.targets[0].key, INTERVAL, now_ms);
         tokio::time::advance(Duration::from_millis((next_ms + 4000 - now_ms) as u64)).await;
-        play.pass(1).await;
+        loop_test.pass(1).await;
     };
     oversleep().await;
-    let last = play.roll.watched()[0].last();
+    let last = loop_test.loop_status.watched()[0].last();
     assert_eq!((last.begun_ms, last.error, last.skipped.is_some()), (None, None, true));
-    assert_eq!((play.events().len(), play.roll.missed()), (0, BTreeMap::from([("late", 1)])));
+    assert_eq!((loop_test.events().len(), loop_test.loop_status.missed()), (0, BTreeMap::from([("late", 1)])));
     oversleep().await;
-    assert_eq!(play.events(), ["a:1/ 1"], "left out once, it is asked although it is as late");
-    assert_eq!(play.roll.watched()[0].last().skipped, None);
+    assert_eq!(loop_test.events(), ["a:1/ 1"], "left out once, it is asked although it is as late");
+    assert_eq!(loop_test.loop_status.watched()[0].last().skipped, None);
 }
 
-/// Owns what stands in it.
+/// Owns what is in it.
 struct FixedOwner(watch::Sender<u64>, Mutex<Vec<u64>>);
 
 impl TargetOwnership for FixedOwner {
@@ -223,17 +229,17 @@ async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
     let job = job("static/a", "/", &["a:1", "b:1"]);
     let keys: Vec<u64> = job.targets.iter().map(|target| target.key).collect();
     let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(keys.clone())));
-    let play = LoopTest::new(FakeTargets::default(), ring.clone());
-    play.pin(&[&job]);
-    play.pass(30).await;
-    assert_eq!(play.events().len(), 2);
+    let loop_test = LoopTest::new(FakeTargets::default(), ring.clone());
+    loop_test.pin(&[&job]);
+    loop_test.pass(30).await;
+    assert_eq!(loop_test.events().len(), 2);
     ring.1.lock().unwrap().remove(0);
     ring.0.send_modify(|n| *n += 1);
-    play.pass(300).await;
+    loop_test.pass(300).await;
     let moved = job.targets[0].labels.get("instance");
-    assert!(play.events().iter().all(|event| !event.starts_with(moved)));
-    assert_eq!(play.roll.tally().moved, 1);
-    assert_eq!(play.roll.watched().len(), 1);
+    assert!(loop_test.events().iter().all(|event| !event.starts_with(moved)));
+    assert_eq!(loop_test.loop_status.tally().moved, 1);
+    assert_eq!(loop_test.loop_status.watched().len(), 1);
 }
 
 /// The path is part of a target's key and not of its series' labels.
@@ -241,72 +247,73 @@ async fn a_target_that_moves_to_another_node_is_left_without_an_end() {
 async fn a_target_that_comes_again_under_another_nodes_key_is_left_without_an_end() {
     let (before, after) = (job("static/a", "/old", &["a:1"]), job("static/a", "/new", &["a:1"]));
     let ring = Arc::new(FixedOwner(watch::channel(0).0, Mutex::new(vec![before.targets[0].key])));
-    let play = LoopTest::new(FakeTargets::default(), ring);
-    play.pin(&[&before]);
-    play.pass(30).await;
-    play.pin(&[&after]);
-    play.pass(300).await;
-    assert_eq!(play.events(), ["a:1/old 1"]);
-    assert_eq!(play.roll.tally().moved, 1);
+    let loop_test = LoopTest::new(FakeTargets::default(), ring);
+    loop_test.pin(&[&before]);
+    loop_test.pass(30).await;
+    loop_test.pin(&[&after]);
+    loop_test.pass(300).await;
+    assert_eq!(loop_test.events(), ["a:1/old 1"]);
+    assert_eq!(loop_test.loop_status.tally().moved, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_loop_that_stands_still_is_seen_to_be_behind() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    play.pin(&[&job("static/a", "/", &["a:1", "b:1"])]);
-    play.pass(300).await;
-    play.pin(&[&job("static/a", "/", &["a:1"])]);
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    loop_test.pin(&[&job("static/a", "/", &["a:1", "b:1"])]);
+    loop_test.pass(300).await;
+    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
     // An entry of the calendar may outlive its target: that is no reason to be late.
     for _ in 0..600 {
         sleep(Duration::from_millis(100)).await;
-        assert!(!play.roll.is_lagging(Instant::now()));
+        assert!(!loop_test.loop_status.is_lagging(Instant::now()));
     }
-    play.loop_.abort();
-    play.pass(59).await;
-    assert!(!play.roll.is_lagging(Instant::now()));
-    play.pass(10).await;
-    assert!(play.roll.is_lagging(Instant::now()));
+    loop_test.loop_.abort();
+    loop_test.pass(59).await;
+    assert!(!loop_test.loop_status.is_lagging(Instant::now()));
+    loop_test.pass(10).await;
+    assert!(loop_test.loop_status.is_lagging(Instant::now()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn too_many_targets_forbid_the_whole_job_and_no_other() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
     let limited =
         Settings { interval: INTERVAL, limits: Limits { targets: 1, ..Limits::default() }, ..Settings::default() };
-    play.pin(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
-    play.pass(1).await;
-    let forbidden: Vec<bool> = play.roll.watched().iter().map(|watched| watched.forbidden.is_some()).collect();
+    loop_test.pin(&[&job_with("static/a", "/", &["a:1", "b:1"], limited), &job("static/b", "/", &["c:1"])]);
+    loop_test.pass(1).await;
+    let forbidden: Vec<bool> =
+        loop_test.loop_status.watched().iter().map(|watched| watched.forbidden.is_some()).collect();
     assert_eq!(forbidden, [true, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_the_gateway_ends_no_series() {
-    let play = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
-    play.pin(&[&job("static/a", "/", &["a:1"])]);
-    play.pass(30).await;
-    play.stop.send_replace(true);
-    play.loop_.await.unwrap();
+    let loop_test = LoopTest::new(FakeTargets::default(), Arc::new(SingleNode));
+    loop_test.pin(&[&job("static/a", "/", &["a:1"])]);
+    loop_test.pass(30).await;
+    loop_test.stop.send_replace(true);
+    loop_test.loop_.await.unwrap();
     sleep(Duration::from_secs(600)).await;
-    assert_eq!(play.diary.lock().unwrap().len(), 1);
+    assert_eq!(loop_test.events.lock().unwrap().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_visit_under_way_is_finished_before_the_end() {
     let slow =
         ["slow:1", "slower:1"].map(|name| name.to_owned()).into_iter().zip([900, 60_000].map(Duration::from_millis));
-    let play = LoopTest::new(FakeTargets { slow: slow.collect(), ..FakeTargets::default() }, Arc::new(SingleNode));
-    play.pin(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
+    let loop_test = LoopTest::new(FakeTargets { slow: slow.collect(), ..FakeTargets::default() }, Arc::new(SingleNode));
+    loop_test.pin(&[&job("static/a", "/", &["slow:1", "slower:1"])]);
     for target in ["slow:1", "slower:1"] {
-        while !play.diary.lock().unwrap().iter().any(|(_, instance, _)| instance == target) {
+        while !loop_test.events.lock().unwrap().iter().any(|(_, instance, _)| instance == target) {
             sleep(Duration::from_millis(1)).await;
         }
     }
     let begun = Instant::now();
-    play.stop.send_replace(true);
-    play.loop_.await.unwrap();
+    loop_test.stop.send_replace(true);
+    loop_test.loop_.await.unwrap();
     assert_eq!(begun.elapsed(), LAST_VISITS, "not for ever");
     let finished = |w: &Arc<ActiveTarget>| w.last().begun_ms.is_some();
-    let watched = play.roll.watched();
+    let watched = loop_test.loop_status.watched();
     let finished: Vec<&str> = watched.iter().filter(|w| finished(w)).map(|w| w.target.labels.get("instance")).collect();
     assert_eq!(finished, ["slow:1"]);
 }

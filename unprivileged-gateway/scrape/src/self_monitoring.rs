@@ -1,4 +1,4 @@
-//! The gateway's own metrics as series: what `/metrics` says, read by the gateway itself.
+//! The gateway's own metrics as series: what `/metrics` exposes, read by the gateway itself.
 //!
 //! It prints and parses the exposition, some hundred KiB, so it cannot differ from a scrape from outside.
 

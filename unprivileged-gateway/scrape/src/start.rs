@@ -21,11 +21,11 @@ use telemetry::{StatusSource, Telemetry, now_ns};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What is scraped: the board that providers write on, and the roll of those who are asked. Cheap to clone; the page reads both.
+/// The registry that discovery writes to, and the status of the scrape loop. Cheap to clone; the page reads both.
 #[derive(Clone, Default)]
 pub struct Targets {
-    pub board: JobRegistry,
-    pub roll: LoopStatus,
+    pub registry: JobRegistry,
+    pub loop_status: LoopStatus,
     /// Some destination wants to know when counting began.
     pub beginnings: Arc<AtomicBool>,
 }
@@ -37,7 +37,7 @@ pub struct Parts<'a> {
     pub budget: &'a Budget,
     pub status: Arc<dyn StatusSource>,
     pub telemetry: &'a Telemetry,
-    /// Who asks which target.
+    /// The owner of each target.
     pub owner: Arc<dyn TargetOwnership>,
     pub stopped: &'a watch::Receiver<bool>,
 }
@@ -50,29 +50,29 @@ pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Outp
         telemetry: parts.telemetry.clone(),
         keep_created_timestamps: targets.beginnings.clone(),
     };
-    let roll = targets.roll.clone();
-    parts.telemetry.scrapes().watch(move || roll.pools());
-    parts.owner.watch(targets.board.clone(), targets.roll.lag_check());
+    let loop_status = targets.loop_status.clone();
+    parts.telemetry.scrapes().watch(move || loop_status.pools());
+    parts.owner.watch(targets.registry.clone(), targets.loop_status.lag_check());
     let rounds = ScrapeLoop {
-        board: targets.board.clone(),
+        registry: targets.registry.clone(),
         owner: parts.owner.clone(),
         task: Arc::new(task),
         clock: Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX)),
-        roll: targets.roll.clone(),
+        loop_status: targets.loop_status.clone(),
     };
     rounds.run(parts.stopped.clone())
 }
 
 /// Pins up the targets that the configuration lists. Errors: a rule that `gateway check` refuses too.
-pub fn listed(parts: &Parts<'_>, board: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
+pub fn listed(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let listed = parts.config.scrape.as_ref().map(|scrape| scrape.listed.clone()).unwrap_or_default();
-    Ok(StaticProvider::new(&listed, DnsResolver::system())?.run(board.clone(), parts.stopped.clone()))
+    Ok(StaticProvider::new(&listed, DnsResolver::system())?.run(registry.clone(), parts.stopped.clone()))
 }
 
-/// Pins up the targets that stand in files. Errors: a rule that `gateway check` refuses too.
-pub fn files(parts: &Parts<'_>, board: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
+/// Pins up the targets that are in files. Errors: a rule that `gateway check` refuses too.
+pub fn files(parts: &Parts<'_>, registry: &JobRegistry) -> Result<impl Future<Output = ()> + Send + use<>, RuleError> {
     let files = parts.config.scrape.as_ref().map(|scrape| scrape.files.clone()).unwrap_or_default();
-    Ok(FileSdProvider::new(&files)?.run(board.clone(), parts.stopped.clone()))
+    Ok(FileSdProvider::new(&files)?.run(registry.clone(), parts.stopped.clone()))
 }
 
 /// The host's numbers and our own.

@@ -11,14 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use telemetry::scrape::DiscoveryCounts;
 
-/// A target that this node asks, as people may see it.
+/// A target that this node scrapes, as users may see it.
 #[derive(Debug)]
 pub struct ActiveTarget {
     /// Id of the job.
     pub job: Arc<str>,
     pub settings: Arc<Settings>,
     pub target: Arc<Target>,
-    /// Why no target of the job is asked at all, such as too many of them.
+    /// Why no target of the job is scraped at all, such as too many of them.
     pub forbidden: Option<Arc<str>>,
     last: Arc<Mutex<LastScrape>>,
 }
@@ -26,18 +26,18 @@ pub struct ActiveTarget {
 /// What became of the last question.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LastScrape {
-    /// Unix milliseconds; none: it was not asked yet.
+    /// Unix milliseconds; none: it was not scraped yet.
     pub begun_ms: Option<i64>,
     pub took: Duration,
     /// None: it answered.
     pub error: Option<Arc<str>>,
-    /// Why this gateway did not get round to it since: nothing that would be said of the target.
+    /// Why this gateway did not get round to it since: nothing that would be reported of the target.
     pub skipped: Option<Arc<str>>,
 }
 
 impl ActiveTarget {
-    /// A target that nobody asks, for tests of what shows it.
-    pub fn played(job: &Job, at: usize, last: LastScrape) -> Arc<ActiveTarget> {
+    /// A target without a loop, for tests.
+    pub fn fake(job: &Job, at: usize, last: LastScrape) -> Arc<ActiveTarget> {
         let (id, settings, target) = (job.id.clone(), job.settings.clone(), job.targets[at].clone());
         Arc::new(ActiveTarget { job: id, settings, target, forbidden: None, last: Arc::new(Mutex::new(last)) })
     }
@@ -60,17 +60,17 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What is remembered of a target. None while somebody is there.
+/// What is remembered of a target. None during a scrape.
 pub(super) type SavedState<M> = Arc<Mutex<Option<M>>>;
 
 /// Something to do now.
 pub(super) enum DueAction<M> {
-    Ask {
+    Request {
         watched: Arc<ActiveTarget>,
         state: SavedState<M>,
         tick_ms: i64,
     },
-    /// Nobody goes this time: the last visit is not over.
+    /// The tick is skipped: the last scrape is still running.
     Busy,
     /// The target is gone; its series end with this time.
     End {
@@ -97,7 +97,7 @@ struct JobTargets {
 
 pub(super) struct TargetSet<M> {
     by_id: HashMap<u64, ScheduledTarget<M>>,
-    teams: BTreeMap<Arc<str>, JobTargets>,
+    by_job: BTreeMap<Arc<str>, JobTargets>,
     /// Posts that wait for a successor, by the labels of their series.
     leaving: HashMap<Labels, u64>,
     calendar: DueQueue<u64>,
@@ -109,7 +109,7 @@ impl<M: Default> TargetSet<M> {
     pub(super) fn new() -> TargetSet<M> {
         TargetSet {
             by_id: HashMap::new(),
-            teams: BTreeMap::new(),
+            by_job: BTreeMap::new(),
             leaving: HashMap::new(),
             calendar: DueQueue::default(),
             next_id: 0,
@@ -123,7 +123,7 @@ impl<M: Default> TargetSet<M> {
         Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |post| post.watched.target.interval)))
     }
 
-    /// Everybody who is asked, by job and address.
+    /// All active targets, by job and address.
     pub(super) fn watched(&self) -> Vec<Arc<ActiveTarget>> {
         let mut all: Vec<_> =
             self.by_id.values().filter(|post| post.removed_at.is_none()).map(|post| post.watched.clone()).collect();
@@ -142,31 +142,33 @@ impl<M: Default> TargetSet<M> {
     pub(super) fn read(&mut self, jobs: &Jobs, owner: &dyn TargetOwnership, owners_changed: bool, now_ms: i64) {
         let news: Vec<&Arc<Job>> = jobs
             .values()
-            .filter(|job| owners_changed || self.teams.get(&job.id).is_none_or(|team| !Arc::ptr_eq(&team.job, job)))
+            .filter(|job| {
+                owners_changed || self.by_job.get(&job.id).is_none_or(|job_targets| !Arc::ptr_eq(&job_targets.job, job))
+            })
             .collect();
         self.tally.syncs += 1;
         for job in &news {
-            let known = self.teams.get(&job.id).map(|team| &team.job);
+            let known = self.by_job.get(&job.id).map(|job_targets| &job_targets.job);
             let other = |known: &Arc<Job>| !Arc::ptr_eq(&known.settings, &job.settings);
             self.tally.reloads += u64::from(known.is_some_and(other));
             let new = known.is_none_or(|known| !Arc::ptr_eq(known, job));
             self.tally.failed += u64::from(new && job.problem.is_some());
         }
-        let gone: Vec<Arc<str>> = self.teams.keys().filter(|id| !jobs.contains_key(*id)).cloned().collect();
+        let gone: Vec<Arc<str>> = self.by_job.keys().filter(|id| !jobs.contains_key(*id)).cloned().collect();
         // First all who leave, then all who come: a target may go from one job to another.
         for id in gone {
-            let members = self.teams.remove(&id).map(|team| team.members).unwrap_or_default();
+            let members = self.by_job.remove(&id).map(|job_targets| job_targets.members).unwrap_or_default();
             members.into_values().for_each(|post| self.mark_removed(post, now_ms));
         }
         let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
         for job in &news {
-            let Some(team) = self.teams.get_mut(&job.id) else { continue };
+            let Some(job_targets) = self.by_job.get_mut(&job.id) else { continue };
             let listed: HashSet<u64> = job.targets.iter().map(|target| target.key).collect();
             let stays: HashSet<u64> = job.targets.iter().filter(|t| ours(job, t)).map(|target| target.key).collect();
-            let out: Vec<(u64, u64)> = team.members.extract_if(|key, _| !stays.contains(key)).collect();
+            let out: Vec<(u64, u64)> = job_targets.members.extract_if(|key, _| !stays.contains(key)).collect();
             for (key, post) in out {
                 match listed.contains(&key) {
-                    // Another node asks it now: its series go on there.
+                    // Another node scrapes it now: its series continue there.
                     true => {
                         self.by_id.remove(&post);
                         self.tally.moved += 1;
@@ -180,7 +182,8 @@ impl<M: Default> TargetSet<M> {
         }
         let shared = jobs.values().filter(|job| job.settings.clustered);
         self.tally.shared = shared.clone().map(|job| job.targets.len() as u64).sum();
-        let here = shared.filter_map(|job| self.teams.get(&job.id)).map(|team| team.members.len() as u64);
+        let here =
+            shared.filter_map(|job| self.by_job.get(&job.id)).map(|job_targets| job_targets.members.len() as u64);
         self.tally.shared_here = here.sum();
     }
 
@@ -196,16 +199,16 @@ impl<M: Default> TargetSet<M> {
 
     /// Gives every target of the job that is ours a post, with the state of its predecessor if there is one.
     fn add_targets(&mut self, job: &Arc<Job>, ours: &dyn Fn(&Job, &Target) -> bool, now_ms: i64) {
-        let mut members = self.teams.remove(&job.id).map(|team| team.members).unwrap_or_default();
+        let mut members = self.by_job.remove(&job.id).map(|job_targets| job_targets.members).unwrap_or_default();
         let limit = job.settings.limits.targets;
         let forbidden: Option<Arc<str>> = (limit > 0 && job.targets.len() as u64 > limit).then(|| {
             format!(
-                "the job has {} targets and may have {limit}: none is asked; raise its limit or narrow its selection",
+                "the job has {} targets and may have {limit}: none is scraped; raise its limit or narrow its selection",
                 job.targets.len()
             )
             .into()
         });
-        // Who leaves under one key and comes under another may now be somebody else's: then its series go on there, and must not end here.
+        // A target whose key changes may now have another owner: then its series continue there, and must not end here.
         if !self.leaving.is_empty() {
             for target in job.targets.iter().filter(|target| !ours(job, target)) {
                 if let Some(id) = self.leaving.remove(&target.labels) {
@@ -257,7 +260,7 @@ impl<M: Default> TargetSet<M> {
             self.by_id.insert(id, post);
             members.insert(target.key, id);
         }
-        self.teams.insert(job.id.clone(), JobTargets { job: job.clone(), members });
+        self.by_job.insert(job.id.clone(), JobTargets { job: job.clone(), members });
     }
 
     /// Writes the calendar again: the clock on the wall was set.
@@ -279,7 +282,7 @@ impl<M: Default> TargetSet<M> {
             let interval = post.watched.target.interval;
             if let Some(end_ms) = post.removed_at {
                 let Some(memory) = lock(&post.state).take() else {
-                    // Somebody is still there with the state.
+                    // A running scrape still has the state.
                     post.due_ms = now_ms + 1000;
                     self.calendar.put(post.due_ms, id);
                     continue;
@@ -296,7 +299,11 @@ impl<M: Default> TargetSet<M> {
             if lock(&post.state).is_none() {
                 return Some(DueAction::Busy);
             }
-            return Some(DueAction::Ask { watched: post.watched.clone(), state: post.state.clone(), tick_ms: at_ms });
+            return Some(DueAction::Request {
+                watched: post.watched.clone(),
+                state: post.state.clone(),
+                tick_ms: at_ms,
+            });
         }
         None
     }

@@ -14,14 +14,14 @@ use wal::{Appended, Codec, NewFrame, Outcome, Refused, Stream, Watermark};
 
 /// Bytes that may wait for one log's next sync before senders are refused. Unit: bytes.
 pub(super) const PENDING_MAX: usize = 24 << 20;
-/// What a sender is told to wait when the disk has no room or does not answer.
+/// The retry delay when the disk has no space or does not answer.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Share of a signal's space above which push clients are refused, and files, journal and stacks are not read.
 pub const PUSH_REFUSED_FROM: f64 = 0.85;
 /// Share of a signal's space above which our own series are skipped: they are small, and wanted most when room is short.
 pub const SCRAPE_SKIPPED_FROM: f64 = 0.95;
 
-/// A frame that lies on the pile: what to ask after.
+/// An appended frame whose sync can be awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     pub signal: Signal,
@@ -35,11 +35,11 @@ pub enum AppendResult {
     New(Receipt),
     /// All of it is held already; nothing was stored.
     Duplicate(Receipt),
-    /// Part of it is held: lay the bytes `from..to` of the source alone, then what follows. Nothing was stored.
+    /// Part of it is held: append the bytes `from..to` of the source alone, then what follows. Nothing was stored.
     Trim { from: u64, to: u64 },
     /// Something before it is missing: go back to this number, or declare a gap. Nothing was stored.
     Rewind { to: u64 },
-    /// The operator wants nothing of it kept, and its source has no numbers that would have to be written down.
+    /// The operator wants nothing of it kept, and its source has no numbers that would have to be recorded.
     Dropped,
 }
 
@@ -97,17 +97,17 @@ impl Store {
             after: after.filter(|r| r.signal == l.signal).map_or(0, |r| r.seq),
         };
         let receipt = |seq| Receipt { signal: l.signal, seq };
-        let laid = match l.log.append(frame).map_err(|e| self.refusal(l, &e))? {
+        let appended = match l.log.append(frame).map_err(|e| self.refusal(l, &e))? {
             Appended::New { seq } => AppendResult::New(receipt(seq)),
             Appended::Duplicate { seq } => AppendResult::Duplicate(receipt(seq)),
             Appended::Trim { from, to } => AppendResult::Trim { from, to },
             Appended::Rewind { to } => AppendResult::Rewind { to },
         };
-        l.committer.nudge(l.log.pending().bytes, offered.source.expects_ack());
-        if let AppendResult::New(_) = laid {
+        l.committer.wake(l.log.pending().bytes, offered.source.expects_ack());
+        if let AppendResult::New(_) = appended {
             count(worked);
         }
-        Ok(laid)
+        Ok(appended)
     }
 
     /// Waits for the sync that covers a frame. Safe to cancel.
@@ -129,12 +129,12 @@ impl Store {
         }
     }
 
-    /// Lays a frame and waits for its sync.
+    /// Appends a frame and waits for its sync.
     pub async fn append_and_sync(&self, offered: IncomingFrame) -> Result<SubmitResult, Refusal> {
-        let laid = self.append(&offered, None)?;
+        let appended = self.append(&offered, None)?;
         // The bytes are in the group's buffer: what was received can go before the sync.
         drop(offered);
-        let (receipt, taken) = match laid {
+        let (receipt, taken) = match appended {
             AppendResult::New(receipt) => (receipt, SubmitResult::New),
             AppendResult::Duplicate(receipt) => (receipt, SubmitResult::Duplicate),
             AppendResult::Trim { from, to } => return Ok(SubmitResult::Trim { from, to }),
@@ -144,7 +144,7 @@ impl Store {
         self.wait_synced(receipt).await.map(|()| taken)
     }
 
-    /// What is held of a numbered source and synced: where it goes on after a start. None: it was never seen, or is forgotten.
+    /// What is held of a numbered source and synced: where it continues after a start. None: it was never seen, or is forgotten.
     pub fn mark_synced(&self, signal: Signal, stream: &Stream) -> Option<Watermark> {
         self.log(signal)?.log.synced_watermark(stream)
     }
@@ -211,7 +211,7 @@ impl Intake for Store {
         let signal = offered.signal;
         match self.append_and_sync(offered).await? {
             SubmitResult::New | SubmitResult::Duplicate => Ok(()),
-            // Whoever numbers its records asks through `offer`, which can say so.
+            // A source that numbers its records appends through `offer`, which can report it.
             other => Err(unavailable("origin", format!("the {signal} log answered {other:?}"))),
         }
     }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_numbered_source_is_told_what_is_held_and_a_start_remembers_it() {
+    async fn a_numbered_source_learns_what_is_held_and_a_start_remembers_it() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let first = store(dir.path());
         assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::New));
@@ -270,9 +270,9 @@ mod tests {
         let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
         assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
         assert_eq!(second.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
-        let laid = [second.append(&piece(5, "56\n"), None), second.append(&piece(8, "89\n"), None)];
-        for laid in laid {
-            let Ok(AppendResult::New(receipt)) = laid else { panic!("{laid:?}") };
+        let appended = [second.append(&piece(5, "56\n"), None), second.append(&piece(8, "89\n"), None)];
+        for appended in appended {
+            let Ok(AppendResult::New(receipt)) = appended else { panic!("{appended:?}") };
             assert_eq!(second.wait_synced(receipt).await, Ok(()));
         }
         second.close();

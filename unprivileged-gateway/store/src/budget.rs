@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Who holds bytes. Each share is guaranteed a part of the budget; what is left over (10 %) belongs to whoever borrows.
+/// Who holds bytes. Each share is guaranteed a part of the budget; what is left over (10 %) belongs to any share that borrows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BudgetShare {
     /// Requests being read, inflated, checked, and waiting for their sync.
@@ -56,9 +56,9 @@ impl BudgetShare {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetExceeded {
     /// Others hold the memory; trying again later helps.
-    #[error("no room in the memory budget for {wanted} more bytes within {patience_ms} ms ({used} of {limit} in use)")]
-    Busy { wanted: u64, patience_ms: u64, used: u64, limit: u64 },
-    /// It would not fit even if nobody else were there.
+    #[error("no room in the memory budget for {wanted} more bytes within {timeout_ms} ms ({used} of {limit} in use)")]
+    Busy { wanted: u64, timeout_ms: u64, used: u64, limit: u64 },
+    /// It would not fit even into an unused budget.
     #[error("{wanted} bytes do not fit in a memory budget of {limit}; raise memory.budget")]
     Never { wanted: u64, limit: u64 },
 }
@@ -97,7 +97,7 @@ impl Budget {
         Budget(Arc::new(Inner { limit, state: Mutex::default() }))
     }
 
-    /// Bytes that may be held at once.
+    /// Bytes that may be held at a time.
     pub fn limit(&self) -> u64 {
         self.0.limit
     }
@@ -119,10 +119,10 @@ impl Budget {
         Permit { inner: self.0.clone(), share, id: state.next_id, bytes: 0 }
     }
 
-    /// A permit for `bytes`, waiting at most `patience` for others to give back.
-    pub async fn take(&self, share: BudgetShare, bytes: u64, patience: Duration) -> Result<Permit, BudgetExceeded> {
+    /// A permit for `bytes`, waiting at most `max_wait` for others to give back.
+    pub async fn take(&self, share: BudgetShare, bytes: u64, max_wait: Duration) -> Result<Permit, BudgetExceeded> {
         let mut permit = self.permit(share);
-        permit.grow(bytes, patience).await?;
+        permit.grow(bytes, max_wait).await?;
         Ok(permit)
     }
 }
@@ -153,13 +153,14 @@ impl Inner {
         self.limit * share.percent() / 100
     }
 
-    /// Serves the queue in order; the first that does not fit stops those of its own share, so that a large ask is not starved
-    /// by a stream of small ones.
+    /// Serves the queue in order; the first that does not fit stops those of its own share, so that a large request is not starved by a stream of
+    /// small ones.
     fn serve_queue(&self, state: &mut State) {
         let mut blocked = [false; BudgetShare::ALL.len()];
         let mut at = 0;
-        while let Some(ask) = state.queue.get(at) {
-            let (share, permit, bytes, granted) = (ask.share, ask.permit, ask.bytes, ask.granted.clone());
+        while let Some(request) = state.queue.get(at) {
+            let (share, permit, bytes, granted) =
+                (request.share, request.permit, request.bytes, request.granted.clone());
             if !blocked[share as usize] && self.charge(state, share, permit, bytes) {
                 state.queue.remove(at);
                 granted.notify_one();
@@ -204,8 +205,8 @@ impl Permit {
         self.bytes
     }
 
-    /// Room for `more` bytes, waiting at most `patience`. On an error the permit is unchanged. Safe to cancel.
-    pub async fn grow(&mut self, more: u64, patience: Duration) -> Result<(), BudgetExceeded> {
+    /// Room for `more` bytes, waiting at most `max_wait`. On an error the permit is unchanged. Safe to cancel.
+    pub async fn grow(&mut self, more: u64, max_wait: Duration) -> Result<(), BudgetExceeded> {
         if self.bytes.saturating_add(more) > self.inner.limit {
             return Err(BudgetExceeded::Never { wanted: self.bytes.saturating_add(more), limit: self.inner.limit });
         }
@@ -213,25 +214,28 @@ impl Permit {
             return Ok(());
         }
         let place = self.queue(more);
-        if tokio::time::timeout_at(Instant::now() + patience, place.granted.notified()).await.is_ok() {
+        if tokio::time::timeout_at(Instant::now() + max_wait, place.granted.notified()).await.is_ok() {
             place.keep();
             self.bytes += more;
             return Ok(());
         }
         drop(place);
-        Err(self.short(more, patience))
+        Err(self.short(more, max_wait))
     }
 
     /// Why there is no room, in numbers.
-    pub fn short(&self, wanted: u64, patience: Duration) -> BudgetExceeded {
+    pub fn short(&self, wanted: u64, max_wait: Duration) -> BudgetExceeded {
         let used = self.inner.state().used.iter().sum();
-        BudgetExceeded::Busy { wanted, patience_ms: patience.as_millis() as u64, used, limit: self.inner.limit }
+        BudgetExceeded::Busy { wanted, timeout_ms: max_wait.as_millis() as u64, used, limit: self.inner.limit }
     }
 
-    /// Room for `more` bytes if it is there now and nobody stands in line for it.
+    /// Room for `more` bytes if it is there now and no request is in line for it.
     pub fn try_grow(&mut self, more: u64) -> bool {
         let mut state = self.inner.state();
-        let line = state.queue.iter().any(|ask| ask.share == self.share && (self.bytes == 0 || ask.permit == self.id));
+        let line = state
+            .queue
+            .iter()
+            .any(|request| request.share == self.share && (self.bytes == 0 || request.permit == self.id));
         let fits = !line && self.inner.charge(&mut state, self.share, self.id, more);
         if fits {
             self.bytes += more;
@@ -249,8 +253,8 @@ impl Permit {
 
     /// True if there is room for at least one more byte; otherwise the task is woken when some comes free.
     ///
-    /// Asked in the very poll that takes a chunk off a socket, and followed by [`Permit::force_charge`] in the same poll: what is read
-    /// without a declared length overshoots the budget by at most one chunk a worker thread.
+    /// Called in the very poll that takes a chunk off a socket, and followed by [`Permit::force_charge`] in the same poll: what is read without a
+    /// declared length overshoots the budget by at most one chunk a worker thread.
     pub fn poll_capacity(&self, context: &mut Context<'_>) -> bool {
         let mut state = self.inner.state();
         let full = state.used.iter().sum::<u64>() >= self.inner.limit;
@@ -274,7 +278,7 @@ impl Permit {
 
     fn queue(&self, bytes: u64) -> QueueTicket {
         let granted = Arc::new(Notify::new());
-        let ask = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
+        let request = QueuedRequest { share: self.share, permit: self.id, bytes, granted: granted.clone() };
         let mut state = self.inner.state();
         // Half-read requests go first: they hold bytes that only their completion frees.
         let at = if self.bytes > 0 {
@@ -282,7 +286,7 @@ impl Permit {
         } else {
             state.queue.len()
         };
-        state.queue.insert(at, ask);
+        state.queue.insert(at, request);
         self.inner.serve_queue(&mut state);
         drop(state);
         QueueTicket { inner: self.inner.clone(), share: self.share, bytes, granted, kept: false }
@@ -295,7 +299,7 @@ impl Drop for Permit {
     }
 }
 
-/// A place in the queue that gives up cleanly: whoever waits may be cancelled at any moment, before or after the grant.
+/// A place in the queue that gives up cleanly: a waiter may be cancelled at any moment, before or after the grant.
 struct QueueTicket {
     inner: Arc<Inner>,
     share: BudgetShare,
@@ -316,10 +320,10 @@ impl Drop for QueueTicket {
             return;
         }
         let mut state = self.inner.state();
-        match state.queue.iter().position(|ask| Arc::ptr_eq(&ask.granted, &self.granted)) {
+        match state.queue.iter().position(|request| Arc::ptr_eq(&request.granted, &self.granted)) {
             Some(at) => {
                 state.queue.remove(at);
-                // Whoever stood behind may fit where this one did not.
+                // A later request may fit where this one did not.
                 self.inner.serve_queue(&mut state);
             }
             None => {
@@ -355,14 +359,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_can_never_fit_is_said_at_once() {
+    async fn what_can_never_fit_is_reported_at_once() {
         let budget = Budget::new(MIB);
         let never = timeout(SHORT, budget.take(BudgetShare::Ingest, 2 * MIB, LONG)).await;
         assert!(matches!(never, Ok(Err(BudgetExceeded::Never { .. }))));
     }
 
     #[tokio::test]
-    async fn a_waiting_ask_is_served_when_bytes_come_back() -> Result<(), BudgetExceeded> {
+    async fn a_waiting_request_is_served_when_bytes_come_back() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let mut holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
         let mut waiting = pin!(budget.take(BudgetShare::Commit, MIB, LONG));
@@ -374,7 +378,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_may_be_cancelled_before_and_after_the_grant() -> Result<(), BudgetExceeded> {
+    async fn a_waiter_may_be_cancelled_before_and_after_the_grant() -> Result<(), BudgetExceeded> {
         let budget = Budget::new(8 * MIB);
         let holder = budget.take(BudgetShare::Ingest, 8 * MIB, SHORT).await?;
         {
@@ -431,8 +435,8 @@ mod tests {
                     let share = BudgetShare::ALL[random.usize(..BudgetShare::ALL.len())];
                     let mut permit = budget.permit(share);
                     for _ in 0..random.usize(..4) {
-                        let patience = Duration::from_micros(random.u64(..300));
-                        let _ = permit.grow(random.u64(..3000), patience).await;
+                        let max_wait = Duration::from_micros(random.u64(..300));
+                        let _ = permit.grow(random.u64(..3000), max_wait).await;
                         assert!(budget.used() <= budget.limit());
                         if random.bool() {
                             permit.shrink_to(random.u64(..2000));

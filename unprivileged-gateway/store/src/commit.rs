@@ -1,9 +1,9 @@
 //! The commit thread of one WAL: one write and one `fdatasync` for all waiting requests.
 //!
-//! Algorithm: sleep until something waits; a request that finds the disk idle is committed at once; while requests keep coming,
-//! commits start at least `window` apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests.
-//! Records for which no sender waits, such as scraped ones, are in no hurry: they wait up to [`PATIENCE`] for company.
-//! Once a second it commits without requests too, which carries cursors that moved. A log whose intake is closed is reopened here.
+//! Algorithm: sleep until something waits; a request that finds the disk idle is committed immediately; while requests keep coming, commits start at
+//! least `window` apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests. Records for which no sender waits,
+//! such as scraped ones, are not urgent: they wait up to [`TIMEOUT`] for another commit. Once a second it commits without requests too, which carries
+//! cursors that moved. A log whose intake is closed is reopened here.
 //!
 //! Limitation: the pace is per log, not per device; five logs on one disk may sync five times in a window.
 
@@ -19,9 +19,9 @@ use wal::Log;
 
 /// A group this large is worth a sync of its own: larger ones bring writeback stalls, not savings. Unit: bytes.
 const ENOUGH: usize = 1 << 20;
-/// Records that nobody waits for may wait this long for a sync: five commits a second carry what thousands of targets say, where
-/// two hundred would cost a fifth of the processor time that scraping takes.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// Records that no sender waits for may wait this long for a sync: five commits a second carry the samples of thousands of targets, where two hundred
+/// would cost a fifth of the processor time that scraping takes.
+const TIMEOUT: Duration = Duration::from_millis(200);
 /// Cursors that moved are written at the latest after this time.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
 /// First and longest pause between attempts to reopen a closed intake.
@@ -36,8 +36,8 @@ struct Shared {
     stop: Mutex<bool>,
     wake: Condvar,
     phase: AtomicU8,
-    /// Somebody waits for an answer that the next sync allows.
-    hurry: AtomicBool,
+    /// A sender waits for an answer that the next sync allows.
+    urgent: AtomicBool,
     rounds: watch::Sender<u64>,
 }
 
@@ -50,25 +50,25 @@ pub struct Committer {
 impl Committer {
     /// Errors: the operating system refuses a thread.
     pub fn start(name: &'static str, log: Log, window: Duration, telemetry: Telemetry) -> std::io::Result<Committer> {
-        Committer::paced(name, log, (window, PATIENCE), telemetry)
+        Committer::paced(name, log, (window, TIMEOUT), telemetry)
     }
 
     fn paced(
         name: &'static str,
         log: Log,
-        (window, patience): (Duration, Duration),
+        (window, max_wait): (Duration, Duration),
         telemetry: Telemetry,
     ) -> std::io::Result<Committer> {
         let shared = Arc::new(Shared {
             stop: Mutex::new(false),
             wake: Condvar::new(),
             phase: AtomicU8::new(BUSY),
-            hurry: AtomicBool::new(false),
+            urgent: AtomicBool::new(false),
             rounds: watch::Sender::new(0),
         });
-        let worker = Worker { name, log, window, patience, telemetry, shared: shared.clone() };
+        let worker = Worker { name, log, window, max_wait, telemetry, shared: shared.clone() };
         let thread = std::thread::Builder::new().name(format!("wal-{name}")).spawn(move || {
-            // After a panic in here nobody can say what is on the disk; recovery can (ADR 0012).
+            // After a panic in here only recovery can determine what is on the disk (ADR 0012).
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run())).is_err() {
                 std::process::abort();
             }
@@ -76,18 +76,18 @@ impl Committer {
         Ok(Committer { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Says that `waiting` bytes wait now, and whether a sender waits with them. Costs a system call only if the thread sleeps and has
-    /// reason to wake.
-    pub fn nudge(&self, waiting: usize, hurry: bool) {
-        let first_in_hurry = hurry && !self.shared.hurry.swap(true, SeqCst);
+    /// Signals that `waiting` bytes wait now, and whether a sender waits with them. Costs a system call only if the thread sleeps and has reason to
+    /// wake.
+    pub fn wake(&self, waiting: usize, urgent: bool) {
+        let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
-        if phase == IDLE || phase == GATHERING && (first_in_hurry || waiting >= ENOUGH) {
+        if phase == IDLE || phase == GATHERING && (is_first_urgent || waiting >= ENOUGH) {
             let _held = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
             self.shared.wake.notify_one();
         }
     }
 
-    /// Changes after every commit, successful or not: then ask the log for the outcome.
+    /// Changes after every commit, successful or not: then query the log for the outcome.
     pub fn rounds(&self) -> watch::Receiver<u64> {
         self.shared.rounds.subscribe()
     }
@@ -108,7 +108,7 @@ struct Worker {
     name: &'static str,
     log: Log,
     window: Duration,
-    patience: Duration,
+    max_wait: Duration,
     telemetry: Telemetry,
     shared: Arc<Shared>,
 }
@@ -121,7 +121,7 @@ impl Worker {
         loop {
             let stopping = self.wait(last);
             last = Instant::now();
-            // Asking the log costs a list of its destinations: once a second is often enough.
+            // Querying the log costs a list of its destinations: once a second is often enough.
             if last.duration_since(looked) >= IDLE_COMMIT {
                 looked = last;
                 self.look_after(&mut reopen, &mut damage);
@@ -182,8 +182,8 @@ impl Worker {
         self.shared.phase.store(GATHERING, SeqCst);
         let begun = Instant::now();
         while !*stop && self.log.pending().bytes < ENOUGH {
-            let hurry = self.shared.hurry.load(SeqCst) || self.log.pending().frames == 0;
-            let due = if hurry { last + self.window } else { begun + self.patience.max(self.window) };
+            let urgent = self.shared.urgent.load(SeqCst) || self.log.pending().frames == 0;
+            let due = if urgent { last + self.window } else { begun + self.max_wait.max(self.window) };
             let Some(rest) = due.checked_duration_since(Instant::now()) else { break };
             if rest.is_zero() {
                 break;
@@ -191,8 +191,8 @@ impl Worker {
             stop = self.shared.wake.wait_timeout(stop, rest).unwrap_or_else(PoisonError::into_inner).0;
         }
         self.shared.phase.store(BUSY, SeqCst);
-        // Before the commit: whoever hurries from now on may come too late for it.
-        self.shared.hurry.store(false, SeqCst);
+        // Before the commit: an urgent request from now on may come too late for it.
+        self.shared.urgent.store(false, SeqCst);
         *stop
     }
 }
@@ -234,7 +234,7 @@ mod tests {
     use wal::{Appended, Epoch, LogOptions, NewFrame, NodeId, Outcome, RealDisk, Space};
 
     #[test]
-    fn who_is_in_no_hurry_goes_with_the_next_who_is() {
+    fn records_that_are_not_urgent_join_the_next_urgent_commit() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let disk = Arc::new(RealDisk::open(dir.path()).expect("a fresh folder opens"));
         let space = Space::new(64 << 20, &["metrics"]);
@@ -244,12 +244,12 @@ mod tests {
         let hour = Duration::from_secs(3600);
         let committer =
             Committer::paced("metrics", log.clone(), (Duration::ZERO, hour), Telemetry::new()).expect("a thread");
-        let lay = |hurry| {
+        let append_frames = |urgent| {
             let Ok(Appended::New { seq }) = log.append(NewFrame { parts: &[b"x"], items: 1, ..NewFrame::default() })
             else {
                 panic!("an empty log has room")
             };
-            committer.nudge(1, hurry);
+            committer.wake(1, urgent);
             seq
         };
         let until = |what: &str, reached: &dyn Fn() -> bool| {
@@ -261,9 +261,9 @@ mod tests {
         };
         until("the thread rests", &|| committer.shared.phase.load(SeqCst) == IDLE);
         let before = log.stats().commits;
-        let scraped = lay(false);
+        let scraped = append_frames(false);
         until("the thread gathers", &|| committer.shared.phase.load(SeqCst) == GATHERING);
-        let pushed = lay(true);
+        let pushed = append_frames(true);
         until("a sender is answered", &|| log.outcome(pushed) == Outcome::Synced);
         assert_eq!(log.outcome(scraped), Outcome::Synced);
         assert_eq!(log.stats().commits - before, 1, "one sync for both");

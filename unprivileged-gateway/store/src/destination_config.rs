@@ -14,7 +14,7 @@ pub fn destinations_of(config: &Config, signal: Signal) -> Vec<Destination> {
     let mut out: Vec<Destination> =
         each(config, signal).map(|(kind, name, common)| destination(kind, name, common)).collect();
     if config.local_view.is_some() {
-        // It re-reads its window after a start whatever its cursor says, and leaves nothing behind when it is switched off.
+        // It re-reads its window after a start whatever its cursor is, and leaves nothing behind when it is switched off.
         out.push(Destination {
             kind: VIEW.0.into(),
             name: VIEW.1.into(),
@@ -115,7 +115,7 @@ pub(super) fn info_of(config: &Config, id: &DestinationId, signal: Signal) -> De
     }
 }
 
-/// A URL without the credentials somebody may have put into it.
+/// A URL without credentials.
 fn masked(url: &str) -> String {
     match (url.split_once("://"), url.rfind('@')) {
         (Some((scheme, _)), Some(at)) => format!("{scheme}://(secret)@{}", &url[at + 1..]),

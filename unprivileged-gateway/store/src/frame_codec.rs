@@ -1,7 +1,7 @@
 //! Compresses and opens the payloads of frames.
 //!
-//! [`compress`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that go on to another gateway, except
-//! profiles. [`open`] checks the length against LZ4's maximum ratio before it allocates. Each reader decompresses for itself.
+//! [`compress`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that continue to another gateway, except profiles.
+//! [`open`] checks the length against LZ4's maximum ratio before it allocates. Each reader decompresses for itself.
 
 use bytes::Bytes;
 use model::Malformed;
@@ -9,11 +9,11 @@ use model::envelope::{self, IntakeMetadata, Kind};
 use wal::{Codec, Frame, PAYLOAD_BYTES_MAX};
 
 /// Below this a block saves less than its reader pays. Unit: bytes.
-const PRESS_FROM: usize = 512;
+const COMPRESS_FROM: usize = 512;
 /// The most that one byte of an LZ4 block can become: a match grows by 255 with each further byte.
 const RATIO_MAX: usize = 255;
 
-/// What was offered, and what was known then. `raw` borrows the frame where that lies as it came.
+/// What was offered, and what was known then. `raw` borrows the frame where that is uncompressed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedFrame {
     pub kind: Kind,
@@ -29,12 +29,12 @@ pub fn open(frame: &Frame) -> Result<DecodedFrame, Malformed> {
     Ok(DecodedFrame { kind, intake_meta, raw })
 }
 
-/// A frame's payload as it was before it was stored, for people to look at; as it lies, if it cannot be had otherwise.
+/// A frame's payload as it was before it was stored, for users to look at; unchanged, if it cannot be had otherwise.
 pub fn raw_payload(frame: &Frame) -> Bytes {
     payload(frame.codec, frame.raw_len, &frame.payload).unwrap_or_else(|_| frame.payload.clone())
 }
 
-/// A payload as it was before it was stored. `raw_len`: what its header says, bytes.
+/// A payload as it was before it was stored. `raw_len`: what its header declares, bytes.
 pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malformed> {
     let wrong = |what| Malformed { part: "LZ4 block", what, at: 0 };
     if codec == Codec::Raw {
@@ -42,20 +42,20 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
     }
     let raw_len = raw_len as usize;
     if raw_len > PAYLOAD_BYTES_MAX || raw_len > stored.len().saturating_mul(RATIO_MAX) {
-        return Err(wrong("it says it is longer than its bytes can become"));
+        return Err(wrong("it claims to be longer than its bytes can become"));
     }
     let raw = lz4_flex::block::decompress(stored, raw_len).map_err(|_| wrong("it cannot be decompressed"))?;
     if raw.len() != raw_len {
-        return Err(wrong("it is shorter than it says"));
+        return Err(wrong("it is shorter than it declares"));
     }
     Ok(raw.into())
 }
 
-/// The block that a payload is stored as. None: as it is, because pressing is not worth it. `travels`: another gateway gets it as it lies.
+/// The block that a payload is stored as. None: as it is, because pressing is not worth it. `travels`: another gateway gets it unchanged.
 pub(super) fn compress(kind: Kind, travels: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
     let pays = kind == Kind::Series || (travels && kind != Kind::Pprof);
-    if !pays || raw_len < PRESS_FROM {
+    if !pays || raw_len < COMPRESS_FROM {
         return None;
     }
     block(parts)
@@ -70,7 +70,7 @@ fn block(parts: &[&[u8]]) -> Option<Vec<u8>> {
     (block.len() < parts.iter().map(|part| part.len()).sum()).then_some(block)
 }
 
-/// What another gateway has shaken out for the path, pressed again if it lay pressed there.
+/// Compresses a frame from a bundle again if the edge had stored it compressed.
 pub fn recompress(codec: Codec, raw: Bytes) -> (Codec, Bytes) {
     match if codec == Codec::Lz4 { block(&[&raw]) } else { None } {
         Some(block) => (Codec::Lz4, block.into()),
@@ -83,12 +83,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn pressed(raw: &[u8]) -> Bytes {
+    fn compressed(raw: &[u8]) -> Bytes {
         compress(Kind::Series, false, &[raw]).expect("it shrinks").into()
     }
 
     #[test]
-    fn what_is_pressed_comes_back_and_only_series_and_what_travels_are() {
+    fn only_series_and_relayed_frames_are_compressed_and_they_read_back() {
         let raw = b"the same label again, ".repeat(100);
         let halves = raw.split_at(1_000);
         let block = compress(Kind::Series, false, &[halves.0, halves.1]).expect("it shrinks");
@@ -97,15 +97,15 @@ mod tests {
         assert_eq!(compress(Kind::LogChunk, false, &[&raw]), None);
         assert!(compress(Kind::LogChunk, true, &[&raw]).is_some_and(|block| block.len() * 10 < raw.len()));
         assert_eq!(compress(Kind::Pprof, true, &[&raw]), None);
-        assert_eq!(compress(Kind::Series, false, &[&raw[..PRESS_FROM - 1]]), None);
+        assert_eq!(compress(Kind::Series, false, &[&raw[..COMPRESS_FROM - 1]]), None);
         let noise: Vec<u8> = (0..2_000u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
         assert_eq!(compress(Kind::Series, false, &[&noise]), None, "what does not shrink lies as it is");
     }
 
     #[test]
-    fn a_length_that_lies_is_an_error_and_takes_no_memory() {
+    fn a_false_length_is_an_error_and_takes_no_memory() {
         let raw = vec![7; 5_000];
-        let block = pressed(&raw);
+        let block = compressed(&raw);
         for lie in [4_999, 5_001, block.len() as u32 * 256, u32::MAX] {
             assert!(payload(Codec::Lz4, lie, &block).is_err(), "{lie}");
         }

@@ -17,10 +17,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use wal::{Codec, Frame, Origin, PAYLOAD_BYTES_MAX};
 
-/// A frame as it travels from a running gateway to whoever exports it: everything on it, nothing opened.
+/// A frame as it travels from a running gateway to the export command: everything on it, nothing opened.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportedFrame {
-    /// The log it lies in.
+    /// The log it is in.
     pub log: String,
     pub seq: u64,
     pub epoch: EpochName,
@@ -278,7 +278,7 @@ fn series(bytes: &[u8]) -> Result<Payload, String> {
     Ok(Payload::Series(lines))
 }
 
-/// A refused piece, by its format. What is not what it says stays as it is.
+/// A refused piece, by its format. A body that cannot be decoded stays unchanged.
 fn refused(header: &quarantine::Header, bytes: &[u8], limit: usize) -> Payload {
     let closed = || Payload::Base64(Bytes::copy_from_slice(bytes));
     if bytes.len() > limit {

@@ -13,7 +13,7 @@ const WALK_EVERY: Duration = Duration::from_secs(1);
 /// Folder of the index, beside the logs.
 const FOLDER: &str = "index";
 
-/// What the librarian is told from outside.
+/// Commands to the indexer thread.
 #[derive(Default)]
 struct IndexerState {
     stop: bool,
@@ -39,14 +39,15 @@ impl Indexer {
                 let left: usize = logs.iter().map(|log| index.update(log)).sum();
                 // Old segments are read one a walk, so that catching up never floods the disk.
                 let pause = if left > 0 { WALK_EVERY / 10 } else { WALK_EVERY };
-                let told = mine.0.lock().unwrap_or_else(PoisonError::into_inner);
-                let told = mine.1.wait_timeout_while(told, pause, |told| !told.stop && told.new.is_empty());
-                let mut told = told.unwrap_or_else(PoisonError::into_inner).0;
-                if told.stop {
+                let notified = mine.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let notified =
+                    mine.1.wait_timeout_while(notified, pause, |notified| !notified.stop && notified.new.is_empty());
+                let mut notified = notified.unwrap_or_else(PoisonError::into_inner).0;
+                if notified.stop {
                     return;
                 }
-                let new = std::mem::take(&mut told.new);
-                drop(told);
+                let new = std::mem::take(&mut notified.new);
+                drop(notified);
                 new.iter().for_each(|log| index.attach(log));
                 logs.extend(new);
             }

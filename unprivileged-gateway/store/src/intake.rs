@@ -10,8 +10,8 @@ use telemetry::source::Source;
 
 /// One checked request on its way into the log.
 ///
-/// Shape: the raw protobuf bytes in the pieces in which they came, `items` records in all, and what was known at receipt.
-/// Whoever builds it has already held the bytes against the byte budget and validated them.
+/// Shape: the raw protobuf bytes in the pieces in which they came, `items` records in all, and what was known at receipt. The caller has already
+/// charged the bytes against the byte budget and validated them.
 #[derive(Debug)]
 pub struct IncomingFrame {
     pub signal: Signal,

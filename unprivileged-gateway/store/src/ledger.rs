@@ -1,8 +1,8 @@
 //! One destination, one signal: its account, and how it is doing.
 //!
-//! accepted = sent + waiting + quarantined + dropped + damaged, at any moment anybody looks: the cursor and the counts move under the
-//! lock of the account (`telemetry::Destination`), and a look takes the same lock, so no look falls between them. Counts
-//! start at the recovered backlog and are not kept across restarts: `accepted` begins with what was waiting.
+//! accepted = sent + waiting + quarantined + dropped + damaged, in every snapshot: the cursor and the counts move under the lock of the account
+//! (`telemetry::Destination`), and a snapshot takes the same lock. Counts start at the recovered backlog and are not kept across restarts: `accepted`
+//! begins with what was waiting.
 
 use crate::reader::cursor_tracker::CursorStep;
 use model::signal::Signal;
@@ -37,7 +37,7 @@ fn cut(text: &str) -> String {
 struct Announced {
     /// By reason: when, and how many records there were by then.
     records: BTreeMap<String, (Instant, u64)>,
-    /// Whose records the destination stood still for, and when that was logged.
+    /// Whose records the destination was blocked by, and when that was logged.
     suspect: Option<(String, Instant)>,
 }
 

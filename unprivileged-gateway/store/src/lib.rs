@@ -74,7 +74,7 @@ pub struct SignalLog {
     draining: ArcSwap<Vec<DestinationId>>,
     /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
     served: AtomicBool,
-    /// Another gateway gets the frames as they lie.
+    /// Another gateway gets the frames unchanged.
     forwarded: AtomicBool,
 }
 
@@ -87,10 +87,10 @@ struct Inner {
     /// One place a signal; filled when something takes it for the first time, and never emptied.
     logs: BTreeMap<Signal, OnceLock<SignalLog>>,
     quarantine: QuarantineLog,
-    librarian: indexer::Indexer,
+    indexer_thread: indexer::Indexer,
     path: String,
     telemetry: Telemetry,
-    /// What offers pass before they are laid.
+    /// What offers pass before they are appended.
     stages: ArcSwapOption<Stages>,
 }
 
@@ -117,29 +117,29 @@ impl Store {
             let _ = logs[&signal].set(place.signal(signal, config)?);
         }
         let log = place.open(QUARANTINE, Duration::ZERO)?;
-        log.register(&[QuarantineLog::keeper()], now_ns())
+        log.register(&[QuarantineLog::retaining_destination()], now_ns())
             .map_err(|source| StoreError::Register { log: QUARANTINE.into(), source })?;
         let io = |source| StoreError::Io { path: shown.clone(), source };
         let quarantine = QuarantineLog::start(log, &config.node.name, config.storage.commit_window, telemetry.clone())
             .map_err(io)?;
         let open = logs.values().filter_map(OnceLock::get);
         let all = open.map(|l| l.log.clone()).chain([quarantine.log().clone()]).collect();
-        let librarian = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
+        let indexer_thread = indexer::Indexer::start(path.to_owned(), all).map_err(io)?;
         let stages = ArcSwapOption::empty();
-        Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, librarian, path: shown, telemetry, stages })))
+        Ok(Store(Arc::new(Inner { folder, space, logs, quarantine, indexer_thread, path: shown, telemetry, stages })))
     }
 
-    /// Makes the registered destinations those of `config`, synced before it returns; a signal that nothing took so far gets its log.
-    /// Whoever sends for a destination that is gone, renamed or another one now must have ended before.
+    /// Makes the registered destinations those of `config`, synced before it returns; a signal that nothing took so far gets its log. The delivery
+    /// loop of a destination that is gone, renamed or another one now must have ended before.
     pub fn reconfigure(&self, config: &Config) -> Result<(), StoreError> {
-        let Inner { folder, space, logs, path, telemetry, librarian, .. } = &*self.0;
+        let Inner { folder, space, logs, path, telemetry, indexer_thread, .. } = &*self.0;
         for (signal, place) in logs {
             match place.get() {
                 Some(log) => log.register(config, telemetry)?,
                 None if serves(config, *signal) => {
                     space.activate(signal.name());
                     let log = LogLocation { path, folder, space, telemetry }.signal(*signal, config)?;
-                    librarian.add(log.log.clone());
+                    indexer_thread.add(log.log.clone());
                     let _ = place.set(log);
                 }
                 None => {}
@@ -154,7 +154,7 @@ impl Store {
         self.0.stages.store(stages);
     }
 
-    /// What the stages let fall since the start: it is in no log, and every destination's account knows of it.
+    /// What the stages dropped since the start: it is in no log, and every destination's account knows of it.
     pub fn processed(&self) -> Processed {
         self.0.telemetry.processed_so_far()
     }
@@ -186,7 +186,7 @@ impl Store {
 
     /// Commits what waits and ends the commit threads. Call when nothing is accepted or sent any more.
     pub fn close(&self) {
-        self.0.librarian.stop();
+        self.0.indexer_thread.stop();
         self.logs().for_each(|l| l.committer.stop());
         self.0.quarantine.stop();
     }
@@ -248,7 +248,7 @@ impl SignalLog {
             .register(&wanted, now_ns())
             .map_err(|source| StoreError::Register { log: signal.name().into(), source })?;
         let known = self.ledgers();
-        // An account goes on unless its destination has become another one, or was given up and came back.
+        // An account continues unless its destination has become another one, or was given up and came back.
         let goes_on = |d: &wal::DestinationStats| {
             let ledger = known.get(&d.id).filter(|_| before.contains(&d.id))?;
             let same = || **ledger.account().info() == destination_config::info_of(config, &d.id, signal);
@@ -271,7 +271,7 @@ impl SignalLog {
     }
 }
 
-/// The folder, once its last owner has let go: the kernel takes a moment to end a process that was killed.
+/// The folder, once its last owner has released it: the kernel takes a moment to end a process that was killed.
 fn folder(path: &Path) -> Result<Folder, FolderError> {
     let begun = std::time::Instant::now();
     loop {
@@ -282,7 +282,7 @@ fn folder(path: &Path) -> Result<Folder, FolderError> {
     }
 }
 
-/// What recovery found, said once and counted.
+/// What recovery found, logged once and counted.
 fn report(name: &'static str, recovery: &wal::Recovery, telemetry: &Telemetry) {
     tracing::info!(
         log = name,
@@ -321,9 +321,9 @@ fn serves(config: &Config, signal: Signal) -> bool {
 
 /// How long delivered records stay. Without a destination the local view's window is what keeps them at all.
 fn retain(config: &Config, signal: Signal) -> Duration {
-    let asked = config.storage.retain.get(&signal).copied().unwrap_or_default();
+    let requested = config.storage.retain.get(&signal).copied().unwrap_or_default();
     match &config.local_view {
-        Some(view) if destinations_of(config, signal).iter().all(|d| d.kind == VIEW.0) => asked.max(view.window),
-        _ => asked,
+        Some(view) if destinations_of(config, signal).iter().all(|d| d.kind == VIEW.0) => requested.max(view.window),
+        _ => requested,
     }
 }

@@ -1,4 +1,4 @@
-//! A log in JSON, whether this process holds it or nobody does: the shapes of docs/wal-tools.md.
+//! A log in JSON, whether this process holds it or not: the shapes of docs/wal-tools.md.
 //!
 //! One photographer for both cameras: the running gateway and `gateway wal` beside a stopped one show the same picture. Times are
 //! milliseconds since 1970 as numbers. Quarantine is listed from its end; a running gateway keeps its totals ([`Summary`]), beside a
@@ -27,7 +27,7 @@ fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
-/// Bytes, segments and destinations of one log. `configured`: what the configuration says of a destination, if it is known.
+/// Bytes, segments and destinations of one log. `configured`: whether a destination is in the configuration, if it is known.
 pub fn stats(view: &LogView, now_ns: u64, configured: &dyn Fn(&DestinationId) -> Option<bool>) -> Value {
     let segments: Vec<&SegmentInfo> = view.segments().collect();
     let shown = &segments[segments.len().saturating_sub(SEGMENTS_SHOWN_MAX)..];
@@ -127,9 +127,9 @@ pub fn unreadable(log: &str, u: &Unreadable) -> Value {
     json!({"file": format!("{log}/{}", u.file), "from": u.from, "to": u.to, "was_synced": u.was_synced, "why": u.why})
 }
 
-/// Where the operator's quarantine begins: what lies below was dropped to make room.
+/// Where the operator's quarantine begins: what is below was dropped to make room.
 pub fn quarantine_start(view: &LogView) -> u64 {
-    view.cursor(&QuarantineLog::keeper().id()).map_or(0, |cursor| cursor.seq)
+    view.cursor(&QuarantineLog::retaining_destination().id()).map_or(0, |cursor| cursor.seq)
 }
 
 /// The newest `limit` quarantined pieces older than `before`, newest first. `summary`: of this log; it is brought up to date.
@@ -143,7 +143,7 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
         let from = end.saturating_sub(width).max(start);
         let pieces = frames(view, from).take_while(|frame| frame.seq < end);
         let mut older: Vec<Value> =
-            pieces.filter(|frame| !summary.is_dealt_with(frame)).filter_map(|frame| row(&frame)).collect();
+            pieces.filter(|frame| !summary.is_handled(frame)).filter_map(|frame| row(&frame)).collect();
         older.reverse();
         rows.append(&mut older);
         (end, width) = (from, width.saturating_mul(2));
@@ -156,12 +156,12 @@ pub fn quarantine_list(view: &LogView, summary: &mut Summary, limit: usize, befo
 /// Frames of the pieces that an operator has not dealt with, oldest first.
 pub fn quarantined(view: &LogView) -> impl Iterator<Item = Frame> {
     let from = quarantine_start(view);
-    let dealt_with: BTreeSet<u128> = frames(view, from)
+    let handled: BTreeSet<u128> = frames(view, from)
         .filter_map(|frame| Some(quarantine::crossed_off(&frame.payload)?.collect::<Vec<_>>()))
         .flatten()
         .collect();
     frames(view, from)
-        .filter(move |frame| !dealt_with.contains(&frame.hash) && quarantine::crossed_off(&frame.payload).is_none())
+        .filter(move |frame| !handled.contains(&frame.hash) && quarantine::crossed_off(&frame.payload).is_none())
 }
 
 /// Every frame from this number on, pieces and notes.
@@ -199,7 +199,7 @@ fn head(id: u64, h: &quarantine::Header, bytes: u64, text_max: usize) -> Value {
 pub fn quarantine_show(view: &LogView, summary: &mut Summary, id: u64) -> Option<Value> {
     summary.update(view);
     let frame = frames(view, id.max(quarantine_start(view))).next();
-    let frame = frame.filter(|frame| frame.seq == id && !summary.is_dealt_with(frame))?;
+    let frame = frame.filter(|frame| frame.seq == id && !summary.is_handled(frame))?;
     Some(piece(&ExportedFrame::new(QUARANTINE, frame).quarantined(DECODED_BYTES_MAX)?))
 }
 

@@ -28,7 +28,7 @@ pub enum LookError {
 pub enum ForgetError {
     #[error("{destination} is not registered in any log; registered are {known}")]
     Unknown { destination: String, known: String },
-    #[error("{destination} is still in the configuration: remove it there first, or say `on_remove: discard`")]
+    #[error("{destination} is still in the configuration: remove it there first, or set `on_remove: discard`")]
     Configured { destination: String },
     #[error(
         "{destination} is registered in the {log} log only, which this gateway does not serve: stop it and try again"
@@ -60,7 +60,7 @@ pub fn given(destination: &str, given: &[DroppedBacklog]) -> Value {
 pub fn is_configured(config: &Config, log: &str, id: &DestinationId) -> bool {
     match Signal::ALL.into_iter().find(|s| s.name() == log) {
         Some(signal) => destinations_of(config, signal).iter().any(|d| d.id() == *id),
-        None => log == QUARANTINE && QuarantineLog::keeper().id() == *id,
+        None => log == QUARANTINE && QuarantineLog::retaining_destination().id() == *id,
     }
 }
 

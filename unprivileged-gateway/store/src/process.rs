@@ -39,7 +39,7 @@ pub struct Stages {
     open: Mutex<HashMap<String, ContinuedLine>>,
 }
 
-/// A line that goes on in the next piece of its file, or in the file that a rotation puts in its place.
+/// A line that continues in the next piece of its file, or in the file that a rotation puts in its place.
 #[derive(Clone, Copy)]
 struct ContinuedLine {
     file: FileKey,
@@ -61,7 +61,7 @@ impl ContinuedLine {
 /// What became of an offer.
 #[derive(Default)]
 pub struct ProcessedFrame {
-    /// None: it goes on as it came.
+    /// None: it continues as it came.
     pub offered: Option<IncomingFrame>,
     /// Nothing is left of it.
     pub is_gone: bool,
@@ -81,14 +81,14 @@ impl Stages {
         if stages.is_empty() {
             return Ok(None);
         }
-        // `check` has said all of it already, with lines and fixes.
-        let say = |bad: Vec<model::process::StageError>| {
+        // `check` has reported all of it already, with lines and fixes.
+        let emit = |bad: Vec<model::process::StageError>| {
             bad.first().map_or_else(String::new, |bad| {
                 format!("stage {} of `process`: `{}` {}", bad.at + 1, bad.path, bad.why)
             })
         };
-        let chain = StagePipeline::new(&stages).map_err(say)?;
-        // Every label can be asked for, whichever of them a stream carries.
+        let chain = StagePipeline::new(&stages).map_err(emit)?;
+        // Every label can be requested, whichever of them a stream carries.
         let labels = FileLabels { pods: Vec::new(), ..(*file_lines::labels(config)).clone() };
         Ok(Some(Arc::new(Stages { chain, labels: Arc::new(labels), pods: pods.clone(), open: Mutex::default() })))
     }
@@ -119,7 +119,7 @@ impl Stages {
         worked.map_err(refused)
     }
 
-    /// Names of the stages that let something of an offer fall.
+    /// Names of the stages that dropped records of a request.
     pub fn droppers<'a>(&'a self, worked: &'a ProcessedFrame) -> impl Iterator<Item = &'a str> {
         worked.dropped.iter().map(|(stage, _)| self.chain.name(*stage))
     }
@@ -158,14 +158,14 @@ impl Stages {
             (file.offset.saturating_add(file.len.unwrap_or(raw.len() as u64)), file.end.as_deref() == Some("rotated"));
         let open = match &file.end {
             None => passed.open,
-            Some(_) if rotated => passed.open.handed_on(),
+            Some(_) if rotated => passed.open.after_rotation(),
             Some(_) => ContinuedLines::default(),
         };
         worked.going = Some((key, ContinuedLine { file: id, at, rotated, open }));
         Ok(worked)
     }
 
-    /// What can be asked of lines: their labels, what else is known of them, and their pod's own labels.
+    /// The fields of lines that stages can match: their labels, what else is known of them, and their pod's own labels.
     fn known(&self, source: &LogFileInfo) -> Vec<(String, String)> {
         let (mut known, metadata) = self.labels.of(source, None);
         known.extend(metadata);
@@ -177,7 +177,7 @@ impl Stages {
         known
     }
 
-    /// The offer is laid: what fell is counted, and an open line remembered.
+    /// The offer is appended: what fell is counted, and an open line remembered.
     pub fn appended(&self, worked: ProcessedFrame, signal: Signal, telemetry: &Telemetry) {
         for (stage, records) in worked.dropped {
             telemetry.processed(signal, self.chain.name(stage), records.into());
@@ -214,9 +214,9 @@ fn signal_of(over: StageSignal) -> Signal {
 }
 
 fn worked(offered: &IncomingFrame, body: Option<Vec<u8>>, dropped: DropCounts) -> ProcessedFrame {
-    let fallen = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
+    let dropped_count = dropped.iter().fold(0_u32, |sum, (_, records)| sum.saturating_add(*records));
     let is_gone = body.as_ref().is_some_and(Vec::is_empty);
-    let items = if is_gone { 0 } else { offered.items.saturating_sub(fallen) };
+    let items = if is_gone { 0 } else { offered.items.saturating_sub(dropped_count) };
     let offered = body.map(|body| again(offered, vec![Bytes::from(body)], items));
     ProcessedFrame { offered, is_gone, dropped, going: None }
 }
@@ -235,11 +235,11 @@ fn again(offered: &IncomingFrame, body: Vec<Bytes>, items: u32) -> IncomingFrame
 }
 
 fn refused(failed: EditError) -> Refusal {
-    let message = format!("this request cannot pass `process`: {failed}; send less at once");
+    let message = format!("this request cannot pass `process`: {failed}; send less per request");
     Refusal { class: RefusalClass::Invalid, reason: "too_large", message, retry_after: None }
 }
 
-/// With a key nobody can find a short secret by trying all of them.
+/// The key prevents finding a short secret by brute force.
 fn hasher(key: Option<&Path>) -> std::io::Result<Hasher> {
     let number = |digest: &[u8]| digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
     let Some(path) = key else {

@@ -33,12 +33,12 @@ const OPERATOR_READER: (&str, &str) = ("operator", "keep");
 const MAKE_ROOM: usize = 1 << 20;
 /// How often room is made for one piece, and commits that are awaited for it.
 const MAKE_ROOM_MAX: u32 = 4;
-/// Pieces that are laid down before their sync is awaited. Unit: bytes.
+/// Pieces that are appended before their sync is awaited. Unit: bytes.
 const GROUP_BYTES: u64 = 4 << 20;
-/// What a start left behind is counted without being asked for up to this size. Unit: bytes.
+/// What a start left behind is counted eagerly up to this size. Unit: bytes.
 const COUNTED_AT_START_MAX: u64 = 1 << 30;
 
-/// Format of a note that crosses pieces off; its bytes are the hashes of their frames.
+/// Format of a record that marks entries as handled; its bytes are the hashes of their frames.
 const NOTE: &str = "dealt_with";
 
 const UNSYNCED: &str = "the quarantine log could not be synced";
@@ -60,7 +60,7 @@ pub struct Header {
     pub format: String,
     /// Unix nanoseconds.
     pub at: u64,
-    /// `node.name` of the gateway that laid it aside: another one may have taken it over.
+    /// `node.name` of the gateway that appended it aside: another one may have taken it over.
     #[serde(default)]
     pub node: String,
 }
@@ -141,7 +141,7 @@ pub fn open(payload: &[u8]) -> Option<(Header, &[u8])> {
     read(payload).filter(|(header, _)| header.format != NOTE)
 }
 
-/// Hashes of the frames that a note crosses off. None: no note.
+/// Hashes of the frames that such a record marks as handled. None: no note.
 pub fn crossed_off(payload: &[u8]) -> Option<impl Iterator<Item = u128>> {
     let (_, hashes) = read(payload).filter(|(header, _)| header.format == NOTE)?;
     Some(hashes.as_chunks().0.iter().map(|hash| u128::from_le_bytes(*hash)))
@@ -185,7 +185,7 @@ impl QuarantineLog {
     }
 
     /// The destination that stands for the operator in the quarantine log.
-    pub fn keeper() -> wal::Destination {
+    pub fn retaining_destination() -> wal::Destination {
         wal::Destination {
             kind: OPERATOR_READER.0.into(),
             name: OPERATOR_READER.1.into(),
@@ -208,23 +208,23 @@ impl QuarantineLog {
     /// Errors: the quarantine log is full even after its oldest items went, or its disk fails; the caller keeps the piece.
     pub async fn store(&self, item: &QuarantineItem) -> Result<(), Refusal> {
         let seq = self.append_item(item).await?;
-        self.nudge();
+        self.wake();
         self.synced(seq).await
     }
 
-    /// Lays down all items and waits for one sync, or for one each 4 MiB. Resolves when all are synced.
+    /// Appends all items and waits for one sync, or for one each 4 MiB. Resolves when all are synced.
     ///
-    /// Errors: as [`QuarantineLog::store`]. Some may be kept by then; call again with the same items, and only the others are laid down.
+    /// Errors: as [`QuarantineLog::store`]. Some may be kept by then; call again with the same items, and only the others are appended.
     pub async fn keep_all(&self, items: &[QuarantineItem]) -> Result<(), Refusal> {
         let rest: Vec<&QuarantineItem> = items.iter().filter(|item| !item.is_kept.0.load(Relaxed)).collect();
         let mut rest = rest.into_iter().peekable();
         while rest.peek().is_some() {
-            let (mut laid, mut bytes, mut failed) = (Vec::new(), 0, None);
+            let (mut appended, mut bytes, mut failed) = (Vec::new(), 0, None);
             while bytes < GROUP_BYTES
                 && let Some(item) = rest.next()
             {
                 match self.append_item(item).await {
-                    Ok(seq) => laid.push((item, seq)),
+                    Ok(seq) => appended.push((item, seq)),
                     Err(refusal) => {
                         failed = Some(refusal);
                         break;
@@ -232,8 +232,8 @@ impl QuarantineLog {
                 }
                 bytes += item.bytes();
             }
-            self.nudge();
-            for (item, seq) in laid {
+            self.wake();
+            for (item, seq) in appended {
                 match self.synced(seq).await {
                     Ok(()) => item.is_kept.0.store(true, Relaxed),
                     Err(refusal) => failed = Some(refusal),
@@ -254,11 +254,11 @@ impl QuarantineLog {
     }
 
     /// What was appended is to be synced now.
-    fn nudge(&self) {
-        self.0.committer.nudge(self.0.log.pending().bytes, true);
+    fn wake(&self) {
+        self.0.committer.wake(self.0.log.pending().bytes, true);
     }
 
-    /// Crosses off pieces by the hashes of their frames; resolves when that is synced. Makes no room: that would cost others.
+    /// Marks entries as handled by the hashes of their frames; resolves when that is synced. Makes no room: that would cost others.
     ///
     /// Errors: the log is full, or its disk fails; the pieces are still there.
     pub async fn mark_resolved(&self, frames: &[u128]) -> Result<(), Refusal> {
@@ -271,23 +271,23 @@ impl QuarantineLog {
             Err(e) => return Err(refusal("full", e.to_string())),
         };
         self.summary().cross_off(frames.iter().copied());
-        self.nudge();
+        self.wake();
         self.synced(seq).await
     }
 
     /// Everything older than the piece or note number `seq` is dealt with. Its room is given back with whole segments.
     pub fn release_up_to(&self, seq: u64, items: u64) {
-        self.0.log.advance(&QuarantineLog::keeper().id(), seq, items, seq);
+        self.0.log.advance(&QuarantineLog::retaining_destination().id(), seq, items, seq);
     }
 
-    /// Lays a frame down, in the place of the oldest ones if there is no room. Gives its number, or that of what holds it already.
-    pub async fn lay(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
+    /// Appends a frame, evicting the oldest ones if there is no space. Gives its number, or that of what holds it already.
+    pub async fn append_frames(&self, frame: NewFrame<'_>) -> Result<u64, Refusal> {
         // Another node's notes come this way.
         if let Some(hashes) = frame.parts.first().and_then(|part| crossed_off(part)) {
             self.summary().cross_off(hashes);
         }
         let seq = self.append(frame).await?;
-        self.nudge();
+        self.wake();
         Ok(seq)
     }
 
@@ -300,7 +300,7 @@ impl QuarantineLog {
                 Err(Refused::Full { .. }) if tries < MAKE_ROOM_MAX => {
                     tries += 1;
                     let upto = self.make_room();
-                    self.0.committer.nudge(usize::MAX, true);
+                    self.0.committer.wake(usize::MAX, true);
                     self.passed(upto).await;
                 }
                 Err(e) => return Err(refusal("full", e.to_string())),
@@ -308,14 +308,14 @@ impl QuarantineLog {
         }
     }
 
-    /// Waits until the operator's cursor is synced at `upto`, which deletes what lies below it, and nothing else waits for its sync: only
-    /// synced pieces can be dropped. Gives up after a few commits.
+    /// Waits until the operator's cursor is synced at `upto`, which deletes what is below it, and nothing else waits for its sync: only synced pieces
+    /// can be dropped. Gives up after a few commits.
     async fn passed(&self, upto: u64) {
-        let keeper = QuarantineLog::keeper().id();
+        let retaining_destination = QuarantineLog::retaining_destination().id();
         for _ in 0..MAKE_ROOM_MAX {
             // A commit that had begun before the cursor moved does not carry it.
             let mut rounds = self.0.committer.rounds();
-            let is_synced = self.0.log.cursor_synced(&keeper).is_some_and(|cursor| cursor.seq >= upto);
+            let is_synced = self.0.log.cursor_synced(&retaining_destination).is_some_and(|cursor| cursor.seq >= upto);
             if is_synced && self.0.log.pending().frames == 0 {
                 return;
             }
@@ -348,10 +348,17 @@ impl QuarantineLog {
 
     /// Pieces that an operator has not dealt with. Unit: records.
     pub fn kept(&self) -> u64 {
-        self.0.log.stats().destinations.iter().map(|keeper| keeper.waiting.items).max().unwrap_or_default()
+        self.0
+            .log
+            .stats()
+            .destinations
+            .iter()
+            .map(|retaining_destination| retaining_destination.waiting.items)
+            .max()
+            .unwrap_or_default()
     }
 
-    /// Totals and crossed off pieces, as far as they have been read.
+    /// Totals and marked as delivered pieces, as far as they have been read.
     pub fn summary(&self) -> MutexGuard<'_, Summary> {
         self.0.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -368,13 +375,13 @@ impl QuarantineLog {
 
     /// The same, unless so much is to be read that the destinations would feel it: then the first look at quarantine takes its time.
     pub(super) fn count_some(&self) {
-        let bytes = self.0.log.waiting(&QuarantineLog::keeper().id()).bytes;
+        let bytes = self.0.log.waiting(&QuarantineLog::retaining_destination().id()).bytes;
         if self.summary().upto() > 0 || bytes <= COUNTED_AT_START_MAX {
             self.count();
         }
     }
 
-    /// The oldest items go out, counted: nobody holds them any more. Returns the number of the oldest one that stays.
+    /// The oldest items are evicted and counted as lost. Returns the number of the oldest one that stays.
     fn make_room(&self) -> u64 {
         let id = DestinationId::new(OPERATOR_READER.0, OPERATOR_READER.1);
         let from = self.0.log.cursor(&id).map_or(0, |c| c.seq);
@@ -382,7 +389,7 @@ impl QuarantineLog {
         let Some(last) = batch.frames.last() else { return from };
         self.count();
         let summary = self.summary();
-        for frame in batch.frames.iter().filter(|frame| !summary.is_dealt_with(frame)) {
+        for frame in batch.frames.iter().filter(|frame| !summary.is_handled(frame)) {
             if let Some((header, _)) = open(&frame.payload) {
                 tracing::error!(
                     destination = header.destination,
@@ -399,7 +406,7 @@ impl QuarantineLog {
     }
 }
 
-/// What lies in front of a piece's bytes.
+/// What is in front of a piece's bytes.
 fn head(header: &Header) -> Result<Vec<u8>, Refusal> {
     let known = rmp_serde::to_vec_named(header)
         .map_err(|e| refusal("encoding", format!("quarantine header cannot be encoded: {e}")))?;

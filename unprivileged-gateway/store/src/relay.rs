@@ -27,7 +27,7 @@ pub struct Relayed<'a> {
 }
 
 impl Store {
-    /// Lays a frame behind the one before it. False: it is held already. Err: the sender still holds it.
+    /// Appends a frame behind the one before it. False: it is held already. Err: the sender still holds it.
     pub fn relay(&self, signal: Signal, source: Source, frame: &Relayed<'_>) -> Result<bool, Refusal> {
         let l = self.log_for(signal)?;
         self.has_room(l, source)?;
@@ -54,11 +54,11 @@ impl Store {
         };
         match l.log.append(new).map_err(|e| self.refusal(l, &e))? {
             Appended::New { .. } => {
-                l.committer.nudge(l.log.pending().bytes, true);
+                l.committer.wake(l.log.pending().bytes, true);
                 Ok(true)
             }
             Appended::Duplicate { .. } => Ok(false),
-            // What lay before it was refused after all, by a disk that failed.
+            // What came before it was refused after all, by a disk that failed.
             Appended::Rewind { to } | Appended::Trim { from: to, .. } => {
                 Err(unavailable("order", format!("the {signal} log needs frame {to} before frame {}", frame.seq)))
             }
@@ -84,14 +84,14 @@ impl Store {
         l.log.adopt(ids, now_ns()).map_err(|e| unavailable("closed", e.to_string()))
     }
 
-    /// Everything of a node's log below this number is held here, or needed by nobody. Waits for what is on its way to the disk.
+    /// Everything of a node's log below this number is held here, or needed by no destination. Waits for what is on its way to the disk.
     pub async fn stored_up_to(&self, signal: Signal, node: NodeId) -> u64 {
         let Some(l) = self.log(signal) else { return 0 };
         let mut rounds = l.committer.rounds();
-        let laid = l.log.node_progress(node).appended;
+        let appended = l.log.node_progress(node).appended;
         loop {
             let synced = l.log.node_progress(node).synced;
-            if synced >= laid || rounds.changed().await.is_err() {
+            if synced >= appended || rounds.changed().await.is_err() {
                 return synced;
             }
         }
@@ -105,7 +105,7 @@ impl Store {
         }
     }
 
-    /// The sender will never supply `[from, to)`: written down in order with the frames.
+    /// The sender will never supply `[from, to)`: recorded in order with the frames.
     pub fn declare_gap(
         &self,
         signal: Signal,
@@ -115,7 +115,7 @@ impl Store {
     ) -> Result<(), Refusal> {
         let l = self.log_for(signal)?;
         l.log.gap(stream, from, to, cause, now_ns()).map_err(|e| self.refusal(l, &e))?;
-        l.committer.nudge(l.log.pending().bytes, true);
+        l.committer.wake(l.log.pending().bytes, true);
         Ok(())
     }
 
@@ -146,7 +146,7 @@ mod tests {
         Store::open(&loaded.config, Telemetry::new()).expect("a fresh folder opens")
     }
 
-    fn lay(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
+    fn append_frames(store: &Store, epoch: Epoch, seq: u64) -> Result<bool, &'static str> {
         let payload = b"letter";
         let frame =
             Relayed { node: NODE, epoch, seq, items: 1, codec: Codec::Raw, raw_len: 6, hops: 1, done: &[], payload };
@@ -157,23 +157,26 @@ mod tests {
     fn starts_that_are_over_are_forgotten_and_no_others() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let store = store(dir.path());
-        let laid = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, start(counter))).appended;
+        let appended = |counter| store.reach(Signal::Logs, &Stream::Gateway(NODE, start(counter))).appended;
         let begin = |counter, first, next| store.begin_relay(Signal::Logs, (NODE, start(counter)), first, next);
         assert!(begin(1, 5, 5).is_ok());
-        assert_eq!([5, 6, 5, 8].map(|seq| lay(&store, start(1), seq)), [Ok(true), Ok(true), Ok(false), Err("order")]);
-        // The edge has started again. Its synced cursor is behind what we confirmed: the old start may come once more.
+        assert_eq!(
+            [5, 6, 5, 8].map(|seq| append_frames(&store, start(1), seq)),
+            [Ok(true), Ok(true), Ok(false), Err("order")]
+        );
+        // The edge has started again. Its synced cursor is behind what we confirmed: the old start may come again.
         assert!(begin(2, 6, 7).is_ok());
-        assert_eq!(lay(&store, start(2), 7), Ok(true));
-        assert_eq!((laid(1), laid(2)), (7, 8));
-        assert_eq!(lay(&store, start(1), 6), Ok(false));
+        assert_eq!(append_frames(&store, start(2), 7), Ok(true));
+        assert_eq!((appended(1), appended(2)), (7, 8));
+        assert_eq!(append_frames(&store, start(1), 6), Ok(false));
         // Now it is over.
         assert!(begin(2, 8, 8).is_ok());
         let _ = store.log(Signal::Logs).expect("it is served").log.commit(now_ns()).expect("the disk works");
         assert!(begin(2, 8, 8).is_ok());
-        assert_eq!((laid(1), laid(2)), (0, 8));
+        assert_eq!((appended(1), appended(2)), (0, 8));
         // What another core has confirmed in between is not waited for.
         assert!(begin(2, 9, 20).is_ok());
-        assert_eq!([19, 20].map(|seq| lay(&store, start(2), seq)), [Ok(false), Ok(true)]);
+        assert_eq!([19, 20].map(|seq| append_frames(&store, start(2), seq)), [Ok(false), Ok(true)]);
         store.close();
     }
 }

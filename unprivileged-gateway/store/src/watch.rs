@@ -39,7 +39,7 @@ fn look(store: &Store, config: &Config, now: Instant) {
     store.quarantine().count_some();
 }
 
-/// Tells the loops of a destination to drop the oldest records if more than `at_most` bytes wait for it.
+/// Signals the loops of a destination to drop the oldest records if more than `at_most` bytes wait for it.
 fn limit(store: &Store, id: &DestinationId, at_most: u64) {
     let waits: Vec<(&SignalLog, Arc<Ledger>, u64)> =
         store.logs().filter_map(|log| Some((log, log.ledger(id)?, log.log.waiting(id).bytes))).collect();

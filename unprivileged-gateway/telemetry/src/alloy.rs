@@ -57,7 +57,7 @@ fn controller(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
         let labels = [("controller_id", ""), ("controller_path", "/"), ("health_type", health)];
         running.count(with(Vec::new(), &labels), count as u64);
     }
-    // An alert takes its rate: without the metric it could never say that all is well.
+    // An alert takes its rate: without the metric it could never show that all is well.
     let mut slow = Family::gauge(
         "alloy_component_evaluation_slow_seconds",
         "Seconds by which evaluations took longer than a minute; 0, because nothing is evaluated after the start.",
@@ -324,7 +324,7 @@ fn processors(telemetry: &Telemetry) -> Vec<Family> {
             .sum();
         let processed = telemetry.processed_so_far().remove(&word.signal).unwrap_or_default();
         incoming.count(labels(), accepted + before);
-        // What has fallen is counted before the rest is accepted.
+        // What has been dropped is counted before the rest is accepted.
         outgoing.count(labels(), accepted.saturating_sub(processed.values().sum()));
     }
     vec![incoming, outgoing]

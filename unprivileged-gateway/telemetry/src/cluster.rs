@@ -1,4 +1,4 @@
-//! What a member of a cluster counts, under Alloy's names. A gateway by itself has none of them.
+//! What a member of a cluster counts, under Alloy's names. A standalone gateway has none of them.
 
 use crate::StatusSnapshot;
 use crate::exposition::Family;
@@ -6,17 +6,26 @@ use ::cluster::{Counters, MemberState};
 use prometheus_client::metrics::histogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// `shared`: targets that the members share out, and those asked here.
-pub(super) fn families(snapshot: &StatusSnapshot, [shared, shared_here]: [u64; 2]) -> Vec<Family> {
-    let Some(look) = &snapshot.cluster else { return Vec::new() };
-    let name = || vec![("cluster_name", look.name.clone())];
-    let counters = &look.counters;
+/// `shared`: targets that the members share out, and those scraped here.
+pub(super) fn families(snapshot: &StatusSnapshot, targets: [u64; 2]) -> Vec<Family> {
+    let Some(cluster) = &snapshot.cluster else { return Vec::new() };
+    [labelled_families(cluster), gauges(cluster, targets), transport_counters(cluster)].into_iter().flatten().collect()
+}
+
+fn with_value(mut family: Family, cluster: &ClusterSnapshot, value: u64) -> Family {
+    family.count(vec![("cluster_name", cluster.name.clone())], value);
+    family
+}
+
+fn labelled_families(cluster: &ClusterSnapshot) -> Vec<Family> {
+    let name = || vec![("cluster_name", cluster.name.clone())];
+    let counters = &cluster.counters;
     let mut peers = Family::gauge("cluster_node_peers", "Members of the cluster, this one included, by state.");
-    for (state, count) in look.members {
+    for (state, count) in cluster.members {
         peers.count([name(), vec![("state", state.as_str().to_owned())]].concat(), count);
     }
     let mut info = Family::gauge("cluster_node_info", "The state of this member; always 1.");
-    info.count([name(), vec![("state", look.state.as_str().to_owned())]].concat(), 1);
+    info.count([name(), vec![("state", cluster.state.as_str().to_owned())]].concat(), 1);
     let mut refused = Family::counter("bulkhead_cluster_refused", "Messages of others that were not used, by reason.");
     for (why, count) in counters.refused() {
         refused.count([name(), vec![("reason", why.reason().to_owned())]].concat(), count);
@@ -39,43 +48,58 @@ pub(super) fn families(snapshot: &StatusSnapshot, [shared, shared_here]: [u64; 2
     broadcasts.count([name(), vec![("event", "state_change".to_owned())]].concat(), counters.broadcasts);
     let mut updates =
         Family::histogram("cluster_node_update_duration_seconds", "Time to compute who owns what after a change.");
-    updates.observe(name(), look.updates.clone());
+    updates.observe(name(), cluster.updates.clone());
     let mut orphaned = Family::gauge(
         "bulkhead_orphaned_wal_records",
-        "Records that a member left on its volume because nobody could take them in time.",
+        "Records that a member left on its volume because no other member could take them in time.",
     );
-    let mut weight = Family::gauge("bulkhead_orphaned_wal_bytes", "Stored bytes of such records.");
-    for orphan in &look.orphans {
+    let mut orphaned_bytes = Family::gauge("bulkhead_orphaned_wal_bytes", "Stored bytes of such records.");
+    for orphan in &cluster.orphans {
         let labels = || [name(), vec![("node", orphan.node.clone())]].concat();
         orphaned.count(labels(), orphan.records);
-        weight.count(labels(), orphan.bytes);
+        orphaned_bytes.count(labels(), orphan.bytes);
     }
+    vec![peers, info, events, broadcasts, updates, refused, orphaned, orphaned_bytes]
+}
+
+fn gauges(cluster: &ClusterSnapshot, [shared, shared_here]: [u64; 2]) -> Vec<Family> {
+    let counters = &cluster.counters;
     let gauges = [
-        ("cluster_node_updating", "1 while owners are computed anew; that takes no scrape's time, so always 0.", 0),
-        ("cluster_node_update_observers", "Loops over targets that are told of changes.", look.observers),
+        ("cluster_node_updating", "1 while owners are computed again; that takes no scrape's time, so always 0.", 0),
+        ("cluster_node_update_observers", "Loops over targets that are notified of changes.", cluster.observers),
         ("cluster_node_gossip_proto_version", "Version of the gossip.", 1),
         ("cluster_node_gossip_health_score", "0 is well; higher: this member's probes go unanswered.", counters.health),
         (
             "cluster_node_gossip_alive_peers",
             "Other members that answer.",
-            look.members.iter().map(|(_, count)| count).sum::<u64>().saturating_sub(1),
+            cluster.members.iter().map(|(_, count)| count).sum::<u64>().saturating_sub(1),
         ),
         ("cluster_node_lamport_time", "The logical clock of the cluster.", counters.lamport),
         ("bulkhead_cluster_targets", "Targets that the members share out, as this one knows them.", shared),
-        ("bulkhead_cluster_targets_owned", "Those of them that this member asks.", shared_here),
-        ("cluster_minimum_size", "Members that must be there before clustered targets are asked.", look.size_wanted),
-        ("cluster_ready_for_traffic", "1 while this member takes its share of the targets.", look.at_work.into()),
-        ("cluster_transport_streams", "Requests over streams that wait for their answer.", look.streams),
+        ("bulkhead_cluster_targets_owned", "Those of them that this member scrapes.", shared_here),
+        (
+            "cluster_minimum_size",
+            "Members that must be there before clustered targets are scraped.",
+            cluster.size_wanted,
+        ),
+        ("cluster_ready_for_traffic", "1 while this member takes its share of the targets.", cluster.at_work.into()),
+        ("cluster_transport_streams", "Requests over streams that wait for their answer.", cluster.streams),
         ("cluster_transport_rx_packet_queue_length", "Packets that wait to be read; always 0.", 0),
         ("cluster_transport_tx_packet_queue_length", "Packets that wait to be sent; always 0.", 0),
     ];
+    gauges.map(|(name, help, value)| with_value(Family::gauge(name, help), cluster, value)).into()
+}
+
+fn transport_counters(cluster: &ClusterSnapshot) -> Vec<Family> {
+    let counters = &cluster.counters;
+    let unknown = counters.refused().map(|(_, count)| count).sum();
     let totals = [
         ("cluster_transport_rx_packets", "Packets received.", counters.packets_in),
         ("cluster_transport_tx_packets", "Packets sent.", counters.packets_out),
         ("cluster_transport_rx_bytes", "Bytes of received packets.", counters.packet_bytes_in),
         ("cluster_transport_tx_bytes", "Bytes of sent packets.", counters.packet_bytes_out),
         ("cluster_transport_rx_packets_failed", "Received packets that were not used.", unknown),
-        ("cluster_transport_tx_packets_failed", "Packets that could not be sent.", look.unsent),
+        ("cluster_transport_tx_packets_failed", "Packets that could not be sent.", cluster.unsent),
         ("cluster_transport_stream_rx_packets", "Messages received over streams.", counters.exchanges_in),
         ("cluster_transport_stream_tx_packets", "Messages sent over streams.", counters.exchanges_out),
         ("cluster_transport_stream_rx_bytes", "Bytes received over streams.", counters.exchange_bytes_in),
@@ -91,17 +115,7 @@ pub(super) fn families(snapshot: &StatusSnapshot, [shared, shared_here]: [u64; 2
             counters.exchanges_failed,
         ),
     ];
-    let one = |mut family: Family, value| {
-        family.count(name(), value);
-        family
-    };
-    let gauges = gauges.map(|(called, help, value)| one(Family::gauge(called, help), value));
-    let totals = totals.map(|(called, help, value)| one(Family::counter(called, help), value));
-    [peers, info, events, broadcasts, updates, refused, orphaned, weight]
-        .into_iter()
-        .chain(gauges)
-        .chain(totals)
-        .collect()
+    totals.map(|(name, help, value)| with_value(Family::counter(name, help), cluster, value)).into()
 }
 
 /// For `/metrics`.
@@ -125,7 +139,7 @@ pub struct ClusterSnapshot {
 impl ClusterSnapshot {
     /// Of a member that has done nothing yet, for tests of what shows it.
     #[cfg(test)]
-    pub fn played() -> ClusterSnapshot {
+    pub fn fake() -> ClusterSnapshot {
         ClusterSnapshot {
             name: "c1".to_owned(),
             state: MemberState::Participant,
@@ -142,7 +156,7 @@ impl ClusterSnapshot {
     }
 }
 
-/// What lies on a volume that nobody has mounted.
+/// What is on a volume that no member has mounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrphanedLog {
     /// Of the member that left.

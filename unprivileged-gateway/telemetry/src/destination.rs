@@ -113,7 +113,7 @@ struct Account {
     retries: u64,
 }
 
-/// Requests that the pace is judged by: those of the last seconds, and no more than so many.
+/// Requests that the pace is checked by: those of the last seconds, and no more than so many.
 const RECENT_S: u64 = 10;
 const RECENT_MAX: usize = 1024;
 
@@ -177,7 +177,7 @@ impl Destination {
             recent: Mutex::default(),
             spans,
         };
-        // The answer that says "stored" exists from the start, so that a rate has a first point.
+        // The series of the success status exists from the start, so that a rate has a first point.
         let stored = match destination.info.wire {
             ExportProtocol::LokiPush | ExportProtocol::RemoteWrite => Some(204),
             ExportProtocol::OtlpGrpc => Some(0),
@@ -262,7 +262,7 @@ impl Destination {
         self.spans.push(&self.info, &request, crate::now_ns());
     }
 
-    /// How fast it takes records at `now`. None: it was asked nothing lately.
+    /// How fast it takes records at `now`. None: no recent requests.
     pub fn pace(&self, now: Instant) -> Option<Pace> {
         let recent = lock(&self.recent);
         let last: Vec<&Recent> =
@@ -277,7 +277,7 @@ impl Destination {
         Some(Pace { records_per_s: items as f64 / span, p99_ms: p99 * 1000.0 })
     }
 
-    /// The account of `signal` now; `held` asks the log and runs under the same lock as [`Destination::record_finished`].
+    /// The account of `signal` now; `held` queries the log and runs under the same lock as [`Destination::record_finished`].
     pub fn read(&self, signal: Signal, held: impl FnOnce() -> BacklogTotals) -> LedgerSnapshot {
         let mut ledger = LedgerSnapshot::new(signal);
         let fill = |ledger: &mut LedgerSnapshot, held: BacklogTotals| {

@@ -36,7 +36,7 @@ struct State {
     bundled: BTreeMap<(String, Signal), u64>,
 }
 
-/// All counters of the hop.
+/// All counters of the edge protocol.
 #[derive(Default)]
 pub struct Edges(Mutex<State>);
 
@@ -54,7 +54,7 @@ impl Edges {
         lock(&self.0).peers.clone()
     }
 
-    /// A connection or a stream that was turned away.
+    /// A connection or a stream that was rejected.
     pub fn refused(&self, reason: &'static str) {
         *lock(&self.0).refused.entry(reason).or_default() += 1;
     }
@@ -67,7 +67,7 @@ impl Edges {
         lock(&self.0).distrusted.get(destination).copied().unwrap_or_default()
     }
 
-    /// Records that an edge says it will not supply.
+    /// Records that an edge reports it will not supply.
     pub fn missing(&self, signal: Signal, cause: &'static str, records: u64) {
         *lock(&self.0).missing.entry((signal, cause)).or_default() += records;
     }
@@ -93,7 +93,7 @@ impl Edges {
         *lock(&self.0).repeated.entry((destination.to_owned(), signal)).or_default() += records;
     }
 
-    /// Records that left pressed together, because the path takes few bytes.
+    /// Records that left in bundles, because the path takes few bytes.
     pub fn bundled(&self, destination: &str, signal: Signal, records: u64) {
         *lock(&self.0).bundled.entry((destination.to_owned(), signal)).or_default() += records;
     }
@@ -102,7 +102,7 @@ impl Edges {
         lock(&self.0).bundled.get(&(destination.to_owned(), signal)).copied().unwrap_or_default()
     }
 
-    /// A core said what cannot be true.
+    /// A core sent an invalid acknowledgement.
     pub fn distrusted(&self, destination: &str) {
         *lock(&self.0).distrusted.entry(destination.to_owned()).or_default() += 1;
     }
@@ -113,7 +113,7 @@ impl Edges {
         connected.count(vec![], state.peers.len() as u64);
         let mut refused = Family::counter(
             "bulkhead_edges_refused",
-            "Connections and streams of other gateways that were turned away, by reason.",
+            "Connections and streams of other gateways that were rejected, by reason.",
         );
         let mut reasons: BTreeMap<&str, u64> = REFUSED.map(|reason| (reason, 0)).into();
         reasons.extend(&state.refused);
@@ -122,7 +122,7 @@ impl Edges {
         }
         let mut missing = Family::counter(
             "bulkhead_edges_missing_records",
-            "Records that another gateway held and says it will not supply, by cause.",
+            "Records that another gateway held and reports it will not supply, by cause.",
         );
         for (signal, cause) in Signal::ALL.into_iter().flat_map(|s| CAUSES.map(|c| (s, c))) {
             let count = state.missing.get(&(signal, cause)).copied().unwrap_or_default();

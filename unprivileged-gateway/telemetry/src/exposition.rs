@@ -76,7 +76,7 @@ impl Family {
     }
 }
 
-/// What a scraper asked for.
+/// The format that a scraper requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// `text/plain; version=0.0.4`.
@@ -175,7 +175,7 @@ impl Collector for Printed {
 /// OpenMetrics text to `version=0.0.4`: HELP and TYPE of a counter name the series, and there is no end mark.
 fn classic(open_metrics: &str) -> Result<String, fmt::Error> {
     let mut classic = String::with_capacity(open_metrics.len());
-    // A HELP line comes before the TYPE line that says whether the name must change.
+    // A HELP line comes before the TYPE line that decides whether the name must change.
     let mut help: Option<(&str, &str)> = None;
     for line in open_metrics.lines() {
         if let Some((name, text)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {

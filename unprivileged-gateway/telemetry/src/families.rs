@@ -43,7 +43,7 @@ fn records_in(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Family> {
     }
     let mut dropped = Family::counter(
         "bulkhead_dropped_records",
-        "Records that nobody holds any more: by the operator's rule or choice (each destination counts its own), or a scrape that the log refused.",
+        "Records that were dropped: by the operator's rule or choice (each destination counts its own), or a scrape that the log refused.",
     );
     for signal in Signal::ALL {
         for (rule, count) in telemetry.dropped_by_rule(signal, snapshot) {
@@ -114,7 +114,7 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
     let mut oldest = Family::gauge("bulkhead_oldest_waiting_seconds", "Age of the oldest waiting record; 0 when none.");
     let mut suspects = Family::gauge(
         "bulkhead_destination_suspect_records",
-        "Records that the destination fails on while it accepts others; what lies behind them may wait.",
+        "Records that the destination fails on while it accepts others; what is behind them may wait.",
     );
     let mut limited =
         Family::gauge("bulkhead_destination_limited_streams", "Streams that the destination limits now, at most 100.");

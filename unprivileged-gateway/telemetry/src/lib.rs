@@ -29,9 +29,9 @@ pub use probe::{FileFault, Probe, ProbeGap};
 pub use remote_storage::RemoteStorage;
 pub use scrape::{Scrapes, Summary};
 pub use snapshot::{
-    BacklogTotals, Condition, DestinationState, DestinationStatus, LastError, LedgerSnapshot, LogStatus, MemoryStatus,
-    QUARANTINE, Ready, RecordsAndBytes, Rejection, StatusSnapshot, StatusSource, StorageState, StorageStatus, Suspects,
-    THRESHOLDS, Waiting,
+    BacklogTotals, Condition, DestinationState, DestinationStatus, DestinationTotals, LastError, LedgerSnapshot,
+    LogStatus, MemoryStatus, QUARANTINE, Ready, RecordsAndBytes, Rejection, StatusSnapshot, StatusSource, StorageState,
+    StorageStatus, Suspects, THRESHOLDS, Waiting,
 };
 
 pub use spans::{Commit, SERVICE as OWN_SERVICE};
@@ -201,12 +201,12 @@ impl Telemetry {
         *lock(&self.0.refused).entry((source, signal, reason)).or_default() += items;
     }
 
-    /// Records that nobody holds, by the operator's rule or because the log refused a scrape, before any destination was involved.
+    /// Records dropped by the operator's rule or because the log refused a scrape, before any destination was involved.
     pub fn dropped(&self, signal: Signal, rule: &str, items: u64) {
         *lock(&self.0.dropped).entry((signal, rule.to_owned())).or_default() += items;
     }
 
-    /// Records that a stage of `process` let fall. Their sender was told yes, so they count as accepted too.
+    /// Records that a stage of `process` dropped. Their sender got a success, so they count as accepted too.
     pub fn processed(&self, signal: Signal, stage: &str, items: u64) {
         let mut processed = lock(&self.0.processed);
         *processed.entry(signal).or_default().entry(stage.to_owned()).or_default() += items;
@@ -278,7 +278,7 @@ impl Telemetry {
         destination
     }
 
-    /// A configuration took effect. `sha256`: hex, tells it from others.
+    /// A configuration took effect. `sha256`: hex, distinguishes it from others.
     pub fn config_loaded(&self, sha256: &str) {
         let mut config = lock(&self.0.config);
         (config.sha256, config.ok) = (sha256.to_owned(), true);
@@ -320,7 +320,7 @@ impl Telemetry {
         &self.0.scrapes
     }
 
-    /// The counters of the hop between gateways.
+    /// The counters of the edge protocol between gateways.
     pub fn edges(&self) -> &Edges {
         &self.0.edges
     }

@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use tracing_subscriber::EnvFilter;
 
-/// The watches of the Kubernetes API tell of a trouble once; the library below them would tell of each attempt.
+/// The watches of the Kubernetes API log a failure once; the library below them would log each attempt.
 const QUIET: &str = "kube_runtime=error,kube_client=error";
 /// The crates that `gateway` stands for in a filter.
 const CRATES: [&str; 12] = [
@@ -54,13 +54,14 @@ static SWAP: OnceLock<Swap> = OnceLock::new();
 static FILTER: Mutex<String> = Mutex::new(String::new());
 static KEPT: Mutex<RecentLines> = Mutex::new(RecentLines { lines: VecDeque::new(), bytes: 0 });
 
-/// Opens the log: text for people on a terminal, JSON lines for everything else. `filter`: see [`set_filter`]; without it `RUST_LOG`, then
+/// Opens the log: text for users on a terminal, JSON lines for everything else. `filter`: see [`set_filter`]; without it `RUST_LOG`, then
 /// `info`.
 ///
 /// Errors: a filter that cannot be read.
 pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
-    let asked = filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
-    let text = asked.unwrap_or_else(|| "info".to_owned());
+    let requested =
+        filter.map(str::to_owned).or_else(|| std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()));
+    let text = requested.unwrap_or_else(|| "info".to_owned());
     let json = json.unwrap_or_else(|| !io::stderr().is_terminal());
     let (builder, filter) = (tracing_subscriber::fmt().with_writer(|| TeeWriter), understood(&text)?);
     let swap: Swap = if json {
@@ -79,7 +80,7 @@ pub fn start(json: Option<bool>, filter: Option<&str>) -> Result<(), String> {
     Ok(())
 }
 
-/// Says more or less from now on: `error`, `warn`, `info`, `debug`, `trace`, or parts of the program with a level each, such as
+/// Changes the log level: `error`, `warn`, `info`, `debug`, `trace`, or parts of the program with a level each, such as
 /// `info,gateway::scrape=debug`. Errors: what is wrong with it; nothing changes then.
 pub fn set_filter(text: &str) -> Result<(), String> {
     let filter = understood(text)?;
@@ -195,9 +196,9 @@ mod tests {
 
     #[test]
     fn only_the_newest_lines_are_kept() {
-        let mut drawer = RecentLines { lines: VecDeque::new(), bytes: 0 };
-        (0..3_000).for_each(|number| drawer.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes()));
-        let lines = drawer.text();
+        let mut recent = RecentLines { lines: VecDeque::new(), bytes: 0 };
+        (0..3_000).for_each(|number| recent.keep(format!("{number} {}\n", "x".repeat(90)).as_bytes()));
+        let lines = recent.text();
         assert!(lines.len() <= KEPT_BYTES_MAX && lines.len() > KEPT_BYTES_MAX - 200);
         assert!(lines.ends_with(&format!("2999 {}\n", "x".repeat(90))));
     }

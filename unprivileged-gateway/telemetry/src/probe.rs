@@ -41,9 +41,10 @@ impl FileFault {
                 "encoding",
                 "a log file has bytes of another encoding, which are replaced: set `logs.files.NAME.encoding`",
             ),
-            FileFault::Damaged => {
-                (ipc::DAMAGED, "a compressed log file is cut or corrupt, and was read up to there: `gzip -t` says more")
-            }
+            FileFault::Damaged => (
+                ipc::DAMAGED,
+                "a compressed log file is cut or corrupt, and was read up to there: `gzip -t` shows more",
+            ),
             FileFault::Unreadable => {
                 (ipc::UNREADABLE, "the rest of a log file cannot be read: the probe's log has the error")
             }
@@ -65,7 +66,7 @@ enum Kind {
     BpfNs,
 }
 
-/// One counter: where the probe's own number stood, and where ours stands.
+/// One counter: the probe's last value, and the accumulated one.
 #[derive(Clone, Copy, Default)]
 struct MonotonicCounter {
     seen: u64,
@@ -113,7 +114,7 @@ impl Probe {
         }
     }
 
-    /// The probe's word on itself; `start` tells one run of it from another.
+    /// The probe's status; `start` distinguishes its runs.
     pub fn status(&self, start: [u8; 16], status: &Status) {
         let mut state = self.state();
         if state.start.replace(start).is_some_and(|before| before != start) {
@@ -158,8 +159,10 @@ impl Probe {
         let mut rate =
             Family::gauge("bulkhead_probe_rate_hertz", "Samples a second and processor that the probe takes now.");
         rate.count(vec![], state.hz_now.into());
-        let mut caps =
-            Family::gauge("bulkhead_probe_capabilities", "Capabilities the kernel says the probe has, as a bit mask.");
+        let mut caps = Family::gauge(
+            "bulkhead_probe_capabilities",
+            "Capabilities of the probe according to the kernel, as a bit mask.",
+        );
         let c = &state.caps;
         let sets = [
             ("effective", c.effective),
@@ -222,7 +225,7 @@ impl State {
         let ends = UnwindEnd::ALL.map(UnwindEnd::name);
         let table: [(Kind, &'static str, &'static str, &'static str, &[&str]); 7] = [
             (Kind::Samples, "bulkhead_probe_samples", "Stacks sampled by the probe.", "cpu", &[]),
-            (Kind::Lost, "bulkhead_probe_samples_lost", "Samples that nobody has, by cause.", "cause", &[RING]),
+            (Kind::Lost, "bulkhead_probe_samples_lost", "Lost samples, by cause.", "cause", &[RING]),
             (Kind::Ends, "bulkhead_probe_stack_end", "Stacks by the reason for which they end.", "reason", &ends),
             (
                 Kind::LogBytes,
@@ -234,7 +237,7 @@ impl State {
             (
                 Kind::LogDropped,
                 "bulkhead_probe_log_bytes_dropped",
-                "Bytes of log files that nobody will read, by reason.",
+                "Bytes of log files that will not be read, by reason.",
                 "reason",
                 &[],
             ),
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_goes_on_where_it_stood_when_the_probe_starts_again() {
+    fn a_counter_continues_where_it_stood_when_the_probe_starts_again() {
         let probe = Probe::default();
         probe.status([1; 16], &status(100, 2));
         probe.status([1; 16], &status(150, 2));

@@ -1,8 +1,8 @@
 //! What went to a receiver of remote write, by kind of thing; printed under Prometheus' names.
 //!
-//! The ledger counts records of the log, whatever they hold. Dashboards of remote write ask for samples, histograms and exemplars apart, and
-//! for how many requests there may be at once: these counters are turned by the same answers that move the ledger. For scraped series the
-//! samples and histograms counted here are the ledger's `sent`.
+//! The ledger counts records of the log, whatever they hold. Dashboards of remote write query samples, histograms and exemplars apart, and the
+//! concurrency limit: these counters are updated by the same answers that move the ledger. For scraped series the samples and histograms counted here
+//! are the ledger's `sent`.
 
 use crate::alloy::with;
 use crate::destination::{Destination, ExportProtocol, lock};
@@ -117,7 +117,7 @@ impl Default for RemoteStorage {
 }
 
 impl RemoteStorage {
-    /// Said once, at the start.
+    /// Set once, at the start.
     pub fn limits(&self, samples: u32, requests: u32) {
         self.samples_max.store(samples.into(), Relaxed);
         self.shards_max.store(requests.into(), Relaxed);
@@ -146,7 +146,7 @@ impl RemoteStorage {
         self.metadata_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Refused for good.
+    /// Refused permanently.
     pub fn failed(&self, tally: ItemCounts) {
         self.failed.add(tally);
     }
@@ -170,7 +170,7 @@ impl RemoteStorage {
         self.active.store(series, Relaxed);
     }
 
-    /// Requests at once, and the same before rounding.
+    /// Concurrent requests, and the same before rounding.
     pub fn parallel(&self, now: usize, wanted: f64) {
         self.shards.store(now as u64, Relaxed);
         self.wanted.store(wanted.to_bits(), Relaxed);
@@ -186,7 +186,7 @@ fn reason_of(rule: &str) -> (&str, usize) {
     }
 }
 
-/// What there is to say of the one log behind them all.
+/// The metrics of the WAL that all of them share.
 pub(super) struct MetricsLog {
     /// Unix time of the newest record; 0: none since the start.
     pub(super) newest_s: f64,
@@ -215,8 +215,10 @@ pub(super) fn families(
     let mut all = Vec::new();
     for (at, names) in NAMES.into_iter().enumerate() {
         let mut sent = Family::counter(names.sent, "Taken by the receiver.");
-        let mut failed =
-            Family::counter(names.failed, "Refused for good; of samples one a series in ten minutes is in quarantine.");
+        let mut failed = Family::counter(
+            names.failed,
+            "Rejected permanently; of samples one a series in ten minutes is in quarantine.",
+        );
         let mut retried = Family::counter(names.retried, "Sent again because the receiver was not ready.");
         for (d, _, labels) in &ours {
             let read = |kinds: &Kinds| kinds.0[at].load(Relaxed);
@@ -245,7 +247,7 @@ pub(super) fn families(
             entered.count(part.clone(), d.remote.entered.0[at].load(Relaxed));
         }
         all.extend([dropped, entered]);
-        // Until they are read, nobody knows what the records hold.
+        // The contents of the records are unknown until they are read.
         all.extend((at == SAMPLES).then_some(pending));
     }
     all.extend(log(&ours, snapshot, metrics));
@@ -253,7 +255,7 @@ pub(super) fn families(
     all
 }
 
-/// What dashboards ask of the component's own write-ahead log; ours is one for all.
+/// What dashboards query of the component's own write-ahead log; ours is one for all.
 fn log(ours: &[(&Arc<Destination>, Labels, Labels)], snapshot: &StatusSnapshot, metrics: &MetricsLog) -> Vec<Family> {
     let mut appended = Family::counter(
         "prometheus_remote_write_wal_samples_appended",
@@ -353,7 +355,7 @@ fn gauges(ours: &[(&Arc<Destination>, Labels, Labels)], newest_in_s: f64) -> Vec
     }
     let mut restarted = Family::counter(
         "bulkhead_restarted_sums",
-        "Counters made of OTLP deltas that began anew because too many were remembered; receivers see a reset.",
+        "Counters made of OTLP deltas that restarted because too many were remembered; receivers see a reset.",
     );
     ours.iter().for_each(|(d, ..)| {
         restarted.count(vec![("destination", d.info().label())], d.remote.restarted.load(Relaxed));

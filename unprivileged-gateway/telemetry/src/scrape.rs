@@ -104,7 +104,7 @@ impl Scrapes {
         self.pools.get().map(|pools| pools()).unwrap_or_default()
     }
 
-    /// Targets that the members of a cluster share out, and those of them that are asked here.
+    /// Targets that the members of a cluster share out, and those of them that are scraped here.
     pub(super) fn shared(&self) -> [u64; 2] {
         let tally = self.current().tally;
         [tally.shared, tally.shared_here]
@@ -213,7 +213,7 @@ impl Scrapes {
             family
         };
         let mut in_pool =
-            Family::gauge("prometheus_target_scrape_pool_targets", "Targets of the job that this node asks.");
+            Family::gauge("prometheus_target_scrape_pool_targets", "Targets of the job that this node scrapes.");
         let mut limit = Family::gauge(
             "prometheus_target_scrape_pool_target_limit",
             "Most targets that the job may have; 0: no limit.",
@@ -231,11 +231,11 @@ impl Scrapes {
             limit.count(labels(), most);
         }
         vec![
-            one(Family::gauge("prometheus_scrape_targets_gauge", "Targets that this node asks."), targets),
+            one(Family::gauge("prometheus_scrape_targets_gauge", "Targets that this node scrapes."), targets),
             one(Family::counter("prometheus_scrape_targets_moved", "Targets that went to another node."), tally.moved),
-            one(Family::counter("prometheus_target_scrape_pools", "Jobs with targets that this node asks."), pools),
+            one(Family::counter("prometheus_target_scrape_pools", "Jobs with targets that this node scrapes."), pools),
             one(
-                Family::counter("prometheus_target_scrape_pool_sync", "How often the list of targets was read anew."),
+                Family::counter("prometheus_target_scrape_pool_sync", "How often the list of targets was read again."),
                 tally.syncs,
             ),
             one(
@@ -273,7 +273,10 @@ impl Scrapes {
 
     fn syncs(&self) -> [Family; 3] {
         let mut families = [
-            Family::gauge("prometheus_target_sync_length_seconds", "Time that reading the lists of targets anew took."),
+            Family::gauge(
+                "prometheus_target_sync_length_seconds",
+                "Time that reading the lists of targets again took.",
+            ),
             Family::gauge("prometheus_target_sync_length_seconds_sum", "Sum of these times."),
             Family::gauge("prometheus_target_sync_length_seconds_count", "Number of these times."),
         ];
@@ -293,7 +296,7 @@ pub struct DiscoveryCounts {
     pub failed: u64,
     /// Targets that went to another node.
     pub moved: u64,
-    /// Targets now that the members of a cluster share out, and those of them that are asked here.
+    /// Targets now that the members of a cluster share out, and those of them that are scraped here.
     pub shared: u64,
     pub shared_here: u64,
 }

@@ -3,10 +3,11 @@
 use crate::destination::{DestinationInfo, Pace};
 use crate::kubernetes::KubernetesSnapshot;
 use model::signal::Signal;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Whoever holds the logs and the destinations. Called at every scrape and once a second; it must not wait for the disk.
+/// The owner of the logs and the destinations. Called at every scrape and once a second; it must not wait for the disk.
 pub trait StatusSource: Send + Sync + 'static {
     fn snapshot(&self) -> StatusSnapshot;
 }
@@ -21,12 +22,12 @@ pub struct StatusSnapshot {
     pub logs: Vec<LogStatus>,
     /// Every registered destination, those that left the configuration included, and the local view (kind `view`, name `local`).
     pub destinations: Vec<DestinationStatus>,
-    /// Records that destinations refused for good. Those that were sent again count along while an older one stays.
+    /// Records that destinations refused permanently. Those that were sent again count along while an older one stays.
     pub in_quarantine: u64,
     pub kubernetes: KubernetesSnapshot,
     /// What `process` dropped.
     pub processed: crate::Processed,
-    /// None: a gateway by itself.
+    /// None: a standalone gateway.
     pub cluster: Option<crate::cluster::ClusterSnapshot>,
 }
 
@@ -34,7 +35,7 @@ pub struct StatusSnapshot {
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     pub why: Vec<String>,
-    /// What is worth a look and keeps nobody from sending.
+    /// Warnings that do not affect readiness.
     pub notes: Vec<String>,
 }
 
@@ -128,7 +129,7 @@ pub enum DestinationState {
     /// Nothing to send.
     #[default]
     Idle,
-    /// It will not go on by itself.
+    /// It will not continue without an operator.
     Stopped,
     /// Registered, but no longer in the configuration.
     Removed,
@@ -146,7 +147,7 @@ impl DestinationState {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LastError {
     /// Unix milliseconds.
     pub at_ms: u64,
@@ -164,7 +165,7 @@ pub struct Condition {
     pub limited: Vec<String>,
     /// Unix milliseconds of the first failure since it accepted something.
     pub failing_since_ms: Option<u64>,
-    /// None: it was asked nothing lately.
+    /// None: no recent requests.
     pub pace: Option<Pace>,
 }
 
@@ -182,8 +183,41 @@ pub struct DestinationStatus {
     pub condition: Condition,
 }
 
-/// What lies between a destination's cursor and the synced end of one log.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+/// The numbers of a destination over all its signals. `/api/v1/status` has each under its name here.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct DestinationTotals {
+    pub accepted: u64,
+    pub sent: u64,
+    pub waiting: Waiting,
+    pub quarantined: u64,
+    pub dropped: u64,
+    pub damaged: u64,
+    pub sent_bytes: u64,
+    pub retries: u64,
+}
+
+impl DestinationStatus {
+    pub fn totals(&self) -> DestinationTotals {
+        let sum = |of: fn(&LedgerSnapshot) -> u64| self.ledgers.iter().map(of).sum();
+        DestinationTotals {
+            accepted: sum(|ledger| ledger.accepted),
+            sent: sum(|ledger| ledger.sent),
+            waiting: Waiting {
+                records: sum(|ledger| ledger.waiting.records),
+                bytes: sum(|ledger| ledger.waiting.bytes),
+                oldest_age_s: self.ledgers.iter().map(|ledger| ledger.waiting.oldest_age_s).fold(0.0, f64::max),
+            },
+            quarantined: sum(LedgerSnapshot::quarantined_records),
+            dropped: sum(|ledger| ledger.dropped_records() + ledger.processed_records()),
+            damaged: sum(|ledger| ledger.damaged),
+            sent_bytes: sum(|ledger| ledger.sent_bytes),
+            retries: sum(|ledger| ledger.retries),
+        }
+    }
+}
+
+/// What is between a destination's cursor and the synced end of one log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Waiting {
     pub records: u64,
     pub bytes: u64,
@@ -276,8 +310,8 @@ pub struct Rejection {
     pub from: String,
 }
 
-/// The push that a destination fails on, for whoever wants to know what it waits for.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The push that a destination fails on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Suspects {
     /// Records that wait because of it.
     pub records: u64,

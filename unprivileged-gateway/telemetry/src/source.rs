@@ -15,7 +15,7 @@ pub enum Source {
     Host,
     /// The gateway's own spans and series.
     SelfMetrics,
-    /// Targets that were asked for their metrics.
+    /// Targets that were requested their metrics.
     Scrape,
     /// Other gateways, over QUIC.
     Edge,
@@ -38,7 +38,7 @@ impl Source {
         }
     }
 
-    /// Whether somebody holds the records until they are safe, and waits for the answer. What we fetch ourselves nobody holds.
+    /// Whether a sender holds the records until they are safe, and waits for the answer. Fetched data has no sender that could retry.
     pub const fn expects_ack(self) -> bool {
         !matches!(self, Source::Host | Source::SelfMetrics | Source::Scrape)
     }

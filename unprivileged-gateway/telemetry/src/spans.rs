@@ -281,10 +281,10 @@ mod tests {
         spans.push(&loki(), &request(204, 9), NOW + 1_000_000_000);
         spans.push(&loki(), &request(204, 10), NOW + 2_000_000_000);
         let taken = taken(&spans);
-        let [commit, child, stranger] = &taken[..] else { panic!("{taken:?}") };
+        let [commit, child, foreign] = &taken[..] else { panic!("{taken:?}") };
         assert_eq!((commit.name.as_str(), child.name.as_str()), ("commit logs", "push loki/logs"));
         assert_eq!((&child.trace_id, &child.parent_span_id), (&commit.trace_id, &commit.span_id));
-        assert!(stranger.parent_span_id.is_empty() && stranger.trace_id != commit.trace_id);
+        assert!(foreign.parent_span_id.is_empty() && foreign.trace_id != commit.trace_id);
         assert_eq!(commit.end_time_unix_nano - commit.start_time_unix_nano, 4_000_000);
         let has = |span: &Span, key: &str, value: i64| {
             let wanted = Some(Value::IntValue(value));
@@ -307,11 +307,11 @@ mod tests {
         assert_eq!(failed.len(), 1, "the first push, though the notable ones are used up");
         assert!(failed[0].status.as_ref().is_some_and(|status| status.code == 2 && status.message == "answered 503"));
         spans.commit(&commit(0.001, 10), NOW + 1_000_000_000);
-        assert_eq!(taken(&spans).len(), 1, "the next second begins anew");
+        assert_eq!(taken(&spans).len(), 1, "the next second begins from zero");
     }
 
     #[test]
-    fn nothing_is_kept_unless_somebody_shows_it_and_never_more_than_there_is_room_for() {
+    fn nothing_is_kept_unless_a_view_shows_it_and_never_more_than_there_is_room_for() {
         let spans = Spans::default();
         spans.commit(&commit(0.001, 10), NOW);
         assert!(spans.take("n1").is_none());

@@ -140,7 +140,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
         kinds: [("pods", pods)].into(),
         ..KubernetesSnapshot::default()
     };
-    let cluster = Some(crate::cluster::ClusterSnapshot::played());
+    let cluster = Some(crate::cluster::ClusterSnapshot::fake());
     (telemetry, StatusSnapshot { logs, destinations, kubernetes, cluster, ..StatusSnapshot::default() })
 }
 
@@ -210,14 +210,14 @@ fn a_ledger_is_whole_whenever_it_is_read_while_records_move() {
 }
 
 #[test]
-fn nobody_reads_between_the_moved_cursor_and_the_booked_records() {
+fn nothing_reads_between_the_moved_cursor_and_the_booked_records() {
     use std::sync::mpsc;
     use std::time::Duration;
     let telemetry = Telemetry::new();
     let destination = telemetry.register(loki("logs"));
     let finished = Arc::new(AtomicU64::new(0));
     let (go, started) = mpsc::channel();
-    let (tell, seen) = mpsc::channel();
+    let (notify, seen) = mpsc::channel();
     let reader = std::thread::spawn({
         let (destination, finished) = (destination.clone(), finished.clone());
         move || {
@@ -226,14 +226,14 @@ fn nobody_reads_between_the_moved_cursor_and_the_booked_records() {
                 let waiting = Waiting { records: 5 - finished.load(Ordering::SeqCst), ..Waiting::default() };
                 BacklogTotals { accepted: 5, waiting }
             });
-            tell.send(ledger).unwrap();
+            notify.send(ledger).unwrap();
         }
     });
     let early =
         destination.record_finished(Signal::Logs, &FinishedRecords { sent: 5, ..FinishedRecords::default() }, || {
             finished.store(5, Ordering::SeqCst);
             go.send(()).unwrap();
-            // Nothing must come; a reader that could come in would do so at once.
+            // Nothing must come; a reader that could come in would do so immediately.
             seen.recv_timeout(Duration::from_millis(100))
         });
     assert!(early.is_err(), "read in between: {early:?}");
@@ -373,7 +373,7 @@ fn percentiles_come_from_the_last_commits() {
     assert_eq!((times.count, times.p50_ms.round(), times.p99_ms.round()), (100, 50.0, 99.0));
 }
 
-/// `docs/metrics.md` has one row a family: name, type, labels, meaning. It is what a live registry says, no more and no less.
+/// `docs/metrics.md` has one row a family: name, type, labels, meaning. It equals the output of a live registry.
 #[test]
 fn docs_metrics_md_lists_exactly_what_is_exported() {
     let (telemetry, snapshot) = busy();

@@ -1,4 +1,5 @@
-//! From Alloy to here: the two files of a whole deployment are converted, accepted, and carry data, started by Alloy's own command line.
+//! Scenario: the two Alloy files of a deployment are converted and started with Alloy's command line.
+//! Guarantee: the results are valid and carry data.
 
 use crate::cluster::{Member, names};
 use crate::shared;
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Where converted files expect secrets.
 const SECRETS: &str = "/etc/bulkhead/secrets";
 
@@ -36,8 +37,8 @@ fn deployed(name: &str, sink: &Sink) -> String {
         .replace("pyroscope.monitoring.svc:4040", &profiles)
 }
 
-/// Runs the gateway's program; gives exit code and everything it said.
-fn said(arguments: &[&str]) -> (Option<i32>, String) {
+/// Runs the gateway's program; gives exit code and everything it printed.
+fn reported(arguments: &[&str]) -> (Option<i32>, String) {
     let done = Command::new(binary("gateway")).args(arguments).output().expect("the gateway's program");
     (done.status.code(), String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned())
 }
@@ -46,12 +47,12 @@ fn shown(path: &Path) -> &str {
     path.to_str().expect("a path of ours")
 }
 
-/// Converts, writes the secrets that the report asks for, and has the result checked. Returns the new file.
+/// Converts, writes the secrets that the report requests, and has the result checked. Returns the new file.
 fn convert(folder: &Path, alloy: &str, code: i32) -> PathBuf {
     let [old, new, report] = ["config.alloy", "gateway.yaml", "report.md"].map(|name| folder.join(name));
     fs::write(&old, alloy).expect("the old file");
     let (exit, text) =
-        said(&["convert", "--from", "alloy", shown(&old), "--output", shown(&new), "--report", shown(&report)]);
+        reported(&["convert", "--from", "alloy", shown(&old), "--output", shown(&new), "--report", shown(&report)]);
     assert_eq!(exit, Some(code), "{text}");
     let report = fs::read_to_string(report).expect("the report");
     let secrets = folder.join("secrets");
@@ -62,7 +63,7 @@ fn convert(folder: &Path, alloy: &str, code: i32) -> PathBuf {
     }
     let yaml = fs::read_to_string(&new).expect("the new file").replace(SECRETS, shown(&secrets));
     fs::write(&new, yaml).expect("the new file");
-    let (exit, text) = said(&["check", "--offline", "-c", shown(&new)]);
+    let (exit, text) = reported(&["check", "--offline", "-c", shown(&new)]);
     assert!(exit == Some(0) && text.ends_with(": fine\n"), "{text}");
     new
 }
@@ -84,7 +85,7 @@ fn copied_line(setup: &Setup, file: &Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (sink, setup) = (sink().await, Setup::default());
     let alloy = deployed("gateway.alloy", &sink)
         .replace("0.0.0.0:4317", &setup.grpc.to_string())
@@ -97,11 +98,9 @@ async fn alloys_gateway_is_converted_and_passes_logs_traces_and_series() {
     for (protocol, signal) in [(Protocol::Grpc, Signal::Logs), (Protocol::Http, Signal::Traces)] {
         Load::new(&setup, protocol, signal).records(2_000).send().await.assert_complete_and_once(&sink);
     }
-    wait_for("series of the listed target", PATIENCE, || {
-        (sink.series(|series| series.counts.series) > 0).then_some(())
-    });
+    wait_for("series of the listed target", TIMEOUT, || (sink.series(|series| series.counts.series) > 0).then_some(()));
     for name in ["prometheus", "mimir"] {
-        wait_for("each destination gets them", PATIENCE, || {
+        wait_for("each destination gets them", TIMEOUT, || {
             (gateway.destination("remote_write", name).sent > 0).then_some(())
         });
     }
@@ -117,7 +116,7 @@ const OF_THE_SCRAPE: usize = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let options = targets::Options { count: TARGETS, series: SERIES, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("a free port");
@@ -145,21 +144,21 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
     let mut members = [start(0), start(1)];
     members.iter_mut().for_each(Member::wait);
     let all = names(&members);
-    wait_for("both see both", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("both see both", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
     let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
-    wait_for("each target is on one list, and each list has some", PATIENCE, || {
+    wait_for("each target is on one list, and each list has some", TIMEOUT, || {
         let lists = members.each_ref().map(Member::asks);
-        let asked: BTreeSet<String> = lists.iter().flatten().cloned().collect();
+        let requested: BTreeSet<String> = lists.iter().flatten().cloned().collect();
         let once = lists.iter().map(Vec::len).sum::<usize>() == TARGETS;
-        (once && asked == wanted && lists.iter().all(|list| !list.is_empty())).then_some(())
+        (once && requested == wanted && lists.iter().all(|list| !list.is_empty())).then_some(())
     });
-    wait_for("every series of every target", PATIENCE, || {
+    wait_for("every series of every target", TIMEOUT, || {
         (sink.series(|series| series.counts.series) == (TARGETS * (SERIES + OF_THE_SCRAPE)) as u64).then_some(())
     });
     for member in &members {
         let load = Load::new(&member.setup, Protocol::Grpc, Signal::Logs).records(1_000);
         load.send().await.assert_complete_and_once(&sink);
-        wait_for("series of its targets", PATIENCE, || {
+        wait_for("series of its targets", TIMEOUT, || {
             (member.gateway.destination("remote_write", "mimir").sent > 0).then_some(())
         });
     }
@@ -170,7 +169,7 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     if let Some(why) = missing() {
         return skip("a converted collector", &why);
     }
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (sink, setup, mut probe) = (sink().await, Setup::default(), ProbeSetup::default());
     probe.arguments = vec!["--window".into(), "1s".into()];
     let _probe = probe.start();
@@ -181,9 +180,9 @@ async fn alloys_collector_is_converted_and_passes_pod_logs_and_profiles() {
     let mut gateway = setup.spawn(&line);
     gateway.wait_ready(READY_MAX);
     let pods = Pods::start(&probe.log_root, 9_100..9_102, 1_000);
-    wait_for("profiles", PATIENCE, || (!sink.profiles().by_id.is_empty()).then_some(()));
+    wait_for("profiles", TIMEOUT, || (!sink.profiles().by_id.is_empty()).then_some(()));
     let written = pods.stop();
-    wait_for("every line of every pod", PATIENCE, || {
+    wait_for("every line of every pod", TIMEOUT, || {
         let missing: u64 = written.iter().map(|(sender, lines)| sink.missing(RecordKind::Loki, *sender, *lines)).sum();
         (missing == 0).then_some(())
     });

@@ -1,4 +1,5 @@
-//! Backends as they are on a bad day: absent, slow, refusing, talking invalid data. Data waits; what cannot be taken is set aside.
+//! Scenario: backends are absent or slow, refuse requests, or respond with invalid data.
+//! Guarantee: records wait, and only those that are rejected permanently are quarantined.
 
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, Setup};
@@ -42,27 +43,27 @@ async fn waits_and_delivers(fault: Fault) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_that_answers_503_is_asked_again() {
-    let _stage = shared().await;
+async fn a_backend_that_answers_503_is_tried_again() {
+    let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(503), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_that_is_out_of_quota_is_asked_again() {
-    let _stage = shared().await;
+async fn a_backend_that_is_out_of_quota_is_tried_again() {
+    let _guard = shared().await;
     waits_and_delivers(Fault { status: Some(429), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_data_is_not_taken_for_a_yes() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::OddStatus), ..Fault::default() }).await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_lost_on_the_way_costs_repeats_and_nothing_else() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let fault = Fault { invalid: Some(InvalidResponse::Close), stores: true, ..Fault::default() };
     let (_setup, _gateway, sink, sent) = under(fault).await;
     wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
@@ -74,7 +75,7 @@ async fn an_answer_lost_on_the_way_costs_repeats_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backend_that_comes_late_gets_everything() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let late = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
     let setup = Setup::default().loki("logs", Some(late), "");
     let gateway = setup.start();
@@ -86,8 +87,8 @@ async fn a_backend_that_comes_late_gets_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_400_sets_the_batch_aside_until_somebody_sends_it_again() {
-    let _stage = shared().await;
+async fn a_400_sets_the_batch_aside_until_an_operator_sends_it_again() {
+    let _guard = shared().await;
     let (setup, gateway, sink, sent) = under(Fault { status: Some(400), ..Fault::default() }).await;
     let aside = wait_for("something in quarantine", SEEN, || {
         Some(gateway.destination("loki", "logs")).filter(|d| d.quarantined > 0 && d.waiting == 0)
@@ -100,14 +101,14 @@ async fn a_400_sets_the_batch_aside_until_somebody_sends_it_again() {
     after.assert_complete_and_once(&sink);
     let mut replay = Command::new(binary("gateway"));
     replay.args(["wal", "quarantine", "replay", "loki/logs", "-c"]).arg(setup.write());
-    let said = replay.output().expect("the verb runs");
-    assert!(said.status.success() && said.stderr.is_empty(), "{said:?}");
+    let reported = replay.output().expect("the verb runs");
+    assert!(reported.status.success() && reported.stderr.is_empty(), "{reported:?}");
     sent.assert_complete_and_once(&sink);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_400_with_an_endless_body_is_read_with_a_cap() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let (_setup, mut gateway, sink, _sent) =
         under(Fault { invalid: Some(InvalidResponse::Endless), ..Fault::default() }).await;
     wait_for("the fault was met", SEEN, || (faults_met(&sink) >= 1).then_some(()));
@@ -118,7 +119,7 @@ async fn a_400_with_an_endless_body_is_read_with_a_cap() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let fault = Fault { status: Some(429), stream: Some("service_name=\"cart\"".into()), ..Fault::default() };
     let (_setup, gateway, sink, sent) = under(fault).await;
     // The load has four services in equal parts; three of them must arrive while the fourth is over its limit.
@@ -133,7 +134,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_backend_is_not_felt_by_senders() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

@@ -1,12 +1,13 @@
-//! Six gateways that share a thousand targets out: they find each other, one is killed, one leaves; and a network that is cut and repaired.
+//! Scenario: six gateways share a thousand targets; one is killed, one leaves, and the network is partitioned and repaired.
+//! Guarantee: after each change every target has one owner.
 //!
-//! Who asks which target is read off the gateways and off the visitors' book of the targets. When somebody learnt of something is taken from
-//! that gateway's own list of events, not from when this scenario looked.
+//! Ownership is read from the gateways and from the targets' request log. When a gateway learnt of something is taken from that gateway's own list of
+//! events, not from when this scenario looked.
 
 use crate::{alone, shared};
 use e2e::dns::{Dns, Entry};
 use e2e::gateway::{Gateway, Setup};
-use e2e::{binary, free_port, http, say, skip, wait_for};
+use e2e::{binary, free_port, http, print_line, skip, wait_for};
 use loadgen::targets::{self, Targets};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -16,13 +17,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const MEMBERS: usize = 6;
 const TARGETS: usize = 1000;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A member that was killed is known to be gone by all others within this time.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
-/// A member that leaves is known to be gone far sooner than a death can be found out, which takes four seconds. How soon is printed, not judged.
+/// A member that leaves is known to be gone far sooner than a death can be found out, which takes four seconds. How soon is printed, not checked.
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
@@ -40,7 +41,7 @@ fn get(at: SocketAddr, path: &str) -> Value {
     answer.json()
 }
 
-/// A gateway that gossips at `gossip` and asks everybody in `join`; its targets stand in `file`.
+/// A gateway that gossips at `gossip` and contacts every address in `join`; its targets are in `file`.
 fn setup(name: &str, gossip: SocketAddr, join: &[SocketAddr], key: &Path, file: &Path) -> Setup {
     let (seconds, join) = (INTERVAL.as_secs(), join.iter().map(|at| format!("'{at}'")).collect::<Vec<_>>().join(", "));
     let extra = format!(
@@ -54,7 +55,7 @@ fn setup(name: &str, gossip: SocketAddr, join: &[SocketAddr], key: &Path, file: 
 
 impl Member {
     pub(super) fn wait(&mut self) {
-        self.gateway.wait_ready(PATIENCE);
+        self.gateway.wait_ready(TIMEOUT);
     }
 
     fn cluster(&self) -> Value {
@@ -68,7 +69,7 @@ impl Member {
         peers.map(|peer| peer["name"].as_str().unwrap_or_default().to_owned()).collect()
     }
 
-    /// URLs that this member asks.
+    /// URLs that this member scrapes.
     pub(super) fn asks(&self) -> Vec<String> {
         let targets = get(self.setup.http, "/api/v1/targets?state=active");
         let targets = targets["data"]["activeTargets"].as_array().expect("a list").iter();
@@ -87,7 +88,7 @@ impl Member {
 pub(super) fn known_after(members: &[Member], gone: &str, what: &str, at_ms: u64) -> Duration {
     // It may have gone before.
     let since = |member: &Member| member.learnt(gone, what).filter(|learnt| *learnt >= at_ms);
-    let learnt = |member: &Member| wait_for("all know that one has gone", PATIENCE, || since(member));
+    let learnt = |member: &Member| wait_for("all know that one has gone", TIMEOUT, || since(member));
     Duration::from_millis(members.iter().map(learnt).max().unwrap_or(u64::MAX).saturating_sub(at_ms))
 }
 
@@ -98,15 +99,15 @@ pub(super) fn names(members: &[Member]) -> BTreeSet<String> {
 /// Waits until all see all, and every target is on exactly one list.
 fn agree(members: &[Member]) {
     let all = names(members);
-    wait_for("all see the same members", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all see the same members", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
     let mut last = 0;
-    wait_for("each target is on one list", PATIENCE, || {
-        let mut asked = BTreeMap::<String, usize>::new();
-        members.iter().flat_map(Member::asks).for_each(|url| *asked.entry(url).or_default() += 1);
-        last = asked.len();
-        (asked.len() == TARGETS && asked.values().all(|times| *times == 1)).then_some(())
+    wait_for("each target is on one list", TIMEOUT, || {
+        let mut requested = BTreeMap::<String, usize>::new();
+        members.iter().flat_map(Member::asks).for_each(|url| *requested.entry(url).or_default() += 1);
+        last = requested.len();
+        (requested.len() == TARGETS && requested.values().all(|times| *times == 1)).then_some(())
     });
-    // What an alert adds up: a target that nobody asks, or two do, makes the sum another one.
+    // What an alert adds up: a target that no member scrapes, or two do, makes the sum another one.
     for Member { setup, .. } in members {
         assert_eq!(setup.metric("bulkhead_cluster_targets", ""), Some(TARGETS as f64));
     }
@@ -114,19 +115,19 @@ fn agree(members: &[Member]) {
     assert_eq!(owned.sum::<f64>(), TARGETS as f64);
 }
 
-/// From outside: over three intervals no target is asked as often as two members would, or not at all.
-fn each_asked_by_one(fixture: &Targets) {
+/// From outside: over three intervals no target is scraped as often as two members would, or not at all.
+fn each_scraped_by_one(fixture: &Targets) {
     fixture.forget();
-    let book = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
-    wait_for("three rounds", PATIENCE, || (book().requests >= 3 * TARGETS as u64).then_some(()));
-    let book = book();
-    assert_eq!(book.targets as usize, TARGETS, "{book:?}");
-    assert!(book.fewest >= 2 && book.most <= 4, "{book:?}");
+    let job_report = || fixture.report(INTERVAL).remove("Bulkhead").unwrap_or_default();
+    wait_for("three rounds", TIMEOUT, || (job_report().requests >= 3 * TARGETS as u64).then_some(()));
+    let job_report = job_report();
+    assert_eq!(job_report.targets as usize, TARGETS, "{job_report:?}");
+    assert!(job_report.fewest >= 2 && job_report.most <= 4, "{job_report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let options = targets::Options { count: TARGETS, series: 1, ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("a free port");
     let stored = e2e::Scratch::default();
@@ -142,12 +143,15 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
         (0..MEMBERS).map(of).map(|setup| Member { gateway: setup.spawn(&setup.command()), setup }).collect();
     members.iter_mut().for_each(Member::wait);
     agree(&members);
-    each_asked_by_one(&fixture);
-    let opinions = get(members[0].setup.http, "/api/v1/cluster/compare");
+    each_scraped_by_one(&fixture);
+    let peer_views = get(members[0].setup.http, "/api/v1/cluster/compare");
     let agrees = |one: &Value| {
         one["answered"] == true && ["misses", "adds", "differs"].iter().all(|key| one[key] == Value::Array(Vec::new()))
     };
-    assert!(opinions.as_array().is_some_and(|all| all.len() == MEMBERS - 1 && all.iter().all(agrees)), "{opinions:#}");
+    assert!(
+        peer_views.as_array().is_some_and(|all| all.len() == MEMBERS - 1 && all.iter().all(agrees)),
+        "{peer_views:#}"
+    );
 
     let killed = members.remove(3);
     let (name, at_ms) = (killed.setup.name.clone(), now_ms());
@@ -161,32 +165,32 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     leaving_node.gateway.signal(Signal::SIGTERM);
     let left = known_after(&members, &name, "left", at_ms);
     assert!(left <= LEFT_KNOWN, "{left:?}");
-    say(&format!(
+    print_line(&format!(
         "cluster of {MEMBERS}: a killed member is known to all after {missed:?}, one that leaves after {left:?}"
     ));
     let (status, took) = leaving_node.gateway.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
     agree(&members);
-    each_asked_by_one(&fixture);
+    each_scraped_by_one(&fixture);
 
     let config = members[0].setup.write();
-    let ask = |words: &[&str]| {
+    let send_request = |words: &[&str]| {
         let verb = Command::new(binary("gateway")).arg("cluster").arg("-c").arg(&config).args(words).output();
         let verb = verb.expect("the verb runs");
         (verb.status.code(), String::from_utf8_lossy(&verb.stdout).into_owned())
     };
-    let (code, text) = ask(&["peers"]);
+    let (code, text) = send_request(&["peers"]);
     assert!(members.iter().all(|member| text.contains(&member.setup.name)), "{text}");
     assert!(code == Some(1) && text.contains("1 of the addresses behind cluster.join did not answer"), "{text}");
     let url = members[1].asks().remove(0);
     let instance = url.trim_start_matches("http://").trim_end_matches("/metrics");
-    let (code, text) = ask(&["owner", &format!("{{instance=\"{instance}\"}}")]);
+    let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
     assert!(code == Some(0) && text.contains(&members[1].setup.name) && text.contains(&url), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_alone() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let (key, other) = (stored.path().join("key"), stored.path().join("other"));
     std::fs::write(&key, "a key that two of them know").expect("a file");
@@ -202,23 +206,23 @@ async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_a
         Member { gateway: setup.start(), setup }
     };
     let members = [start("n1", first, &key), start("n2", free_port(), &key)];
-    let stranger = start("n3", free_port(), &other);
+    let foreign = start("n3", free_port(), &other);
     let all = names(&members);
-    wait_for("both see both", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("both see both", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
     // `localhost` may have one address or two.
     let alone = "ready; alone in the cluster, but ";
-    let says = || http::get(stranger.setup.http, "/-/ready").ok().filter(|answer| answer.text().starts_with(alone));
-    wait_for("the third says that it is alone", PATIENCE, says);
-    assert_eq!(stranger.sees(), BTreeSet::from(["n3".to_owned()]));
+    let reports = || http::get(foreign.setup.http, "/-/ready").ok().filter(|answer| answer.text().starts_with(alone));
+    wait_for("the third says that it is alone", TIMEOUT, reports);
+    assert_eq!(foreign.sees(), BTreeSet::from(["n3".to_owned()]));
     let log = || std::fs::read_to_string(members[0].setup.stderr_path()).unwrap_or_default();
-    wait_for("the first says why", PATIENCE, || {
+    wait_for("the first says why", TIMEOUT, || {
         log().contains("compare the contents of `cluster.key_file`").then_some(())
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let dns = match Dns::open(stored.path()).await {
         Ok(dns) => dns,
@@ -241,26 +245,26 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         start(5, &format!("'{}'", names[3])),
     ];
     members.iter_mut().for_each(Member::wait);
-    wait_for("all have looked in vain", PATIENCE, || names.iter().all(|name| dns.was_asked(name)).then_some(()));
-    assert!(members.iter().all(|member| member.sees().len() <= 1), "nobody can have met anybody");
-    // Several are behind each name, and nobody lives at the first.
-    let (nobody, first) = (at(99), at(1));
-    dns.addresses(names[0], &[nobody, first]);
-    dns.addresses(names[2], &[nobody, first]);
-    dns.addresses("a.town.test", &[nobody]);
-    dns.addresses("b.town.test", &[nobody, first]);
+    wait_for("all have looked in vain", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
+    assert!(members.iter().all(|member| member.sees().len() <= 1), "no member can have met another");
+    // Several are behind each name, and nothing listens at the first.
+    let (unreachable_address, first) = (at(99), at(1));
+    dns.addresses(names[0], &[unreachable_address, first]);
+    dns.addresses(names[2], &[unreachable_address, first]);
+    dns.addresses("a.town.test", &[unreachable_address]);
+    dns.addresses("b.town.test", &[unreachable_address, first]);
     let hosts = ["a.town.test", "b.town.test"].map(|host| Entry::Service(host.to_owned(), port));
     dns.set(names[1], &hosts);
     dns.set(names[3], &hosts);
     let all = self::names(&members);
-    wait_for("all see all", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all see all", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
 }
 
-/// `ip` with these words. Errors: what it said.
+/// `ip` with these words. Errors: what it printed.
 fn ip(words: &str) -> Result<(), String> {
-    let said = Command::new("ip").args(words.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
-    let error = String::from_utf8_lossy(&said.stderr).trim().to_owned();
-    if said.status.success() { Ok(()) } else { Err(format!("ip {words}: {error}")) }
+    let reported = Command::new("ip").args(words.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
+    let error = String::from_utf8_lossy(&reported.stderr).trim().to_owned();
+    if reported.status.success() { Ok(()) } else { Err(format!("ip {words}: {error}")) }
 }
 
 /// Rooms (network namespaces) in two houses with one cable between them, and a second network on which this scenario looks in.
@@ -271,8 +275,8 @@ struct NetworkNamespaces {
 impl NetworkNamespaces {
     /// Room `n` (from 0) gossips at 10.77.0.N+1 and is looked at 10.78.0.N+1. Errors: why this machine has no such rooms.
     fn build(rooms: usize) -> Result<NetworkNamespaces, String> {
-        let town = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
-        let id = &town.id;
+        let network = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
+        let id = &network.id;
         ip(&format!("netns add {id}x"))?;
         for fixture in ["left", "right"] {
             ip(&format!("-n {id}x link add name {fixture} type bridge"))?;
@@ -301,11 +305,11 @@ impl NetworkNamespaces {
                 ip(&format!("-n {room} link set {device} up"))?;
             }
         }
-        Ok(town)
+        Ok(network)
     }
 
     /// Cuts the link between the two networks, or restores it.
-    fn cable(&self, state: &str) {
+    fn set_link(&self, state: &str) {
         ip(&format!("-n {}x link set cable {state}", self.id)).expect("the cable is there");
     }
 }
@@ -322,15 +326,15 @@ impl Drop for NetworkNamespaces {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
-    let _stage = shared().await;
-    let town = match NetworkNamespaces::build(MEMBERS) {
-        Ok(town) => town,
+    let _guard = shared().await;
+    let network = match NetworkNamespaces::build(MEMBERS) {
+        Ok(network) => network,
         Err(why) => return skip("partition_heal", &format!("it needs network namespaces, and {why}")),
     };
     let stored = e2e::Scratch::default();
     let (key, file) = (stored.path().join("key"), stored.path().join("targets.json"));
     std::fs::write(&key, "a key that all six of them know").expect("a file");
-    // Nobody lives there: who would ask is the question, not what is answered.
+    // Nothing listens there: only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
     std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("a file");
     let room = |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, 0, n as u8 + 1]), port);
@@ -338,7 +342,7 @@ async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
         let seeds = [room(77, 0, 7946), room(77, MEMBERS - 1, 7946)];
         let mut setup = setup(&format!("n{}", n + 1), room(77, n, 7946), &seeds, &key, &file);
         setup.http = room(78, n, 12345);
-        let command: Vec<String> = ["ip", "netns", "exec", &format!("{}r{n}", town.id)].map(str::to_owned).into();
+        let command: Vec<String> = ["ip", "netns", "exec", &format!("{}r{n}", network.id)].map(str::to_owned).into();
         let gateway = setup.spawn(&[command, setup.command()].concat());
         Member { setup, gateway }
     };
@@ -346,11 +350,11 @@ async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
     members.iter_mut().for_each(Member::wait);
     agree(&members);
 
-    town.cable("down");
+    network.set_link("down");
     let right = members.split_off(MEMBERS / 2);
     agree(&members);
     agree(&right);
-    town.cable("up");
+    network.set_link("up");
     members.extend(right);
     agree(&members);
 }

@@ -1,4 +1,5 @@
-//! `kill -9`, again and again, at moments nobody chose: what was acknowledged is at the backend in the end.
+//! Scenario: a gateway under load gets `kill -9` at random moments.
+//! Guarantee: every acknowledged record reaches the backend.
 
 use crate::alone;
 use e2e::gateway::{Gateway, Setup};
@@ -81,7 +82,7 @@ fn backend_faults(round: u32) -> (&'static str, Fault) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_loses_nothing_that_was_acknowledged() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = Arc::new(sink().await);
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp(
         "tempo",
@@ -123,7 +124,7 @@ async fn kill_9_loses_nothing_that_was_acknowledged() {
     assert!(sink.missing(RecordKind::Loki, u32::MAX, 1) == 1, "a sender that never sent is missing");
 }
 
-/// Judges every load; gives the duplicates.
+/// Checks every load; gives the duplicates.
 fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
     let mut duplicates = 0;
     let mut acked = 0;
@@ -145,7 +146,7 @@ fn settle(sent: &[Sent], sink: &Sink, gateway: &Gateway) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");
@@ -169,7 +170,7 @@ async fn a_backlog_neither_delays_the_start_nor_fills_the_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_ends_it_within_five_seconds_with_0_and_keeps_the_backlog() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     let setup = Setup::default().loki("logs", sink.loki, "");

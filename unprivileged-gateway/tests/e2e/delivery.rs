@@ -1,4 +1,5 @@
-//! What comes in goes out: all of it, once, whichever listener, form and compression.
+//! Scenario: records are sent to each listener, in each encoding and compression.
+//! Guarantee: each reaches the backend once.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -11,7 +12,7 @@ const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Co
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_reach_loki_complete_and_once() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
@@ -32,7 +33,7 @@ async fn logs_reach_loki_complete_and_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traces_reach_an_otlp_backend_complete_and_once() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     for (out, more) in [(Protocol::Grpc, "protocol: grpc"), (Protocol::Http, "protocol: http")] {
         for packed in ["none", "gzip", "zstd"] {
             let sink = sink().await;
@@ -55,7 +56,7 @@ async fn traces_reach_an_otlp_backend_complete_and_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_destination_gets_every_record_of_its_signals() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (one, two, three) = (sink().await, sink().await, sink().await);
     let setup = Setup::default().loki("one", one.loki, "").loki("two", two.loki, "").otlp(
         "both",
@@ -74,7 +75,7 @@ async fn every_destination_gets_every_record_of_its_signals() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signal_without_a_destination_is_not_served() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let _gateway = setup.start();

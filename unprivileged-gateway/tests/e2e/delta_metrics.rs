@@ -1,4 +1,5 @@
-//! Metrics that come as OTLP, from the sender to a receiver of remote write: deltas become sums, and a crash adds nothing to them.
+//! Scenario: OTLP deltas go to a remote-write receiver while the gateway crashes.
+//! Guarantee: the sums count each delta once.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Deltas that are sent, and the kills on the way.
 const DELTAS: u64 = 240;
 const KILLS: u64 = 4;
@@ -34,11 +35,11 @@ fn delta(begin_ms: u64, n: u64) -> Vec<u8> {
         .into_bytes()
 }
 
-/// Sends every delta until it is acknowledged, as an SDK does; `acked` says how far it is.
+/// Sends every delta until it is acknowledged, as an SDK does; `acked` shows how far it is.
 fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
     for n in 1..=DELTAS {
         let body = delta(begin_ms, n);
-        wait_for("the gateway takes a delta", PATIENCE, || {
+        wait_for("the gateway takes a delta", TIMEOUT, || {
             let answer =
                 http::request(to, "POST", "/v1/metrics", &[("content-type", "application/json")], &body).ok()?;
             assert!(answer.status == 200 || answer.status >= 500, "{}: {}", answer.status, answer.text());
@@ -50,7 +51,7 @@ fn send_all(to: SocketAddr, begin_ms: u64, acked: &AtomicU64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let to = sink.remote_write.expect("a listener");
     let extra = format!("send: {{ remote_write: {{ sink: {{ url: \"http://{to}/api/v1/write\" }} }} }}\n");
@@ -64,7 +65,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
     };
     for kill in 1..=KILLS {
         let far = || (acked.load(SeqCst) >= kill * DELTAS / (KILLS + 1)).then_some(());
-        wait_for("some deltas are acknowledged", PATIENCE, far);
+        wait_for("some deltas are acknowledged", TIMEOUT, far);
         gateway.kill();
         gateway = setup.start();
     }
@@ -74,7 +75,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
         let series = identity(labels);
         sink.series(|all| all.at(series, (begin_ms + n) as i64)).map(f64::from_bits)
     };
-    wait_for("the last sum", PATIENCE, || value("orders_total", &[], DELTAS));
+    wait_for("the last sum", TIMEOUT, || value("orders_total", &[], DELTAS));
     for n in 1..=DELTAS {
         let sum = (n * (n + 1) / 2) as f64;
         assert_eq!(value("orders_total", &[], n), Some(sum), "after {n} deltas");
@@ -88,7 +89,7 @@ async fn deltas_add_up_to_the_same_sums_through_kills_of_the_gateway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_queries_use";
     let binary = match binary() {
         Ok(binary) => binary,
@@ -112,14 +113,14 @@ async fn metrics_of_the_python_sdk_are_in_prometheus_under_the_names_that_querie
                 let text = found.first()?["value"][1].as_str()?;
                 (found.len() == 1 && text.parse().ok() == value.as_f64()).then_some(())
             };
-            wait_for(&format!("{query} is {value}"), PATIENCE, answer);
+            wait_for(&format!("{query} is {value}"), TIMEOUT, answer);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_others";
     let binary = match binary() {
         Ok(binary) => binary,
@@ -153,12 +154,12 @@ async fn prometheus_takes_late_samples_in_its_window_and_older_ones_hold_up_no_o
     };
     let samples = r#"sum(count_over_time(g{job="late"}[1h]))"#;
     send(0, 1.0);
-    wait_for("all are there", PATIENCE, || (count(samples) == Some(51.0)).then_some(()));
+    wait_for("all are there", TIMEOUT, || (count(samples) == Some(51.0)).then_some(()));
     send(60, 2.0);
-    wait_for("the late one is there", PATIENCE, || (count(samples) == Some(102.0)).then_some(()));
+    wait_for("the late one is there", TIMEOUT, || (count(samples) == Some(102.0)).then_some(()));
     send(3 * 3_600, 3.0);
     let settled = || Some(gateway.destination("remote_write", "prometheus")).filter(|it| it.waiting == 0);
-    let ledger = wait_for("nothing waits", PATIENCE, settled);
+    let ledger = wait_for("nothing waits", TIMEOUT, settled);
     assert!(ledger.adds_up() && ledger.quarantined == 1, "{ledger:?}");
     assert_eq!(count(samples), Some(152.0));
 }

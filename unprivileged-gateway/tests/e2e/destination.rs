@@ -1,4 +1,5 @@
-//! Destinations come, go and change their names; what was promised to them stays.
+//! Scenario: destinations are added, removed and renamed.
+//! Guarantee: the records that were accepted for a destination are kept for it.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (a, b) = (sink().await, sink().await);
     let mut setup = Setup::default().loki("a", a.loki, "").loki("b", b.loki, "");
     let gateway = setup.start();
@@ -37,8 +38,8 @@ async fn a_destination_commented_out_with_a_backlog_gets_it_when_put_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renamed_destination_goes_on_where_the_old_one_stopped() {
-    let _stage = shared().await;
+async fn a_renamed_destination_continues_where_the_old_one_stopped() {
+    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("old", sink.loki, "");
     let gateway = setup.start();
@@ -64,7 +65,7 @@ async fn a_renamed_destination_goes_on_where_the_old_one_stopped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_destination_starts_now_or_at_the_oldest_record_as_it_says() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (old, now, oldest) = (sink().await, sink().await, sink().await);
     let setup = Setup::default().loki("old", old.loki, "");
     old.fault(Fault { status: Some(503), ..Fault::default() });

@@ -1,4 +1,5 @@
-//! No room: senders are told at once, keep what they have, and nothing is kept behind their backs.
+//! Scenario: the storage fills up.
+//! Guarantee: senders are refused immediately, and nothing refused is stored.
 
 use crate::alone;
 use e2e::gateway::Setup;
@@ -24,7 +25,7 @@ fn assert_refused_politely(sent: &Sent, code: u16) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     for (protocol, code) in [(Protocol::Grpc, 8), (Protocol::Http, 429)] {
         let sink = sink().await;
         sink.fault(Fault { stall: true, ..Fault::default() });
@@ -96,7 +97,7 @@ impl Drop for SmallDisk {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let disk = match SmallDisk::make(setup.scratch.path(), 96) {

@@ -1,4 +1,5 @@
-//! An edge, a core and a sink, each a process or as good as one: what the edge has accepted is at the core once, whatever is cut.
+//! Scenario: an edge sends to a core while processes and the link between them fail.
+//! Guarantee: each record that the edge accepted is stored once at the core.
 //!
 //! `BULKHEAD_CUTS` sets the number of interruptions.
 
@@ -16,7 +17,7 @@ use nix::sys::signal::Signal;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Records a second of each signal.
 const RATE: f64 = 1_000.0;
 
@@ -39,16 +40,16 @@ impl Certificates {
 }
 
 /// A core on `at` that hands logs and traces to the sink.
-fn core(sink: &Sink, papers: Option<&Certificates>, name: &str, at: SocketAddr) -> (Setup, Option<Certificates>) {
+fn core(sink: &Sink, certificates: Option<&Certificates>, name: &str, at: SocketAddr) -> (Setup, Option<Certificates>) {
     let mut setup = Setup::default().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
-    let own = papers.is_none().then(|| Certificates::new(&setup));
-    let papers = papers.or(own.as_ref()).expect("one of them");
-    setup.receive = format!("edge: {{ listen: \"{at}\", {} }}", papers.tls(name));
+    let own = certificates.is_none().then(|| Certificates::new(&setup));
+    let certificates = certificates.or(own.as_ref()).expect("one of them");
+    setup.receive = format!("edge: {{ listen: \"{at}\", {} }}", certificates.tls(name));
     (setup, own)
 }
 
-fn edge(papers: &Certificates, to: &str) -> Setup {
-    let send = format!("edge: {{ core: {{ endpoint: \"{to}\", {} }} }}", papers.tls("edge"));
+fn edge(certificates: &Certificates, to: &str) -> Setup {
+    let send = format!("edge: {{ core: {{ endpoint: \"{to}\", {} }} }}", certificates.tls("edge"));
     Setup { send, ..Setup::default() }
 }
 
@@ -62,9 +63,9 @@ fn loads(edge: &Setup) -> Vec<Sending> {
     pairs.map(load).into()
 }
 
-/// Until the edge has crossed off everything; its ledger adds up.
+/// Until the edge has marked as delivered everything; its ledger adds up.
 fn settled(edge: &Gateway) {
-    let ledger = wait_for("the edge holds nothing back", PATIENCE, || {
+    let ledger = wait_for("the edge holds nothing back", TIMEOUT, || {
         Some(edge.destination("edge", "core")).filter(|d| d.waiting == 0 && d.accepted > 0)
     });
     assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");
@@ -72,27 +73,30 @@ fn settled(edge: &Gateway) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
-    let (mut core, papers) = core(&sink, None, "core", local(free_port()));
+    let (mut core, certificates) = core(&sink, None, "core", local(free_port()));
     let at = core.receive.split('"').nth(1).expect("an address").to_owned();
     core.send = format!(
         "pyroscope: {{ p: {{ url: \"http://{}\" }} }}\n  remote_write: {{ m: {{ url: \"http://{}/api/v1/write\" }} }}",
         sink.pyroscope.expect("a listener"),
         sink.remote_write.expect("a listener")
     );
-    let mut edge = edge(&papers.expect("they are new"), &at);
+    let mut edge = edge(&certificates.expect("they are new"), &at);
     edge.extra = "scrape: { self: { interval: 1s }, host: { interval: 1s } }\n".into();
     let (there, here) = (core.start(), edge.start());
     let headers = [("content-type", "application/octet-stream")];
     let path = "/ingest?name=shop&from=1700000000&until=1700000010&format=jfr";
-    assert_eq!(http::request(edge.otlp_http, "POST", path, &headers, b"FLR").expect("the door answers").status, 200);
+    assert_eq!(
+        http::request(edge.otlp_http, "POST", path, &headers, b"FLR").expect("the listener answers").status,
+        200
+    );
     let logs = Load::new(&edge, Protocol::Grpc, Records::Logs).records(20_000).send().await;
     let traces = Load::new(&edge, Protocol::Http, Records::Traces).records(20_000).send().await;
     logs.assert_complete_and_once(&sink);
     traces.assert_complete_and_once(&sink);
-    wait_for("the profile", PATIENCE, || Some(()).filter(|()| sink.profiles().ingested.len() == 1));
-    let series = wait_for("series of three scrapes", PATIENCE, || {
+    wait_for("the profile", TIMEOUT, || Some(()).filter(|()| sink.profiles().ingested.len() == 1));
+    let series = wait_for("series of three scrapes", TIMEOUT, || {
         Some(sink.series(|s| s.counts.clone())).filter(|c| c.samples > 3 * c.series.max(100))
     });
     assert_eq!((series.repeated, series.conflicting, series.refused), (0, 0, 0), "{series:?}");
@@ -110,11 +114,11 @@ async fn all_four_signals_go_from_an_edge_through_a_core_to_their_backends() {
 enum Interruption {
     KillEdge,
     KillCore,
-    /// For less than anybody's patience.
+    /// Shorter than every timeout.
     Silence,
     StopCore,
     KillBoth,
-    Papers,
+    Credentials,
     StopEdge,
     /// The edge comes from another address: both sides must first notice.
     Readdress,
@@ -126,12 +130,12 @@ const CUTS: [Interruption; 8] = [
     Interruption::Silence,
     Interruption::StopCore,
     Interruption::KillBoth,
-    Interruption::Papers,
+    Interruption::Credentials,
     Interruption::StopEdge,
     Interruption::Readdress,
 ];
 
-/// Stops a process in the way the round asks for, and starts it again.
+/// Stops a process in the way the round requests, and starts it again.
 fn again(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
     if kill {
         process.kill();
@@ -144,13 +148,13 @@ fn again(setup: &Setup, process: Gateway, kill: bool) -> Gateway {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edge_core_cut() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     let port = free_port();
-    let (core, papers) = core(&sink, None, "core", local(port));
-    let papers = papers.expect("they are new");
+    let (core, certificates) = core(&sink, None, "core", local(port));
+    let certificates = certificates.expect("they are new");
     let bridge = UdpProxy::open(local(port)).await;
-    let edge = edge(&papers, &bridge.at.to_string());
+    let edge = edge(&certificates, &bridge.at.to_string());
     // Nothing leaves the core before the end, and then each record once: what arrives twice was stored twice.
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let (mut there, mut here) = (core.start(), edge.start());
@@ -171,14 +175,14 @@ async fn edge_core_cut() {
                 here = again(&edge, here, true);
                 there = again(&core, there, true);
             }
-            Interruption::Papers => {
-                papers.tls("edge");
-                papers.tls("core");
+            Interruption::Credentials => {
+                certificates.tls("edge");
+                certificates.tls("core");
                 here = again(&edge, here, false);
             }
             Interruption::Silence => {
                 bridge.set_blocked(true);
-                // Shorter than a connection waits for a sign of life: it must go on by itself.
+                // Shorter than the idle timeout: the connection must resume.
                 tokio::time::sleep(Duration::from_millis(300)).await;
                 bridge.set_blocked(false);
             }
@@ -191,33 +195,33 @@ async fn edge_core_cut() {
     }
     settled(&here);
     let took = begun.elapsed().as_secs();
-    // A new start connects at once, where the old one may have learned to wait for a minute.
+    // A new start connects immediately, where the old one may have learned to wait for a minute.
     let there = again(&core, there, false);
     sink.fault(Fault::default());
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        wait_for("the core has sent all", PATIENCE, || {
-            Some(()).filter(|()| there.destination(kind, name).waiting == 0)
-        });
+        wait_for("the core has sent all", TIMEOUT, || Some(()).filter(|()| there.destination(kind, name).waiting == 0));
     }
     let (mut acked, mut lost, mut twice) = (0, 0, 0);
     for one in &sent {
         let v = one.verdict(&sink);
         (acked, lost, twice) = (acked + v.acked, lost + v.lost, twice + v.duplicated);
     }
-    e2e::say(&format!("edge-core-cut: {cuts} cuts in {took} s, {acked} records, {lost} lost, {twice} stored twice"));
+    e2e::print_line(&format!(
+        "edge-core-cut: {cuts} cuts in {took} s, {acked} records, {lost} lost, {twice} stored twice"
+    ));
     assert!(acked > u64::from(cuts) * 100, "no load got through");
     assert_eq!((lost, twice), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_goes_to_another_core_when_its_own_drains() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let port = free_port();
-    let (first, papers) = core(&sink, None, "core-1", local(port));
-    let papers = papers.expect("they are new");
-    let (second, _) = core(&sink, Some(&papers), "core-2", SocketAddr::from(([127, 0, 0, 2], port)));
-    let edge = edge(&papers, &format!("cores:{port}"));
+    let (first, certificates) = core(&sink, None, "core-1", local(port));
+    let certificates = certificates.expect("they are new");
+    let (second, _) = core(&sink, Some(&certificates), "core-2", SocketAddr::from(([127, 0, 0, 2], port)));
+    let edge = edge(&certificates, &format!("cores:{port}"));
     let dns = match Dns::open(edge.scratch.path()).await {
         Ok(dns) => dns,
         Err(why) => return skip("an_edge_goes_to_another_core_when_its_own_drains", &why),
@@ -229,8 +233,8 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     here.wait_ready(e2e::gateway::READY_MAX);
     let sits = |core: &Gateway| core.status()["edges"].as_object().is_some_and(|edges| !edges.is_empty());
     let loads = loads(&edge);
-    let own = wait_for("a core has the edge", PATIENCE, || cores.iter().position(sits));
-    wait_for("records flow", PATIENCE, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
+    let own = wait_for("a core has the edge", TIMEOUT, || cores.iter().position(sits));
+    wait_for("records flow", TIMEOUT, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
     let begun = Instant::now();
     // Both names stay in the book for a while, as they do where DNS is slower than a rollout.
     let (status, _) = cores.remove(own).terminate();

@@ -1,4 +1,5 @@
-//! The Kubernetes API from the outside: what watching a large cluster costs, and that nothing waits for an API that is not there.
+//! Scenario: the gateway watches a large cluster, or an API that is absent.
+//! Guarantee: memory stays bounded, and intake does not wait for the API.
 
 use crate::{alone, shared};
 use e2e::gateway::{READY_MAX, Setup};
@@ -19,7 +20,7 @@ fn setup(api: &str) -> Setup {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_pods_cost_some_tens_of_mebibytes() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let api = Api::start(Options::default()).await.expect("a free port");
     for at in 0..PODS {
         api.apply(generate::pod(at)).expect("our own pod");
@@ -40,7 +41,7 @@ async fn ten_thousand_pods_cost_some_tens_of_mebibytes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_api_that_is_away_holds_readiness_for_ten_seconds_and_nothing_else() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let listen = SocketAddr::from(([127, 0, 0, 1], e2e::free_port()));
     let setup = setup(&format!("http://{listen}"));
     let mut gateway = setup.spawn(&setup.command());

@@ -1,4 +1,5 @@
-//! A gateway that is taken away while its backend is down: another one sends what it held, each record once.
+//! Scenario: a gateway shuts down permanently while its backend is down.
+//! Guarantee: its successor delivers each of its records once.
 //!
 //! `BULKHEAD_LEAVES` sets the number of rounds, `BULKHEAD_LEAVE_MB` what waits in each. Every twentieth leaving node, and the second in any case, is
 //! killed in the middle of it and starts again on its disk.
@@ -6,7 +7,7 @@
 use crate::{alone, shared};
 use e2e::gateway::{Gateway, READY_MAX, Setup};
 use e2e::load::{Load, sink};
-use e2e::{binary, free_port, http, rounds, say, wait_for};
+use e2e::{binary, free_port, http, print_line, rounds, wait_for};
 use loadgen::Protocol;
 use loadgen::Signal as Records;
 use loadgen::kube::Api;
@@ -18,7 +19,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// One record of the load in the log. Unit: bytes.
 const RECORD_BYTES: u64 = 256;
 
@@ -33,7 +34,7 @@ fn member(name: &str, sink: &loadgen::sink::Sink, (own, other): (SocketAddr, Soc
     setup
 }
 
-/// The one that stays and the one that goes, and where their key lies.
+/// The one that stays and the one that goes, and where their key is stored.
 fn pair(names: [&str; 2], sink: &loadgen::sink::Sink) -> (e2e::Scratch, [Setup; 2]) {
     let stored = e2e::Scratch::default();
     let key = stored.path().join("key");
@@ -56,7 +57,7 @@ fn sees_both(at: &Setup) -> Option<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
     let successor = stays.start();
@@ -66,7 +67,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
     let all = rounds("BULKHEAD_LEAVES", 3);
     for round in 0..all {
         let leaving_node = goes.start();
-        wait_for("each sees the other", PATIENCE, || sees_both(&goes).and(sees_both(&stays)));
+        wait_for("each sees the other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
         sink.fault(Fault { status: Some(503), ..Fault::default() });
         let logs = Load::new(&goes, Protocol::Grpc, Records::Logs).records(records / 2).send().await;
         let traces = Load::new(&goes, Protocol::Http, Records::Traces).records(records / 2).send().await;
@@ -93,7 +94,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
             sent.assert_complete_and_once(&sink);
         }
     }
-    say(&format!(
+    print_line(&format!(
         "{all} gateways left with {megabytes} MiB waiting each, {killed} of them killed halfway: {handed} records handed over, 0 lost, \
          0 twice; the slowest was gone after {slowest:?}"
     ));
@@ -102,7 +103,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
 /// Only the StatefulSet knows whether SIGTERM means "back soon" or "never again".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { status: Some(503), ..Fault::default() });
     let api = Api::start(Default::default()).await.expect("a free port");
@@ -134,7 +135,7 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
 
     let surplus = start(goes);
     assert_eq!(surplus.destination("loki", "logs").waiting, sent.summary.acked);
-    wait_for("each sees the other", PATIENCE, || sees_both(goes).and(sees_both(stays)));
+    wait_for("each sees the other", TIMEOUT, || sees_both(goes).and(sees_both(stays)));
     want(1);
     let (status, _) = surplus.terminate();
     assert!(status.success(), "{status}");
@@ -146,9 +147,9 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_goes_with_its_gateway_does_not_go_in_silence() {
-    let _stage = shared().await;
-    let nobody = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let setup = Setup::default().loki("logs", Some(nobody), "");
+    let _guard = shared().await;
+    let unreachable_address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let setup = Setup::default().loki("logs", Some(unreachable_address), "");
     let mut gateway = setup.spawn(&[setup.command(), vec!["--set".into(), "storage.ephemeral=true".into()]].concat());
     gateway.wait_ready(READY_MAX);
     let sent = Load::new(&setup, Protocol::Grpc, Records::Logs).records(100).send().await;
@@ -158,10 +159,10 @@ async fn a_disk_that_goes_with_its_gateway_does_not_go_in_silence() {
     assert!(log.contains("lost with the disk") && log.contains(&format!("{} records", sent.summary.acked)), "{log}");
 }
 
-/// Nobody could read the quarantine of a disk that is gone.
+/// No operator could read the quarantine of a disk that is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_refused_for_good_outlives_a_disk_that_goes_with_its_gateway() {
-    let _stage = shared().await;
+async fn what_was_refused_permanently_outlives_a_disk_that_goes_with_its_gateway() {
+    let _guard = shared().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);
     let _successor = stays.start();
@@ -170,10 +171,10 @@ async fn what_was_refused_for_good_outlives_a_disk_that_goes_with_its_gateway() 
     leaving_node.wait_ready(READY_MAX);
     sink.fault(Fault { status: Some(400), ..Fault::default() });
     let refused = Load::new(&goes, Protocol::Grpc, Records::Logs).records(100).send().await.summary.acked;
-    wait_for("all of it is laid aside", PATIENCE, || {
+    wait_for("all of it is set aside", TIMEOUT, || {
         Some(leaving_node.destination("loki", "logs")).filter(|ledger| ledger.quarantined == refused)
     });
-    wait_for("each sees the other", PATIENCE, || sees_both(&goes).and(sees_both(&stays)));
+    wait_for("each sees the other", TIMEOUT, || sees_both(&goes).and(sees_both(&stays)));
     let (held, before) = (quarantine(&goes), quarantine(&stays));
     assert_eq!((records(&held), records(&before)), (refused, 0), "{held:#?}");
     let (status, _) = leaving_node.terminate();
@@ -203,23 +204,23 @@ fn records(pieces: &[Value]) -> u64 {
     pieces.iter().filter_map(|piece| piece["records"].as_u64()).sum()
 }
 
-/// Tells it to leave. True: it ended well. `kill`: it is killed as soon as `begun` says that something has moved.
+/// Runs `gateway leave`. True: it ended well. `kill`: it is killed as soon as `begun` shows that something has moved.
 fn leave(setup: &Setup, mut gateway: Gateway, kill: bool, begun: impl Fn() -> bool) -> bool {
     let verb = Command::new(binary("gateway")).arg("leave").arg("-c").arg(setup.write()).spawn();
     let mut verb = verb.expect("the verb runs");
     if kill {
-        wait_for("something is handed over", PATIENCE, || begun().then_some(()));
+        wait_for("something is handed over", TIMEOUT, || begun().then_some(()));
         gateway.signal(Signal::SIGKILL);
     }
-    let status = gateway.wait_exit(PATIENCE);
-    let said = verb.wait().expect("a child of ours");
-    assert!(said.success(), "{said}");
+    let status = gateway.wait_exit(TIMEOUT);
+    let reported = verb.wait().expect("a child of ours");
+    assert!(reported.success(), "{reported}");
     status.success()
 }
 
 fn settled(gateway: &Gateway) {
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
-        let ledger = wait_for("nothing waits", PATIENCE, || {
+        let ledger = wait_for("nothing waits", TIMEOUT, || {
             Some(gateway.destination(kind, name)).filter(|ledger| ledger.waiting == 0)
         });
         assert!(ledger.adds_up() && ledger.damaged + ledger.dropped + ledger.quarantined == 0, "{ledger:?}");

@@ -1,11 +1,12 @@
-//! Log files on their whole way: the probe with its sandboxed decompression, the gateway, a backend.
+//! Scenario: log files are written, rotated and compressed while probe and gateway run.
+//! Guarantee: every line reaches the backend.
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
 use e2e::load::sink;
 use e2e::probe::{ProbeSetup, missing};
 use e2e::rotation::{BusyContainer, LINE_BYTES, Written};
-use e2e::{rounds, say, skip, wait_for};
+use e2e::{print_line, rounds, skip, wait_for};
 use loadgen::sink::record::RecordKind;
 use loadgen::sink::{Options, Sink};
 use nix::sys::signal::Signal;
@@ -15,7 +16,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const SENDERS: [u32; 2] = [9_100, 9_101];
 const BYTES_A_SECOND: u64 = 10_000_000;
 /// Long enough for a file to be written, rotated and compressed.
@@ -40,17 +41,17 @@ fn campaign(sink: &Sink, signal: Signal) {
         sleep(Duration::from_millis(1_500 + round * 617 % 2_300));
         if round % 2 == 0 {
             probe.signal(signal);
-            probe.wait(PATIENCE);
+            probe.wait(TIMEOUT);
             sleep(AWAY);
             probe = probe_setup.start();
         } else {
             gateway.signal(signal);
-            gateway.wait_exit(PATIENCE);
+            gateway.wait_exit(TIMEOUT);
             gateway = setup.start();
         }
     }
     let (written, seconds) = (containers.map(BusyContainer::stop), begun.elapsed().as_secs_f64());
-    wait_for("every line at the backend", PATIENCE, || {
+    wait_for("every line at the backend", TIMEOUT, || {
         SENDERS
             .iter()
             .zip(&written)
@@ -61,7 +62,7 @@ fn campaign(sink: &Sink, signal: Signal) {
     let loki = &report.listeners["loki"];
     assert_eq!((loki.unnumbered, loki.line_bytes), (0, loki.records * LINE_BYTES as u64), "broken lines");
     let sum = |of: fn(&Written) -> u64| written.iter().map(of).sum::<u64>();
-    say(&format!(
+    print_line(&format!(
         "rotation, {ends} times {signal}: {} lines at {:.1} MB/s, {} rotations; missing 0, broken 0, twice {}",
         sum(|all| all.lines),
         sum(|all| all.bytes) as f64 / 1e6 / seconds,
@@ -79,7 +80,7 @@ async fn rotation_with_compression_loses_no_line_and_repeats_lines_only_after_a_
     if let Some(why) = missing() {
         return skip("rotation with compression", &why);
     }
-    let _stage = alone().await;
+    let _guard = alone().await;
     for signal in [Signal::SIGTERM, Signal::SIGKILL] {
         let mut options = Options { loki: Some(([127, 0, 0, 1], 0).into()), ..Options::default() };
         // Loki's default limits allow a fifth of this rate.
@@ -96,7 +97,7 @@ async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
     if let Some(why) = missing() {
         return skip("encodings of log files", &why);
     }
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let (setup, mut probe) = setups(&sink, "{ files: { app: {}, old: { encoding: windows-1251 } } }");
     for set in ["app", "old"] {
@@ -116,14 +117,13 @@ async fn text_arrives_as_utf8_and_what_cannot_be_read_is_counted_by_file() {
     block_in_place(|| {
         let _running = (probe.start(), setup.start());
         let expected = ["Gerät 上", "Gerät 上", "archived", "last words", "last words", "läuft", "да", "\u{fffd}ber"];
-        let records =
-            wait_for("every line", PATIENCE, || Some(sink.recent()).filter(|all| all.len() >= expected.len()));
+        let records = wait_for("every line", TIMEOUT, || Some(sink.recent()).filter(|all| all.len() >= expected.len()));
         let mut lines: Vec<&str> = records.iter().filter_map(|record| record["line"].as_str()).collect();
         lines.sort_unstable();
         assert_eq!(lines, expected);
         let faults = |labels: &str| setup.metric("bulkhead_log_file_faults_total", labels);
         for labels in [r#"app-latin",reason="encoding""#, r#"app-cut.gz",reason="damaged""#] {
-            wait_for(labels, PATIENCE, || faults(labels));
+            wait_for(labels, TIMEOUT, || faults(labels));
         }
         assert_eq!(faults(""), Some(2.0));
     });

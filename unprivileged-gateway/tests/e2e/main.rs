@@ -1,9 +1,9 @@
 #![forbid(unsafe_code)]
 //! Capability tests: short scenarios with the real gateway, one file a capability.
 //!
-//! Scenarios whose clock matters play alone, the others side by side. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
+//! Scenarios whose clock matters run alone, the others side by side. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
 //! `BULKHEAD_CUTS` those of the path between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
-//! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not play prints `SKIP name: reason`.
+//! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not run prints `SKIP name: reason`.
 
 mod alloy_migration;
 mod answers;
@@ -40,12 +40,12 @@ use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 static STAGE: RwLock<()> = RwLock::const_new(());
 
-/// Others may play at the same time.
+/// Others may run at the same time.
 async fn shared() -> RwLockReadGuard<'static, ()> {
     STAGE.read().await
 }
 
-/// Nobody else plays: the scenario measures time or memory.
+/// Nothing else runs: the scenario measures time or memory.
 async fn alone() -> RwLockWriteGuard<'static, ()> {
     STAGE.write().await
 }

@@ -1,4 +1,5 @@
-//! Members of a cluster come, leave and die, again and again: who owns what meanwhile, and what reaches the receiver.
+//! Scenario: members join, leave and crash repeatedly.
+//! Guarantee: every target has one owner soon after each change, and loses at most one sample a move.
 //!
 //! `BULKHEAD_CHANGES=100` makes the first scenario a measurement, `BULKHEAD_TARGETS=1000` the second.
 
@@ -6,20 +7,20 @@ use crate::alone;
 use crate::cluster::{Member, known_after, names, now_ms};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{self, Prometheus, Sample};
-use e2e::{free_port, http, rounds, say, skip, wait_for};
+use e2e::{free_port, http, print_line, rounds, skip, wait_for};
 use loadgen::targets::{self, Targets};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBERS: usize = 6;
 /// A death is known to all within this time. A farewell is known far sooner than a death can be found out, which takes four seconds; how soon is
-/// printed, not judged: this may be a busy machine.
+/// printed, not checked: this may be a busy machine.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
-/// After everybody knows, each target has one owner within this time.
+/// After every member knows, each target has one owner within this time.
 const HANDED_OVER: Duration = Duration::from_secs(1);
 
 fn local(port: u16) -> SocketAddr {
@@ -40,10 +41,10 @@ fn start(setup: Setup) -> Member {
 
 fn met(members: &[Member]) {
     let all = names(members);
-    wait_for("all see the same members", PATIENCE, || members.iter().all(|member| member.sees() == all).then_some(()));
+    wait_for("all see the same members", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
 }
 
-/// Targets that nobody asks, and that two ask.
+/// Targets without an owner, and targets with two.
 fn astray(members: &[Member], targets: usize) -> (usize, usize) {
     let mut owners = BTreeMap::<String, usize>::new();
     members.iter().flat_map(Member::asks).for_each(|url| *owners.entry(url).or_default() += 1);
@@ -51,23 +52,23 @@ fn astray(members: &[Member], targets: usize) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_comes_leaves_or_dies_each_target_has_one_owner() {
+async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     const TARGETS: usize = 1000;
-    let _stage = alone().await;
+    let _guard = alone().await;
     let pages: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
-    // Nobody lives there: who would ask is the question, not what is answered.
+    // Nothing listens there: only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("'127.0.0.1:{port}'")).collect();
     let scrape = format!("scrape: {{ static: {{ street: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
     let mut members: Vec<Member> = (0..MEMBERS).map(|n| start(member(n, &pages, &scrape))).collect();
     met(&members);
-    let (mut killed, mut left, mut nobody, mut two, mut looks) = (Vec::new(), Vec::new(), 0, 0, 0);
+    let (mut killed, mut left, mut unreachable_address, mut two, mut looks) = (Vec::new(), Vec::new(), 0, 0, 0);
     let mut look = |members: &[Member]| {
         // The promise itself is a time: by then, not sooner, every target has one owner.
         std::thread::sleep(HANDED_OVER);
         let (none, several) = astray(members, TARGETS);
-        (nobody, two, looks) = (nobody + none, two + several, looks + 1);
+        (unreachable_address, two, looks) = (unreachable_address + none, two + several, looks + 1);
     };
-    // One goes, by force or by itself, and comes again: two changes.
+    // One goes, by force or gracefully, and comes again: two changes.
     for round in 0..rounds("BULKHEAD_CHANGES", 4) / 2 {
         let Member { setup, gateway } = members.remove(round as usize * 5 % MEMBERS);
         let at_ms = now_ms();
@@ -86,15 +87,15 @@ async fn whoever_comes_leaves_or_dies_each_target_has_one_owner() {
         look(&members);
     }
     let worst = |known: &[Duration]| known.iter().max().copied().unwrap_or_default();
-    say(&format!(
-        "cluster over HTTP, {} deaths: known to all after {:?} at worst; {} farewells: {:?}; {looks} looks at {TARGETS} targets: {nobody} without an owner, {two} with two",
+    print_line(&format!(
+        "cluster over HTTP, {} deaths: known to all after {:?} at worst; {} farewells: {:?}; {looks} looks at {TARGETS} targets: {unreachable_address} without an owner, {two} with two",
         killed.len(),
         worst(&killed),
         left.len(),
         worst(&left)
     ));
     assert!(worst(&killed) <= KILLED_KNOWN && worst(&left) <= LEFT_KNOWN, "{killed:?} {left:?}");
-    assert_eq!((nobody, two), (0, 0));
+    assert_eq!((unreachable_address, two), (0, 0));
 }
 
 /// What a receiver has of the targets.
@@ -102,13 +103,13 @@ async fn whoever_comes_leaves_or_dies_each_target_has_one_owner() {
 struct Tally {
     targets: usize,
     samples: usize,
-    /// Moments at which a target should have been asked, and that are not there; of all, and of the worst target.
+    /// Moments at which a target should have been scraped, and that are not there; of all, and of the worst target.
     missing: usize,
     worst: usize,
-    /// Moments at which two have asked: their samples lie closer together than any timetable.
+    /// Moments at which two have scraped: their samples are closer together than any timetable.
     twice: usize,
     down: usize,
-    /// In which part of the story the missing moments lie.
+    /// The phase of the scenario in which ticks are missing.
     when: BTreeMap<&'static str, usize>,
 }
 
@@ -146,7 +147,7 @@ impl Tally {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     const INTERVAL: Duration = Duration::from_secs(2);
-    let _stage = alone().await;
+    let _guard = alone().await;
     let binary = match prometheus::binary() {
         Ok(binary) => binary,
         Err(why) => return skip("two_become_six_and_two_again", &why),
@@ -171,13 +172,13 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     );
     let pages: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
     let mut members: Vec<Member> = (0..2).map(|n| start(member(n, &pages, &more))).collect();
-    // Samples are made by the clock: three rounds of them lie between two changes.
+    // Samples are made by the clock: three rounds of them are between two changes.
     let rest = || std::thread::sleep(3 * INTERVAL);
     let mut parts = Parts::new();
     let mut part = |name| parts.push((now_ms() as i64, name));
-    // What the gateways themselves say that they left out: a busy machine, not a change of owners.
+    // What the gateways themselves report that they left out: a busy machine, not a change of owners.
     let mut left_out = BTreeMap::<String, u64>::new();
-    let mut ask = |member: &Member| {
+    let mut send_request = |member: &Member| {
         let metrics = http::get(member.setup.http, "/metrics").expect("the port answers").text();
         for line in metrics.lines().filter(|line| line.starts_with("bulkhead_scrapes_missed_total")) {
             let reason = line.split("reason=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default();
@@ -196,34 +197,34 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     part("four leave");
     let mut leaving_nodes = Vec::new();
     for member in members.split_off(2) {
-        ask(&member);
+        send_request(&member);
         assert!(member.gateway.terminate().0.success());
         leaving_nodes.push(member.setup);
     }
     met(&members);
     part("two again");
     rest();
-    members.iter().for_each(&mut ask);
-    say(&format!(
-        "2-6-2 members, {count} targets: left out by the gateways themselves {left_out:?}; the street saw {:?}",
+    members.iter().for_each(&mut send_request);
+    print_line(&format!(
+        "2-6-2 members, {count} targets: left out by the gateways themselves {left_out:?}; the targets saw {:?}",
         fixture.report(INTERVAL)
     ));
     let look = |when: &str| {
         for (name, receiver) in [("with an out-of-order window", &patient), ("without", &strict)] {
             let tally = Tally::of(receiver, INTERVAL, &parts);
-            say(&format!("2-6-2 members, {count} targets, receiver {name}, {when}: {tally:?}"));
+            print_line(&format!("2-6-2 members, {count} targets, receiver {name}, {when}: {tally:?}"));
         }
         Tally::of(&patient, INTERVAL, &parts)
     };
     look("when they have left");
-    // What they had not sent lies in their logs. Started again without a part in the cluster, they send it.
+    // What they had not sent is in their logs. Started again without a part in the cluster, they send it.
     let quarantined =
         |gateway: &Gateway| ["patient", "strict"].map(|name| gateway.destination("remote_write", name).quarantined);
     let mut refused = Vec::new();
     for mut setup in leaving_nodes {
         setup.extra = format!("local_view: {{}}\n{send}");
         let gateway = setup.start();
-        wait_for("all is sent", PATIENCE, || {
+        wait_for("all is sent", TIMEOUT, || {
             let waits = |name| gateway.destination("remote_write", name).waiting > 0;
             (!waits("patient") && !waits("strict")).then_some(())
         });
@@ -232,11 +233,11 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     let tally = look("when their logs are sent");
     // A receiver without that window refuses what comes late: it is no secret where that went.
     refused.extend(members.iter().map(|member| quarantined(&member.gateway)));
-    say(&format!(
-        "2-6-2 members, {count} targets: records in quarantine (patient, strict), leavers first: {refused:?}"
+    print_line(&format!(
+        "2-6-2 members, {count} targets: records in quarantine (patient, strict), leaving nodes first: {refused:?}"
     ));
     assert_eq!(tally.targets, count);
-    // The promise is one moment a move; a machine that left scrapes out has broken it by itself.
+    // The promise is one moment a move; a machine that left scrapes out has broken it already.
     let most = if left_out.values().all(|count| *count == 0) { 1 } else { 2 };
     assert!(tally.worst <= most && tally.missing * 20 <= tally.samples, "{tally:?} {left_out:?}");
 }

@@ -1,4 +1,5 @@
-//! Life under an operator's hands: what the gateway tells systemd, how much it says, and what it hands to somebody who helps.
+//! Scenario: an operator uses systemd, log levels and the support archive.
+//! Guarantee: systemd learns each state, and the archive holds no secret.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -19,13 +20,13 @@ struct Systemd(UnixDatagram);
 
 impl Systemd {
     /// The next message with this line; what comes before it is passed over.
-    fn hear(&self, wanted: &str) -> String {
+    fn receive(&self, wanted: &str) -> String {
         let mut bytes = [0; 1024];
         loop {
             let length = self.0.recv(&mut bytes).unwrap_or_else(|e| panic!("systemd waited for {wanted} in vain: {e}"));
-            let said = String::from_utf8_lossy(&bytes[..length]);
-            if said.lines().any(|line| line == wanted) {
-                return said.into_owned();
+            let reported = String::from_utf8_lossy(&bytes[..length]);
+            if reported.lines().any(|line| line == wanted) {
+                return reported.into_owned();
             }
         }
     }
@@ -34,8 +35,8 @@ impl Systemd {
 /// A gateway started as systemd starts it, with its ear.
 fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
     let path = setup.scratch.path().join("notify");
-    let socket = UnixDatagram::bind(&path).expect("a socket in the scene's folder");
-    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("a patience");
+    let socket = UnixDatagram::bind(&path).expect("a socket in the scenario's folder");
+    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
     let variables = [format!("NOTIFY_SOCKET={}", path.display()), "WATCHDOG_USEC=400000".to_owned()];
     let command = ["env".to_owned()].into_iter().chain(variables).chain(setup.command()).collect();
     (Systemd(socket), command)
@@ -43,17 +44,17 @@ fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
 
 #[tokio::test]
 async fn systemd_hears_when_it_serves_that_it_lives_and_when_it_ends() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let (systemd, command) = under_systemd(&setup);
     let gateway = setup.spawn(&command);
-    let said = systemd.hear("READY=1");
+    let reported = systemd.receive("READY=1");
     assert!(gateway.ready(), "it said so, and does not serve");
-    assert!(said.contains(&format!("STATUS=serving; the page is at {}", setup.http)), "{said}");
-    systemd.hear("WATCHDOG=1");
-    systemd.hear("WATCHDOG=1");
+    assert!(reported.contains(&format!("STATUS=serving; the page is at {}", setup.http)), "{reported}");
+    systemd.receive("WATCHDOG=1");
+    systemd.receive("WATCHDOG=1");
     gateway.signal(Signal::SIGTERM);
-    systemd.hear("STOPPING=1");
+    systemd.receive("STOPPING=1");
     assert!(gateway.terminate().0.success());
 }
 
@@ -67,7 +68,7 @@ fn gateway(setup: &Setup, words: &[&str]) -> Output {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_support_archive_lists_its_sheets_and_holds_no_secret_whatever_way_it_came() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let file = |setup: &Setup, name: &str| {
         let path = setup.scratch.path().join(name);
@@ -95,8 +96,8 @@ async fn a_support_archive_lists_its_sheets_and_holds_no_secret_whatever_way_it_
     assert!(out.status.success(), "{listed}{}", String::from_utf8_lossy(&out.stderr));
     let unpacked = Command::new("tar").arg("-xzOf").arg(&archive).output().expect("tar");
     let text = String::from_utf8_lossy(&unpacked.stdout);
-    for sheet in ["about.txt", "config.yaml", "status.json", "targets.json", "metrics.txt", "wal.json", "log.txt"] {
-        assert!(listed.contains(sheet), "{sheet} in: {listed}");
+    for document in ["about.txt", "config.yaml", "status.json", "targets.json", "metrics.txt", "wal.json", "log.txt"] {
+        assert!(listed.contains(document), "{document} in: {listed}");
     }
     for held in ["bulkhead_accepted_records_total", "otlp/away", "(secret)", "recovered", "kernel "] {
         assert!(text.contains(held), "no {held} in the archive");
@@ -109,7 +110,7 @@ async fn a_support_archive_lists_its_sheets_and_holds_no_secret_whatever_way_it_
 
 #[tokio::test]
 async fn the_log_level_changes_while_it_runs() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let _running = setup.start();
     let level = || http::get(setup.http, "/api/v1/log").expect("an answer").json()["level"].clone();
@@ -124,7 +125,7 @@ async fn the_log_level_changes_while_it_runs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rates_are_printed_for_scripts_and_a_terminal_is_given_back() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let running = setup.start();
     let once = ["top", "--count", "1", "--interval", "100ms"];

@@ -1,4 +1,5 @@
-//! Names of pods on what comes over OTLP: a real gateway, a Kubernetes API, a backend that keeps what it gets.
+//! Scenario: pods send OTLP to a gateway that watches the Kubernetes API.
+//! Guarantee: records reach the backend with their pod's metadata.
 //!
 //! The sender is this process, so the pod behind its address is the one whose address is 127.0.0.1.
 
@@ -81,7 +82,7 @@ fn objects(gateway: &Gateway) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_away() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
     for pod in [pod(0, "127.0.0.1"), pod(1, "10.0.0.2"), pod(2, "10.0.0.3")] {
         api.apply(pod).expect("our own pod");
@@ -128,7 +129,7 @@ async fn spans_keep_the_names_of_pods_that_are_deleted_while_the_backend_is_away
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_get_labels_from_the_pod_once_it_is_known() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (api, sink) = (Api::start(Options::default()).await.expect("a free port"), sink().await);
     let mut setup = Setup::default().loki("body", sink.loki, "");
     setup.extra = format!("kubernetes: {{ api: \"{}\" }}\n", api.url());

@@ -1,4 +1,5 @@
-//! The probe beside the gateway: what it reads arrives, whoever dies meanwhile.
+//! Scenario: probe, sandbox and gateway are killed while logs and stacks flow.
+//! Guarantee: what the probe read arrives.
 
 use crate::alone;
 use e2e::gateway::{Gateway, READY_MAX, Setup};
@@ -29,7 +30,7 @@ struct ProbeScenario {
     probe: ProbeSetup,
     probe_runs: Option<Probe>,
     gateway: Option<Gateway>,
-    /// Profiles that the last gateway has acknowledged to the probe, as it said itself.
+    /// Profiles that the last gateway has acknowledged to the probe, as it reported itself.
     acknowledged: u64,
     acknowledged_now: u64,
 }
@@ -78,10 +79,10 @@ impl ProbeScenario {
         self.probe_runs = Some(self.probe.start());
     }
 
-    /// The probe notices, and asks to be started again.
+    /// The probe notices, and exits to be started again.
     fn kill_sandbox(&mut self) {
         let probe = self.probe_runs.take().expect("it runs");
-        let sandbox = wait_for("a nursery", Duration::from_secs(5), || probe.sandbox());
+        let sandbox = wait_for("a sandbox", Duration::from_secs(5), || probe.sandbox());
         kill(Pid::from_raw(sandbox as i32), Signal::SIGKILL).expect("a grandchild of ours");
         let status = probe.wait(Duration::from_secs(10));
         assert_eq!(status.code(), Some(75), "a probe without its parser sandbox asks to be started again");
@@ -93,7 +94,7 @@ impl ProbeScenario {
     }
 }
 
-/// Keeps one processor busy while the scenario plays, so that there are stacks to lose.
+/// Keeps one processor busy while the scenario runs, so that there are stacks to lose.
 struct Busy(Child);
 
 impl Busy {
@@ -113,9 +114,9 @@ impl Drop for Busy {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledged_profile() {
     if let Some(why) = missing() {
-        return skip("kill -9 of gateway, probe and nursery", &why);
+        return skip("kill -9 of gateway, probe and sandbox", &why);
     }
-    let _stage = alone().await;
+    let _guard = alone().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     let _busy = Busy::start();
@@ -168,9 +169,9 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_three_processes_hold_what_they_need_and_no_more() {
     if let Some(why) = missing() {
-        return skip("privileges of gateway, probe and nursery", &why);
+        return skip("privileges of gateway, probe and sandbox", &why);
     }
-    let _stage = alone().await;
+    let _guard = alone().await;
     let mut fixture = ProbeScenario::build().await;
     fixture.open();
     let probe = fixture.probe_runs.as_ref().expect("it runs");
@@ -188,7 +189,7 @@ async fn the_three_processes_hold_what_they_need_and_no_more() {
     }
     assert!(field(&status, "Uid:").split_whitespace().all(|uid| uid == UID.to_string()), "{status}");
     assert_eq!(field(&status, "NoNewPrivs:"), "1");
-    let sandbox = probe.sandbox().expect("a nursery");
+    let sandbox = probe.sandbox().expect("a sandbox");
     let status = std::fs::read_to_string(format!("/proc/{sandbox}/status")).expect("its /proc entry");
     for set in ["CapEff:", "CapPrm:", "CapInh:", "CapAmb:"] {
         assert_eq!(field(&status, set), "0000000000000000", "{set} of the parser sandbox");

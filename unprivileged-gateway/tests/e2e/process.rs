@@ -1,4 +1,5 @@
-//! Stages of `process` between real senders and real backends: what falls is told yes and never written, what is black is black on the disk.
+//! Scenario: stages of `process` run between real senders and backends.
+//! Guarantee: dropped records are acknowledged and never stored, and redacted text reaches no disk.
 
 use crate::reload::noticed;
 use crate::shared;
@@ -16,7 +17,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// What must reach neither a disk nor a backend.
 const CARD: &str = "4111111111111111";
 const TOKEN: &str = "hunter2-hunter2";
@@ -37,7 +38,7 @@ struct FakeProbe(UnixListener);
 impl FakeProbe {
     fn greet(&self) -> Container {
         let (mut stream, _) = self.0.accept().expect("the gateway comes");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, ..Hello::default() };
         ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("the gateway reads");
         let mut container = Container { stream, seq: 0 };
@@ -59,7 +60,7 @@ impl FakeProbe {
             rotated: false,
             text: Default::default(),
         };
-        container.say(0, &Message::Opened(opened), b"");
+        container.send_message(0, &Message::Opened(opened), b"");
         container
     }
 }
@@ -77,15 +78,15 @@ impl Container {
         (record.index, record.seq)
     }
 
-    fn say(&mut self, seq: u64, message: &Message, bytes: &[u8]) {
+    fn send_message(&mut self, seq: u64, message: &Message, bytes: &[u8]) {
         ipc::write_frame(&mut self.stream, seq, message, bytes).expect("the gateway reads");
     }
 
-    /// Returns once the gateway says that the bytes are safe.
+    /// Returns once the gateway acknowledges that the bytes are safe.
     fn lines(&mut self, offset: u64, lines: &[&str]) -> u64 {
         let text: String = lines.iter().map(|line| format!("2026-01-01T00:00:00Z stdout F {line}\n")).collect();
         self.seq += 1;
-        self.say(self.seq, &Message::LogBytes(LogBytes { file: 1, offset }), text.as_bytes());
+        self.send_message(self.seq, &Message::LogBytes(LogBytes { file: 1, offset }), text.as_bytes());
         while self.durable() != (StreamId::Logs as u32, self.seq) {}
         offset + text.len() as u64
     }
@@ -139,7 +140,7 @@ fn lines(sink: &Sink) -> Vec<String> {
     lines
 }
 
-/// How many spans of each trace are at the backend; each must say where it runs.
+/// How many spans of each trace are at the backend; each must state where it runs.
 fn spans(sink: &Sink) -> BTreeMap<String, u64> {
     let mut found = BTreeMap::new();
     let kept = sink.recent();
@@ -172,8 +173,8 @@ fn series(setup: &Setup, name: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
-    let _stage = shared().await;
+async fn drops_are_counted_and_secrets_reach_no_disk() {
+    let _guard = shared().await;
     let sink = sink().await;
     // The lines of the container have a fixed date.
     let loki = settings::Loki { reject_old_samples: false, ..settings::Loki::default() };
@@ -202,7 +203,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         let end = container.lines(behind, &["GET /healthz 200", &format!("bob paid with {CARD}"), "bye"]);
 
         let expected = ["ann paid with ***", "bob paid with ***", "bye", "hello"];
-        wait_for("the lines at the backend", PATIENCE, || (lines(&sink).len() >= 4).then_some(()));
+        wait_for("the lines at the backend", TIMEOUT, || (lines(&sink).len() >= 4).then_some(()));
         assert_eq!(lines(&sink), expected);
         let of_pod = sink
             .recent()
@@ -213,14 +214,14 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         assert!(of_pod.contains("team=") && of_pod.contains("blue") && of_pod.contains("cart-1"), "{of_pod}");
 
         let row = |name| gateway.destination(if name == "tempo" { "otlp" } else { "loki" }, name);
-        let sent = wait_for("the traces at the backend", PATIENCE, || {
+        let sent = wait_for("the traces at the backend", TIMEOUT, || {
             Some(row("tempo")).filter(|row| row.waiting == 0 && row.sent > 0)
         });
         let kept = spans(&sink);
         assert!((20..80).contains(&kept.len()) && kept.values().all(|spans| *spans == 2), "{kept:?}");
         assert_eq!((sent.accepted, sent.sent, sent.dropped), (200, 2 * kept.len() as u64, 200 - 2 * kept.len() as u64));
         let logs_row =
-            wait_for("the ledger of the lines", PATIENCE, || Some(row("logs")).filter(|row| row.waiting == 0));
+            wait_for("the ledger of the lines", TIMEOUT, || Some(row("logs")).filter(|row| row.waiting == 0));
         assert_eq!((logs_row.accepted, logs_row.sent, logs_row.dropped), (9, 4, 5));
         assert!(logs_row.adds_up() && sent.adds_up());
         let status = gateway.status();
@@ -230,7 +231,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         );
         assert_eq!(setup.metric("bulkhead_dropped_records_total", "no-health"), Some(5.0));
 
-        let queue = wait_for("a scraped series", PATIENCE, || series(&setup, "queue").first().cloned());
+        let queue = wait_for("a scraped series", TIMEOUT, || series(&setup, "queue").first().cloned());
         assert_eq!(
             (&queue["labels"]["token"], &queue["labels"]["shelf"]),
             (&json!("***"), &json!("upper-left")),
@@ -242,7 +243,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
             assert!(!holds(&setup.storage, secret), "{secret} is on the disk");
         }
 
-        // What fell is not asked for again: the probe says it once more, and the log knows it.
+        // Dropped lines are not stored later: the probe resends them, and the WAL recognises the range.
         gateway.kill();
         drop(container);
         setup.extra = rest.clone();
@@ -260,7 +261,7 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
         let answer = http::request(setup.http, "POST", "/-/reload", &[], b"").expect("the page answers");
         assert_eq!(answer.status, 200, "{}", answer.text());
         logs(&setup, &["GET /healthz 404"]);
-        wait_for("what fell before", PATIENCE, || lines(&sink).contains(&"GET /healthz 404".to_owned()).then_some(()));
+        wait_for("what fell before", TIMEOUT, || lines(&sink).contains(&"GET /healthz 404".to_owned()).then_some(()));
         // What was sent in the last second before the kill may have come twice.
         let mut all = lines(&sink);
         all.dedup();
@@ -269,8 +270,8 @@ async fn what_falls_is_counted_and_what_is_secret_reaches_no_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_key_hashes_from_then_on_and_nobody_has_to_ask_for_it() {
-    let _stage = shared().await;
+async fn a_changed_hash_key_takes_effect_automatically() {
+    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let key = setup.scratch.path().join("redact.key");
@@ -285,7 +286,7 @@ async fn another_key_hashes_from_then_on_and_nobody_has_to_ask_for_it() {
         logs(&setup, &[&format!("2 {CARD}")]);
         noticed(&gateway, "loaded_ms", || write("one key"));
         logs(&setup, &[&format!("3 {CARD}")]);
-        wait_for("the lines at the backend", PATIENCE, || (lines(&sink).len() == 3).then_some(()));
+        wait_for("the lines at the backend", TIMEOUT, || (lines(&sink).len() == 3).then_some(()));
         let hashes: Vec<String> = lines(&sink).iter().map(|line| line[2..].to_owned()).collect();
         assert!(hashes[0] == hashes[2] && hashes[0] != hashes[1] && hashes[0] != CARD, "{hashes:?}");
     });

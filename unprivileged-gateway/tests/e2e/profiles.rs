@@ -1,5 +1,5 @@
-//! Stacks from a scripted probe, through the gateway's log, to Pyroscope: a recording one, and the real one where
-//! `BULKHEAD_PYROSCOPE_BIN` names it.
+//! Scenario: a scripted probe sends stacks for a recording Pyroscope, or the one that `BULKHEAD_PYROSCOPE_BIN` names.
+//! Guarantee: every sample arrives, also after an outage.
 
 use crate::real_backends::{UP, start};
 use crate::shared;
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Nothing here takes this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SECOND_NS: u64 = 1_000_000_000;
 /// Samples of a window are its number times this.
 const A_WINDOW: u64 = 10;
@@ -37,7 +37,7 @@ impl FakeProbe {
 
     pub(crate) fn greet(&self) -> FakeConnection {
         let (mut stream, _) = self.0.accept().expect("the gateway comes");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
         let hello = Hello { version: VERSION, start: [7; 16], host: "e2e".into(), cpus: 2, hz: 97, ..Hello::default() };
         ipc::write_frame(&mut stream, 0, &Message::Hello(hello), b"").expect("the gateway reads");
         let mut line = FakeConnection { stream, holds: 0 };
@@ -64,7 +64,7 @@ impl FakeConnection {
         self.windows_of_age(seqs, |seq| (last - seq) * 15);
     }
 
-    /// Windows that ended as many seconds ago as `age_s` says of their numbers.
+    /// Windows that ended as many seconds ago as `age_s` gives for their numbers.
     pub(crate) fn windows_of_age(&mut self, seqs: std::ops::RangeInclusive<u64>, age_s: impl Fn(u64) -> u64) {
         let (last, now) = (*seqs.end(), SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970"));
         for seq in seqs {
@@ -115,7 +115,7 @@ pub(crate) fn setup(pyroscope: SocketAddr) -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("a listener"));
     let probe = FakeProbe::listen(&setup);
@@ -130,17 +130,17 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
     let mut line = probe.greet();
     assert_eq!(line.holds, 10, "the log remembers what it holds of this probe start");
     sink.fault(Fault::default());
-    wait_for("ten windows arrive", PATIENCE, || Some(()).filter(|()| sink.profiles().by_id.len() == 10));
+    wait_for("ten windows arrive", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 10));
     let text = r#"{"code":"invalid_argument","message":"too old"}"#.to_owned();
     sink.fault(Fault { status: Some(400), text: Some(text), ..Fault::default() });
     line.windows(11..=11);
-    let ledger = wait_for("the refusal is settled", PATIENCE, || {
+    let ledger = wait_for("the refusal is settled", TIMEOUT, || {
         Some(gateway.destination("pyroscope", "p")).filter(|d| d.quarantined == 1)
     });
     assert!(ledger.adds_up() && ledger.sent == 10, "{ledger:?}");
     sink.fault(Fault::default());
     line.windows(12..=12);
-    wait_for("the next one arrives", PATIENCE, || Some(()).filter(|()| sink.profiles().by_id.len() == 11));
+    wait_for("the next one arrives", TIMEOUT, || Some(()).filter(|()| sink.profiles().by_id.len() == 11));
 
     let profiles = sink.profiles();
     assert_eq!(profiles.stacks(), A_WINDOW * ((1..=10).sum::<u64>() + 12));
@@ -154,7 +154,7 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_sdk_pushes_survives_a_kill_and_arrives_in_its_own_words() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("a listener"));
     sink.fault(Fault { status: Some(503), ..Fault::default() });
@@ -162,17 +162,17 @@ async fn what_an_sdk_pushes_survives_a_kill_and_arrives_in_its_own_words() {
     let push = |query: &str, body: &[u8]| {
         let headers = [("content-type", "multipart/form-data; boundary=x")];
         let path = format!("/ingest?{query}");
-        http::request(setup.otlp_http, "POST", &path, &headers, body).expect("the door answers").status
+        http::request(setup.otlp_http, "POST", &path, &headers, body).expect("the listener answers").status
     };
     let query = "name=shop.cpu%7Benv%3Dtest%7D&from=1700000000&until=1700000010&format=jfr&spyName=javaspy";
     let body = b"--x\r\n\r\nFLR\0\x01\xff\r\n--x--\r\n";
     assert_eq!(push(query, body), 200);
-    assert_eq!(push("format=pprof", body), 400, "without a name nobody knows whose it is");
+    assert_eq!(push("format=pprof", body), 400, "without a name it is unknown whose it is");
     gateway.kill();
 
     let gateway = setup.start();
     sink.fault(Fault::default());
-    wait_for("it arrives", PATIENCE, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 1));
+    wait_for("it arrives", TIMEOUT, || Some(()).filter(|()| gateway.destination("pyroscope", "p").sent == 1));
     let [arrived] = &sink.profiles().ingested[..] else { panic!("once: {:?}", sink.profiles().ingested) };
     assert_eq!((&arrived.body[..], arrived.content_type.as_str()), (&body[..], "multipart/form-data; boundary=x"));
     assert_eq!(arrived.query, query.replace("%7Benv", "%7Bcluster%3Dc1%2Cenv"), "with this destination's label");
@@ -192,7 +192,7 @@ analytics: {{ reporting_enabled: false }}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_pyroscope_answers_a_query_with_every_sample() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "a_real_pyroscope_answers_a_query_with_every_sample";
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let setup = setup(at);

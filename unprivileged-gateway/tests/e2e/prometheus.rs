@@ -1,4 +1,5 @@
-//! Debian's Prometheus as receiver, asked by query: what the gateway read of its host is there, through an outage and a `kill -9` of either.
+//! Scenario: host metrics go to a real Prometheus through an outage and a `kill -9` of either.
+//! Guarantee: a query returns every sample.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -10,7 +11,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Prometheus(Child);
 
@@ -42,7 +43,7 @@ fn start(folder: &Path, at: SocketAddr, scenario: &str) -> Option<Prometheus> {
         .stderr(log)
         .spawn();
     let prometheus = Prometheus(child.unwrap_or_else(|e| panic!("{}: {e}", binary.display())));
-    wait_for("Prometheus is ready", PATIENCE, || http::get(at, "/-/ready").ok().filter(|a| a.status == 200));
+    wait_for("Prometheus is ready", TIMEOUT, || http::get(at, "/-/ready").ok().filter(|a| a.status == 200));
     Some(prometheus)
 }
 
@@ -65,7 +66,7 @@ fn shown(setup: &Setup, name: &str, job: &str) -> Vec<(i64, f64)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "a_real_prometheus_has_every_sample_after_outages_and_kills_on_both_sides";
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let extra = format!(
@@ -79,13 +80,13 @@ send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\", exte
     let Some(prometheus) = start(&folder, at, scenario) else { return };
     let gateway = setup.start();
     let host = r#"up{cluster="c1",job="host"}"#;
-    wait_for("some samples", PATIENCE, || (samples(at, host).len() >= 4).then_some(()));
+    wait_for("some samples", TIMEOUT, || (samples(at, host).len() >= 4).then_some(()));
     gateway.kill();
     let gateway = setup.start();
-    wait_for("more samples", PATIENCE, || (samples(at, host).len() >= 7).then_some(()));
+    wait_for("more samples", TIMEOUT, || (samples(at, host).len() >= 7).then_some(()));
     drop(prometheus);
     let before = shown(&setup, "up", "host").len();
-    let last = wait_for("an outage", PATIENCE, || {
+    let last = wait_for("an outage", TIMEOUT, || {
         let points = shown(&setup, "up", "host");
         points.last().filter(|_| points.len() >= before + 4).map(|(at_ms, _)| *at_ms)
     });
@@ -94,11 +95,11 @@ send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\", exte
     let _prometheus = start(&folder, at, scenario).expect("it started before");
     // The page reads its window again after a start.
     let all = |job: &str| shown(&setup, "up", job).iter().any(|(at_ms, _)| *at_ms >= last);
-    wait_for("the page", PATIENCE, || (all("host") && all("bulkhead")).then_some(()));
+    wait_for("the page", TIMEOUT, || (all("host") && all("bulkhead")).then_some(()));
     // Each target's samples come in order, and one target's may come before another's.
     let arrived =
         |job: &str| samples(at, &format!(r#"up{{cluster="c1",job="{job}"}}"#)).iter().any(|(at_ms, _)| *at_ms >= last);
-    wait_for("all of them", PATIENCE, || (arrived("host") && arrived("bulkhead")).then_some(()));
+    wait_for("all of them", TIMEOUT, || (arrived("host") && arrived("bulkhead")).then_some(()));
     for (name, job) in [("up", "host"), ("up", "bulkhead"), ("node_load1", "host"), ("bulkhead_wal_bytes", "bulkhead")]
     {
         let ours: Vec<_> = shown(&setup, name, job).into_iter().filter(|(at_ms, _)| *at_ms <= last).collect();

@@ -1,4 +1,5 @@
-//! Profiles fetched from a real Go program with `net/http/pprof`, through the log, to a recording Pyroscope.
+//! Scenario: profiles are pulled from a Go program with `net/http/pprof`.
+//! Guarantee: they reach Pyroscope.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -9,7 +10,7 @@ use std::net::SocketAddr;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Ends the program with the test.
 struct Program(Child);
@@ -33,7 +34,7 @@ fn program(setup: &Setup, at: SocketAddr) -> Option<Program> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "five_types_of_profiles_come_from_a_go_program_under_the_names_that_queries_use";
     let sink = sink().await;
     let at = SocketAddr::from(([127, 0, 0, 1], free_port()));
@@ -44,10 +45,10 @@ async fn five_types_of_profiles_come_from_a_go_program_under_the_names_that_quer
     let Some(_program) = program(&setup, at) else {
         return skip(scenario, "no `go` in PATH: Debian's golang-go provides it");
     };
-    wait_for("the program listens", PATIENCE, || http::get(at, "/debug/pprof/").ok());
+    wait_for("the program listens", TIMEOUT, || http::get(at, "/debug/pprof/").ok());
     let gateway = setup.start();
     let names = ["block", "goroutine", "memory", "mutex", "process_cpu"];
-    let found = wait_for("all five types", PATIENCE, || {
+    let found = wait_for("all five types", TIMEOUT, || {
         let profiles = sink.profiles().by_id.into_values().filter(|profile| profile.value > 0);
         let found: BTreeMap<String, _> = profiles.map(|p| (p.labels["__name__"].clone(), p.labels)).collect();
         (found.len() == names.len()).then_some(found)

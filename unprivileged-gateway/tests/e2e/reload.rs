@@ -1,4 +1,5 @@
-//! Another configuration while records come in: what differs changes, nothing else notices, and a bad file changes nothing.
+//! Scenario: the configuration changes under load.
+//! Guarantee: only what differs is restarted, no record is lost, and an invalid file changes nothing.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -11,13 +12,13 @@ use nix::sys::signal::Signal;
 use std::process::Command;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn post(setup: &Setup) -> Answer {
     http::request(setup.http, "POST", "/-/reload", &[], &[]).expect("an answer")
 }
 
-/// What `gateway check` says of the file as it is now.
+/// What `gateway check` reports of the file as it is now.
 fn check(setup: &Setup) -> (Option<i32>, String) {
     let file = setup.scratch.path().join("gateway.yaml");
     let mut command = Command::new(binary("gateway"));
@@ -25,11 +26,11 @@ fn check(setup: &Setup) -> (Option<i32>, String) {
     (out.status.code(), String::from_utf8_lossy(&out.stderr).into_owned())
 }
 
-/// Does `change` and waits until the gateway says in its status that it has met it.
+/// Does `change` and waits until the gateway shows in its status that it has met it.
 pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
     let before = gateway.status()["config"][field].clone();
     change();
-    wait_for(&format!("another config.{field}"), PATIENCE, || {
+    wait_for(&format!("another config.{field}"), TIMEOUT, || {
         (gateway.status()["config"][field] != before).then_some(())
     });
 }
@@ -37,12 +38,12 @@ pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
 /// Until the sink has some hundred records more: the load runs while the configuration changes, not before and after.
 fn more_at(sink: &Sink) {
     let before = sink.report(false).unique;
-    wait_for("more records at the sink", PATIENCE, || (sink.report(false).unique > before + 200).then_some(()));
+    wait_for("more records at the sink", TIMEOUT, || (sink.report(false).unique > before + 200).then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchanged_destination() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (steady, moving) = (sink().await, sink().await);
     let mut setup = Setup::default().loki("steady", steady.loki, "");
     let gateway = setup.start();
@@ -60,18 +61,18 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             // Bad: refused in the words of `gateway check`, shown everywhere, and nothing changes.
             setup.extra = "memory: { budgte: 1MiB }\n".into();
             setup.write();
-            let (refused, (code, said)) = (post(&setup), check(&setup));
+            let (refused, (code, reported)) = (post(&setup), check(&setup));
             assert_eq!((refused.status, code), (400, Some(78)));
-            assert_eq!(refused.text(), said);
-            assert!(said.contains("gateway.yaml:") && said.contains("`budget`"), "{said}");
+            assert_eq!(refused.text(), reported);
+            assert!(reported.contains("gateway.yaml:") && reported.contains("`budget`"), "{reported}");
             assert_eq!(
                 gateway.status()["config"]["refused"]["text"].as_str().map(str::trim_end),
-                Some(said.trim_end())
+                Some(reported.trim_end())
             );
             assert_eq!(setup.metric("alloy_config_last_load_successful", ""), Some(0.0));
             more_at(&steady);
 
-            // Good, by signal: another patience towards one of the two.
+            // Good, by signal: another timeout towards one of the two.
             setup.extra.clear();
             setup.loki[1].2 = format!("timeout: {}s", 10 + round);
             noticed(&gateway, "loaded_ms", || {
@@ -108,7 +109,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     let verdict = late.verdict(&moving);
     assert_eq!((verdict.lost, verdict.stored_though_refused), (0, 0), "{verdict:?}");
     for name in ["steady", "moving"] {
-        let row = wait_for("nothing waits", PATIENCE, || {
+        let row = wait_for("nothing waits", TIMEOUT, || {
             Some(gateway.destination("loki", name)).filter(|row| row.waiting == 0)
         });
         assert!(row.adds_up() && row.quarantined + row.dropped == 0, "{row:?}");
@@ -117,7 +118,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signal_that_nothing_took_is_served_after_a_reload_and_walls_wait_for_a_restart() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();
@@ -141,7 +142,7 @@ async fn a_signal_that_nothing_took_is_served_after_a_reload_and_walls_wait_for_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_that_is_taken_refuses_the_whole_reload() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let mut setup = Setup::default().loki("logs", sink.loki, "");
     let gateway = setup.start();

@@ -1,8 +1,9 @@
-//! Hundreds of targets, a third of which never answer; a restart between two scrapes; the same verdict on every surface.
+//! Scenario: hundreds of targets, a third of which never respond, and a restart between two scrapes.
+//! Guarantee: the others keep their schedule, and API, commands and series agree on each target's health.
 
 use crate::{alone, shared};
 use e2e::gateway::Setup;
-use e2e::{binary, http, rounds, say, wait_for};
+use e2e::{binary, http, print_line, rounds, wait_for};
 use loadgen::targets::{self, Targets};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,8 +11,8 @@ use std::process::Command;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-const PATIENCE: Duration = Duration::from_secs(40);
-/// Targets of the large scenario; `BULKHEAD_TARGETS` sets another number. More than 1000 are asked every 30 s instead of every 2.
+const TIMEOUT: Duration = Duration::from_secs(40);
+/// Targets of the large scenario; `BULKHEAD_TARGETS` sets another number. More than 1000 are scraped every 30 s instead of every 2.
 const TARGETS: u32 = 600;
 
 fn get(at: SocketAddr, path: &str) -> Value {
@@ -25,7 +26,7 @@ async fn fixture(count: usize) -> Targets {
     Targets::start(options).await.expect("a free port")
 }
 
-/// Takes every connection and never says a word.
+/// Takes every connection and never responds.
 async fn silence() -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
     let at = listener.local_addr().expect("its address");
@@ -46,13 +47,13 @@ fn health(setup: &Setup) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody() {
-    let _stage = alone().await;
+async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other() {
+    let _guard = alone().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
-    // Three of ten take a question and say nothing.
+    // Three of ten accept a request and never respond.
     let (mute, good) = (all * 3 / 10, all - all * 3 / 10);
     let (interval, timeout, turns) = if all > 1000 { (30, 10, 3) } else { (2, 1, 6) };
-    let patience = PATIENCE + Duration::from_secs(interval * turns);
+    let max_wait = TIMEOUT + Duration::from_secs(interval * turns);
     let (fixture, silent) = (fixture(good).await, silence().await);
     let mut list = fixture.file_sd();
     let silents = (0..mute).map(|n| {
@@ -65,7 +66,7 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
     let job = format!("street: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
     setup.extra = format!("scrape: {{ files: {{ {job} }} }}\nlocal_view: {{}}\n");
     let gateway = setup.start();
-    wait_for("every target has been asked", patience, || Some(()).filter(|()| health(&setup) == (good, mute)));
+    wait_for("every target has been asked", max_wait, || Some(()).filter(|()| health(&setup) == (good, mute)));
 
     let down = get(setup.http, "/api/v1/targets?health=down&limit=1&search=silent-7");
     let first = &down["data"]["activeTargets"][0];
@@ -78,10 +79,10 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
     }
 
     let visits = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
-    wait_for("some rounds", patience, || Some(()).filter(|()| visits().requests > turns * good as u64));
+    wait_for("some rounds", max_wait, || Some(()).filter(|()| visits().requests > turns * good as u64));
     let visits = visits();
     if all > 1000 {
-        say(&format!("{good} targets answer, {mute} do not: {visits:?}"));
+        print_line(&format!("{good} targets answer, {mute} do not: {visits:?}"));
     }
     // `make bench` measures the real lateness.
     assert!(visits.late_p99_ms < 500.0, "{visits:?}");
@@ -94,19 +95,19 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_nobody()
     assert_eq!(verb.status.code(), Some(1), "something is down: {text}{}", String::from_utf8_lossy(&verb.stderr));
     assert_eq!(text.matches("no answer began").count(), mute, "{text}");
     let (status, took) = gateway.terminate();
-    assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}: nobody waits for the silent");
+    assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}: nothing waits for the silent");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_asks_at_the_same_moments_and_ends_no_series() {
-    let _stage = shared().await;
+async fn a_restart_scrapes_at_the_same_moments_and_ends_no_series() {
+    let _guard = shared().await;
     let one = fixture(1).await;
     let at = one.generated().next().expect("one target");
     let job = format!("{{ targets: [ '{at}' ], interval: 1s }}");
     let extra = format!("scrape: {{ static: {{ one: {job} }} }}\nlocal_view: {{}}\n");
     let setup = Setup { extra, ..Setup::default() };
     let times = |n: usize| {
-        wait_for("points", PATIENCE, || {
+        wait_for("points", TIMEOUT, || {
             let answer = get(setup.http, "/api/v1/query_range?query=scrape_samples_scraped&max_points=2000");
             let points = answer["series"][0]["points"].as_array()?.clone();
             assert!(points.iter().all(|point| point[1].is_number()), "an end within {points:?}");

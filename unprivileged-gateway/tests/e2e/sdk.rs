@@ -1,4 +1,5 @@
-//! OpenTelemetry's own SDKs as senders: nothing of ours on the sending side, values compared at the backends.
+//! Scenario: OpenTelemetry's own SDKs send.
+//! Guarantee: the backends get the values that the SDKs sent.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -32,7 +33,7 @@ async fn scenario() -> SdkSetup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_sdk_is_delivered_value_by_value() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     for protocol in ["grpc", "http"] {
         let scenario = scenario().await;
         let endpoint = match protocol {
@@ -48,7 +49,7 @@ async fn the_python_sdk_is_delivered_value_by_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_javascript_sdk_is_delivered_value_by_value() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     for form in ["json", "proto"] {
         let scenario = scenario().await;
         let endpoint = format!("http://{}", scenario.setup.otlp_http);

@@ -1,4 +1,5 @@
-//! What the page shows beyond logs and traces of others: this host's numbers, the gateway's own, its own spans, metrics as OTLP.
+//! Scenario: the gateway collects host metrics, its own metrics and spans, and OTLP metrics.
+//! Guarantee: the local view serves them.
 
 use crate::shared;
 use e2e::gateway::{Gateway, Setup};
@@ -8,9 +9,9 @@ use loadgen::{Protocol, Signal};
 use serde_json::Value;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn ask(setup: &Setup, path: &str) -> Value {
+fn send_request(setup: &Setup, path: &str) -> Value {
     let answer = http::get(setup.http, path).expect("the admin port answers");
     assert_eq!(answer.status, 200, "{path}: {}", answer.text());
     answer.json()
@@ -25,7 +26,7 @@ fn times(answer: &Value) -> Vec<i64> {
 /// Points of `up` of one job, once there are at least `n`.
 fn ups(setup: &Setup, job: &str, n: usize) -> Vec<i64> {
     let path = format!("/api/v1/query_range?query=up%7Bjob=%22{job}%22%7D&max_points=2000");
-    wait_for("points of `up`", PATIENCE, || Some(times(&ask(setup, &path))).filter(|times| times.len() >= n))
+    wait_for("points of `up`", TIMEOUT, || Some(times(&send_request(setup, &path))).filter(|times| times.len() >= n))
 }
 
 fn scraping() -> Setup {
@@ -35,16 +36,16 @@ fn scraping() -> Setup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_host_and_the_gateway_are_charted_and_a_kill_leaves_no_hole_behind_it() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let setup = scraping();
     let gateway = setup.start();
     let before = [ups(&setup, "host", 3), ups(&setup, "bulkhead", 3)];
-    let names = ask(&setup, "/api/v1/series?limit=2000");
+    let names = send_request(&setup, "/api/v1/series?limit=2000");
     let names: Vec<&str> = names["names"].as_array().unwrap().iter().filter_map(|row| row["name"].as_str()).collect();
     for name in ["node_load1", "node_cpu_seconds_total", "node_memory_MemAvailable_bytes", "bulkhead_wal_bytes"] {
         assert!(names.contains(&name), "{name} is missing from {names:?}");
     }
-    let rate = ask(&setup, "/api/v1/query_range?query=node_context_switches_total&rate=1");
+    let rate = send_request(&setup, "/api/v1/query_range?query=node_context_switches_total&rate=1");
     assert!(rate["series"][0]["points"][0][1].as_f64().is_some_and(|rate| rate > 0.0), "{rate}");
     assert_eq!(
         (rate["type"].as_str(), rate["series"][0]["labels"]["instance"].as_str()),
@@ -60,7 +61,7 @@ async fn the_host_and_the_gateway_are_charted_and_a_kill_leaves_no_hole_behind_i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_records_way_from_the_disk_to_the_backend_is_a_trace_that_no_backend_gets() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = scraping().loki("logs", sink.loki, "").otlp("tempo", sink.otlp_grpc, "signals: [ traces ]");
     let gateway = setup.start();
@@ -69,11 +70,11 @@ async fn a_records_way_from_the_disk_to_the_backend_is_a_trace_that_no_backend_g
     logs.assert_complete_and_once(&sink);
     let sent = traces.assert_complete_and_once(&sink).acked;
     for push in ["push loki/logs", "push otlp/tempo"] {
-        let spans = wait_for("a commit with its push", PATIENCE, || {
-            let list = ask(&setup, "/api/v1/traces?service=bulkhead-gateway&q=commit&limit=1000");
+        let spans = wait_for("a commit with its push", TIMEOUT, || {
+            let list = send_request(&setup, "/api/v1/traces?service=bulkhead-gateway&q=commit&limit=1000");
             let rows = list["traces"].as_array()?.iter().filter(|row| row["spans"] == 2 || row["spans"] == 3);
             let mut details =
-                rows.map(|row| ask(&setup, &format!("/api/v1/traces/{}", row["trace_id"].as_str().unwrap())));
+                rows.map(|row| send_request(&setup, &format!("/api/v1/traces/{}", row["trace_id"].as_str().unwrap())));
             details.find_map(|detail| {
                 let spans = detail["spans"].as_array()?.clone();
                 spans.iter().any(|span| span["name"] == push).then_some(spans)
@@ -92,7 +93,7 @@ async fn a_records_way_from_the_disk_to_the_backend_is_a_trace_that_no_backend_g
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let setup = Setup { extra: "local_view: {}\n".to_owned(), ..Setup::default() };
     let gateway = setup.start();
     let now_ns = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;
@@ -110,10 +111,11 @@ async fn metrics_sent_as_otlp_are_charted_under_the_names_that_prometheus_gives_
         }] });
         let headers = [("content-type", "application/json")];
         let answer = http::request(setup.otlp_http, "POST", "/v1/metrics", &headers, request.to_string().as_bytes());
-        assert_eq!(answer.expect("the door answers").status, 200);
+        assert_eq!(answer.expect("the listener answers").status, 200);
     }
     let path = "/api/v1/query_range?query=http_requests_total%7Bhttp_method=%22GET%22%7D&rate=1";
-    let answer = wait_for("two rates", PATIENCE, || Some(ask(&setup, path)).filter(|answer| times(answer).len() == 2));
+    let answer =
+        wait_for("two rates", TIMEOUT, || Some(send_request(&setup, path)).filter(|answer| times(answer).len() == 2));
     assert_eq!(
         (answer["type"].as_str(), answer["series"][0]["labels"]["job"].as_str()),
         (Some("counter"), Some("shop"))

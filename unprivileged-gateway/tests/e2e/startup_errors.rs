@@ -1,4 +1,5 @@
-//! Starts that cannot work say which thing is in the way, and with which exit code.
+//! Scenario: the gateway is started where it cannot work.
+//! Guarantee: it names the cause and exits with the documented code.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -14,32 +15,32 @@ async fn setup() -> Setup {
 
 #[tokio::test]
 async fn a_folder_in_use_ends_with_74_and_names_the_holder() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let holder = setup().await;
     let gateway = holder.start();
     let mut second = setup().await;
     second.storage = holder.storage.clone();
-    let (code, said) = second.start_expecting_failure();
-    assert_eq!(code, Some(74), "{said}");
-    assert!(said.contains(&gateway.pid.to_string()), "the holder's pid {} in: {said}", gateway.pid);
-    assert!(said.contains(&holder.storage.display().to_string()), "the folder in: {said}");
+    let (code, reported) = second.start_expecting_failure();
+    assert_eq!(code, Some(74), "{reported}");
+    assert!(reported.contains(&gateway.pid.to_string()), "the holder's pid {} in: {reported}", gateway.pid);
+    assert!(reported.contains(&holder.storage.display().to_string()), "the folder in: {reported}");
 }
 
 #[tokio::test]
 async fn a_path_that_cannot_be_written_ends_with_74_and_is_named() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let mut setup = setup().await;
     let file = setup.scratch.path().join("a-file");
     fs::write(&file, "in the way").expect("a file");
     setup.storage = file.join("wal");
-    let (code, said) = setup.start_expecting_failure();
-    assert_eq!(code, Some(74), "{said}");
-    assert!(said.contains(&setup.storage.display().to_string()), "{said}");
+    let (code, reported) = setup.start_expecting_failure();
+    assert_eq!(code, Some(74), "{reported}");
+    assert!(reported.contains(&setup.storage.display().to_string()), "{reported}");
 }
 
 #[tokio::test]
 async fn memory_that_calls_itself_a_disk_is_refused_with_74() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let shm = Path::new("/dev/shm");
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     if !mounts.lines().any(|l| l.split(' ').nth(1) == Some("/dev/shm") && l.contains(" tmpfs ")) {
@@ -48,30 +49,33 @@ async fn memory_that_calls_itself_a_disk_is_refused_with_74() {
     let folder = tempfile::tempdir_in(shm).expect("a folder in /dev/shm");
     let mut setup = setup().await;
     setup.storage = folder.path().join("wal");
-    let (code, said) = setup.start_expecting_failure();
-    assert_eq!(code, Some(74), "{said}");
-    assert!(said.contains("tmpfs"), "{said}");
+    let (code, reported) = setup.start_expecting_failure();
+    assert_eq!(code, Some(74), "{reported}");
+    assert!(reported.contains("tmpfs"), "{reported}");
 }
 
 #[tokio::test]
 async fn a_taken_port_ends_with_69_and_is_named() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     for listener in 0..3 {
         let setup = setup().await;
         let at = [setup.http, setup.grpc, setup.otlp_http][listener];
-        let _taken = TcpListener::bind(at).expect("the port of the scene");
-        let (code, said) = setup.start_expecting_failure();
-        assert_eq!(code, Some(69), "{said}");
-        assert!(said.contains(&at.to_string()), "{at} in: {said}");
+        let _taken = TcpListener::bind(at).expect("the port of the scenario");
+        let (code, reported) = setup.start_expecting_failure();
+        assert_eq!(code, Some(69), "{reported}");
+        assert!(reported.contains(&at.to_string()), "{at} in: {reported}");
     }
 }
 
 #[tokio::test]
 async fn a_bad_configuration_ends_with_78_and_every_mistake_has_its_line() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let mut setup = setup().await;
     setup.extra = "memory: { budgte: 1MiB }\nlocal_view: { max: 3 parsecs }\n".into();
-    let (code, said) = setup.start_expecting_failure();
-    assert_eq!(code, Some(78), "{said}");
-    assert!(said.contains("budget") && said.contains("parsecs") && said.contains("gateway.yaml:"), "{said}");
+    let (code, reported) = setup.start_expecting_failure();
+    assert_eq!(code, Some(78), "{reported}");
+    assert!(
+        reported.contains("budget") && reported.contains("parsecs") && reported.contains("gateway.yaml:"),
+        "{reported}"
+    );
 }

@@ -1,4 +1,5 @@
-//! The order of things: bytes written, bytes synced, and only then "yes". Watched from outside, by `strace`.
+//! Scenario: `strace` observes a gateway that receives requests.
+//! Guarantee: each response follows the sync of its records.
 
 use crate::alone;
 use e2e::gateway::Setup;
@@ -36,9 +37,9 @@ enum Event {
     Answered,
 }
 
-/// Reads strace's lines. `-y` names the file of each descriptor, so that syncs of the logs' segments can be told from others.
+/// Reads strace's lines. `-y` names the file of each descriptor, so that syncs of the logs' segments can be distinguished from others.
 fn events(trace: &str, log_folder: &str) -> Vec<Event> {
-    // A call that was interrupted by another thread's line is finished on a line of its own; what was synced stands on the first.
+    // A call that was interrupted by another thread's line is finished on a line of its own; what was synced is on the first.
     let mut unfinished = std::collections::HashMap::new();
     let mut events = Vec::new();
     for line in trace.lines() {
@@ -78,15 +79,15 @@ fn is_send(call: &str) -> bool {
 
 /// Every answer to a request has, since that request, a write to the log and after that a sync of it. Gives how many have and how
 /// many have not; an answer without a request before it is some other page's.
-fn judge(events: &[Event]) -> (usize, usize) {
-    let (mut asked, mut written, mut synced, mut good, mut bad) = (false, false, false, 0, 0);
+fn evaluate(events: &[Event]) -> (usize, usize) {
+    let (mut requested, mut written, mut synced, mut good, mut bad) = (false, false, false, 0, 0);
     for event in events {
         match event {
-            Event::Request => (asked, written, synced) = (true, false, false),
+            Event::Request => (requested, written, synced) = (true, false, false),
             Event::Written => (written, synced) = (true, false),
             Event::Synced => synced = written,
-            Event::Answered if asked => {
-                asked = false;
+            Event::Answered if requested => {
+                requested = false;
                 *if synced { &mut good } else { &mut bad } += 1;
             }
             Event::Answered => {}
@@ -102,7 +103,7 @@ fn traced_child(strace: u32) -> Option<u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fdatasync_comes_before_the_2xx() {
-    let _stage = alone().await;
+    let _guard = alone().await;
     if let Err(why) = can_trace() {
         return skip("the_fdatasync_comes_before_the_2xx", &why);
     }
@@ -127,7 +128,7 @@ async fn the_fdatasync_comes_before_the_2xx() {
 fn check(trace: &Path, log_folder: &str) {
     let text = std::fs::read(trace).expect("strace's file");
     let events = events(&String::from_utf8_lossy(&text), log_folder);
-    let (good, bad) = judge(&events);
+    let (good, bad) = evaluate(&events);
     assert_eq!((good, bad), (REQUESTS, 0), "answers with and without a sync before them, in {events:?}");
 }
 
@@ -142,7 +143,7 @@ fn the_reader_of_traces_sees_an_answer_that_came_too_early() {
         line("<... fdatasync resumed>) = 0")
     );
     let answer = line(r#"sendto(9<socket:[1]>, "HTTP/1.1 200 OK\r\n"..., 90, MSG_NOSIGNAL, NULL, 0) = 90"#);
-    let of = |parts: &[&str]| judge(&events(&parts.concat(), "/w/logs"));
+    let of = |parts: &[&str]| evaluate(&events(&parts.concat(), "/w/logs"));
     assert_eq!(of(&[&answer, &request, &write, &sync, &answer]), (1, 0));
     assert_eq!(of(&[&request, &write, &answer, &sync]), (0, 1));
     assert_eq!(of(&[&request, &sync, &write, &answer]), (0, 1));

@@ -1,5 +1,5 @@
-//! Targets that are hard to reach: found by name, behind a proxy, behind TLS that wants to see a certificate; and one that says it speaks
-//! text and does not. Each fails or answers alone.
+//! Scenario: targets are behind DNS, a proxy or mutual TLS, and one declares the wrong format.
+//! Guarantee: each succeeds or fails without affecting the others.
 
 use crate::shared;
 use e2e::gateway::Setup;
@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Of every certificate here: 3 February 2101, as Unix time.
 const LAST_SECOND: f64 = 4_136_832_000.0;
@@ -50,46 +50,46 @@ async fn listen() -> (TcpListener, SocketAddr) {
     (listener, at)
 }
 
-/// TLS in front of `behind`, for whoever has a certificate of the same authority.
+/// TLS in front of `behind`, for any client that has a certificate of the same authority.
 async fn guarded(authority: &Authority, behind: SocketAddr) -> SocketAddr {
     let (certificate, key) = leaf(authority);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("an authority");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let guests =
+    let clients =
         WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build().expect("a verifier");
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).expect("PEM")];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM");
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.expect("versions").with_client_cert_verifier(guests).with_single_cert(chain, key);
+    let config = config.expect("versions").with_client_cert_verifier(clients).with_single_cert(chain, key);
     let acceptor = TlsAcceptor::from(Arc::new(config.expect("a pair")));
     let (listener, at) = listen().await;
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             let acceptor = acceptor.clone();
             tokio::spawn(async move {
-                let (mut guest, mut target) = (acceptor.accept(socket).await?, TcpStream::connect(behind).await?);
-                copy_bidirectional(&mut guest, &mut target).await
+                let (mut client, mut target) = (acceptor.accept(socket).await?, TcpStream::connect(behind).await?);
+                copy_bidirectional(&mut client, &mut target).await
             });
         }
     });
     at
 }
 
-/// An HTTP proxy, and the first line of everything it was asked.
+/// An HTTP proxy, and the first line of each request.
 async fn proxy() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let (listener, at) = listen().await;
-    let asked = Arc::<Mutex<Vec<String>>>::default();
-    let book = asked.clone();
+    let requested = Arc::<Mutex<Vec<String>>>::default();
+    let job_report = requested.clone();
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(forward(socket, book.clone()));
+            tokio::spawn(forward(socket, job_report.clone()));
         }
     });
-    (at, asked)
+    (at, requested)
 }
 
-async fn forward(mut socket: TcpStream, book: Arc<Mutex<Vec<String>>>) -> std::io::Result<()> {
+async fn forward(mut socket: TcpStream, job_report: Arc<Mutex<Vec<String>>>) -> std::io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(socket.read_u8().await?);
@@ -98,7 +98,7 @@ async fn forward(mut socket: TcpStream, book: Arc<Mutex<Vec<String>>>) -> std::i
     let goal = first.split(' ').nth(1).unwrap_or_default().trim_start_matches("http://").to_owned();
     let mut target = TcpStream::connect(goal.split('/').next().unwrap_or_default()).await?;
     let tunnel = first.starts_with("CONNECT ");
-    book.lock().expect("no panic").push(first);
+    job_report.lock().expect("no panic").push(first);
     match tunnel {
         true => socket.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await?,
         false => target.write_all(&head).await?,
@@ -106,14 +106,14 @@ async fn forward(mut socket: TcpStream, book: Arc<Mutex<Vec<String>>>) -> std::i
     copy_bidirectional(&mut socket, &mut target).await.map(drop)
 }
 
-/// A family in Prometheus' protobuf form, as a target that says `text/plain`.
+/// A family in Prometheus' protobuf form, as a target that declares `text/plain`.
 fn liar() -> Script {
     let family = b"\x0a\x07a_total\x18\x00\x22\x0b\x1a\x09\x09\x00\x00\x00\x00\x00\x00\xf0\x3f";
     let body = [&[family.len() as u8], &family[..]].concat();
     Script::read("liar", &format!("=== text base64\n{}\n", base64_encode(&body)), 0).expect("a script")
 }
 
-/// Health and last error of every job's only target. `localhost` may have a second address, [::1], where nobody lives.
+/// Health and last error of every job's only target. `localhost` may have a second address, [::1], where nothing listens.
 fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
     let answer = http::get(setup.http, "/api/v1/targets").expect("the port answers").json();
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
@@ -127,12 +127,12 @@ fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_alone() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let options = targets::Options { count: 1, series: 20, scripts: vec![liar()], ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("a free port");
     let (plain, liar) = (fixture.generated().next().expect("one"), fixture.scripts().next().expect("one").1);
     let authority = authority();
-    let (secure, (proxy, asked)) = (guarded(&authority, plain).await, proxy().await);
+    let (secure, (proxy, requested)) = (guarded(&authority, plain).await, proxy().await);
     let mut setup = Setup::default();
     let folder = setup.scratch.path().to_owned();
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).expect("a file");
@@ -159,7 +159,7 @@ async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_a
         setup.extra += &format!("    {name}: {{ targets: [ '{target}' ], interval: 1s, timeout: 1s{more} }}\n");
     }
     let _gateway = setup.start();
-    let health = wait_for("every target has been asked", PATIENCE, || {
+    let health = wait_for("every target has been asked", TIMEOUT, || {
         let health = health(&setup);
         (health.len() == jobs.len() && health.values().all(|(state, _)| state != "unknown")).then_some(health)
     });
@@ -170,14 +170,14 @@ async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_a
         let (state, error) = &health[job];
         assert!(state == "down" && error.contains(why), "{job} is {state}: {error}");
     }
-    let asked = asked.lock().expect("no panic").clone();
-    assert!(asked.iter().any(|line| line.starts_with(&format!("GET http://{plain}/metrics "))), "{asked:?}");
-    assert!(asked.iter().any(|line| line.starts_with(&format!("CONNECT {secure} "))), "{asked:?}");
+    let requested = requested.lock().expect("no panic").clone();
+    assert!(requested.iter().any(|line| line.starts_with(&format!("GET http://{plain}/metrics "))), "{requested:?}");
+    assert!(requested.iter().any(|line| line.starts_with(&format!("CONNECT {secure} "))), "{requested:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_http() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = e2e::load::sink().await;
     let authority = authority();
     let mut setup = Setup::default();
@@ -199,13 +199,13 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
     let gateway = setup.start();
     Load::new(&setup, Protocol::Grpc, Signal::Traces).records(500).send().await;
     for name in ["grpc", "http"] {
-        let ledger = wait_for("all is sent", PATIENCE, || {
+        let ledger = wait_for("all is sent", TIMEOUT, || {
             Some(gateway.destination("otlp", name)).filter(|ledger| ledger.waiting == 0 && ledger.sent > 0)
         });
         assert!(ledger.adds_up() && ledger.quarantined == 0, "{name}: {ledger:?}");
-        // An alert asks how long the certificate that we show there is good.
+        // An alert checks how long the certificate that we show there is good.
         let used = format!("component=\"send.otlp.{name}.tls\"");
-        let end = wait_for("its last second", PATIENCE, || {
+        let end = wait_for("its last second", TIMEOUT, || {
             setup.metric("bulkhead_certificate_expiry_timestamp_seconds", &used)
         });
         assert_eq!(end, LAST_SECOND, "{name}");

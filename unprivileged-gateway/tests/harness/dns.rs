@@ -1,7 +1,7 @@
 //! A DNS server whose records a test changes.
 //!
-//! Processes are started in a mount namespace in which `/etc/resolv.conf` names this server, so that they ask as they always do.
-//! Limitation: port 53 and the namespace need root or user namespaces; where neither is to be had, [`Dns::open`] says so.
+//! Processes are started in a mount namespace in which `/etc/resolv.conf` names this server, so that they resolve as they always do. Limitation: port
+//! 53 and the namespace need root or user namespaces; where neither is to be had, [`Dns::open`] reports it.
 
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 /// Longest question.
 const DATAGRAM: usize = 4096;
 
-/// One line of the book.
+/// One record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Entry {
     Address(IpAddr),
@@ -26,16 +26,16 @@ pub enum Entry {
 }
 
 #[derive(Default)]
-struct Pages {
+struct Zone {
     entries: BTreeMap<String, Vec<Entry>>,
-    asked: BTreeSet<String>,
+    requested: BTreeSet<String>,
 }
 
-type Book = Arc<Mutex<Pages>>;
+type SharedZone = Arc<Mutex<Zone>>;
 
 pub struct Dns {
     resolv_conf: PathBuf,
-    book: Book,
+    zone: SharedZone,
     task: JoinHandle<()>,
 }
 
@@ -45,9 +45,9 @@ impl Dns {
         let (socket, at) = listen().await?;
         let resolv_conf = stored.join("resolv.conf");
         std::fs::write(&resolv_conf, format!("nameserver {at}\noptions timeout:1 attempts:2\n")).expect("a file");
-        let book = Book::default();
-        let task = tokio::spawn(answer(socket, book.clone()));
-        let dns = Dns { resolv_conf, book, task };
+        let zone = SharedZone::default();
+        let task = tokio::spawn(answer(socket, zone.clone()));
+        let dns = Dns { resolv_conf, zone, task };
         let tried = Command::new("unshare").args(&dns.inside(&["true".to_owned()])[1..]).output();
         match tried {
             Ok(tried) if tried.status.success() => Ok(dns),
@@ -56,25 +56,25 @@ impl Dns {
         }
     }
 
-    /// Who is behind a name from now on; nobody: the name is unknown.
+    /// Sets the addresses of a name; none: the name is unknown.
     pub fn set(&self, name: &str, entries: &[Entry]) {
-        let book = &mut self.book.lock().unwrap_or_else(PoisonError::into_inner).entries;
+        let zone = &mut self.zone.lock().unwrap_or_else(PoisonError::into_inner).entries;
         match entries {
-            [] => book.remove(name),
-            _ => book.insert(name.to_owned(), entries.to_vec()),
+            [] => zone.remove(name),
+            _ => zone.insert(name.to_owned(), entries.to_vec()),
         };
     }
 
-    /// Has anybody asked for this name yet?
-    pub fn was_asked(&self, name: &str) -> bool {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner).asked.contains(name)
+    /// Whether this name has been queried.
+    pub fn was_requested(&self, name: &str) -> bool {
+        self.zone.lock().unwrap_or_else(PoisonError::into_inner).requested.contains(name)
     }
 
     pub fn addresses(&self, name: &str, addresses: &[IpAddr]) {
         self.set(name, &addresses.iter().copied().map(Entry::Address).collect::<Vec<_>>());
     }
 
-    /// The same command where this server is the one that is asked.
+    /// The same command where this server is the one that is queried.
     pub fn inside(&self, command: &[String]) -> Vec<String> {
         let script = format!("mount --bind '{}' /etc/resolv.conf && exec \"$@\"", self.resolv_conf.display());
         let around = ["unshare", "-rm", "sh", "-c", &script, "sh"].map(str::to_owned);
@@ -101,25 +101,25 @@ async fn listen() -> Result<(UdpSocket, IpAddr), String> {
     Err(format!("port 53: {last}"))
 }
 
-async fn answer(socket: UdpSocket, book: Book) {
+async fn answer(socket: UdpSocket, zone: SharedZone) {
     let mut buffer = vec![0; DATAGRAM];
     loop {
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         let Ok(question) = Message::from_vec(&buffer[..length]) else { continue };
-        let said = reply(question, &mut book.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Ok(bytes) = said.to_vec() {
+        let response = reply(question, &mut zone.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Ok(bytes) = response.to_vec() {
             let _ = socket.send_to(&bytes, from).await;
         }
     }
 }
 
-fn reply(question: Message, book: &mut Pages) -> Message {
-    let mut said = question.into_response();
-    for query in said.queries.clone() {
+fn reply(question: Message, zone: &mut Zone) -> Message {
+    let mut response = question.into_response();
+    for query in response.queries.clone() {
         let name = query.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
-        book.asked.insert(name.clone());
-        let Some(entries) = book.entries.get(&name) else {
-            said.metadata.response_code = ResponseCode::NXDomain;
+        zone.requested.insert(name.clone());
+        let Some(entries) = zone.entries.get(&name) else {
+            response.metadata.response_code = ResponseCode::NXDomain;
             continue;
         };
         let data = entries.iter().filter_map(|entry| match (entry, query.query_type()) {
@@ -130,8 +130,8 @@ fn reply(question: Message, book: &mut Pages) -> Message {
             }
             _ => None,
         });
-        // Nobody may remember an answer that is true for a moment.
-        said.answers.extend(data.map(|data| Record::from_rdata(query.name().clone(), 0, data)));
+        // Answers change quickly, so they must not be cached.
+        response.answers.extend(data.map(|data| Record::from_rdata(query.name().clone(), 0, data)));
     }
-    said
+    response
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// Ready within 2 s of a start. Debug builds on shared machines get more where it is not the question.
 pub const READY_MAX: Duration = Duration::from_secs(20);
 
-/// What stands in `gateway.yaml`.
+/// What is in `gateway.yaml`.
 pub struct Setup {
     /// `node.name`.
     pub name: String,

@@ -20,13 +20,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// Prints why a scenario (or a part of it) does not play. `make test` collects these lines.
+/// Prints why a scenario (or a part of it) does not run. `make test` collects these lines.
 pub fn skip(name: &str, reason: &str) {
-    say(&format!("SKIP {name}: {reason}"));
+    print_line(&format!("SKIP {name}: {reason}"));
 }
 
 /// Prints a line past libtest's capture, so that it can be seen without --nocapture.
-pub fn say(line: &str) {
+pub fn print_line(line: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout().lock(), "\n{line}");
 }
@@ -60,7 +60,7 @@ pub fn workspace() -> PathBuf {
     here.ancestors().nth(2).expect("unprivileged-gateway/tests lies two below the root").to_owned()
 }
 
-/// A port that nobody listens on, below the range from which the kernel picks outgoing ports.
+/// A port that nothing listens on, below the range from which the kernel picks outgoing ports.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let base = 20_000 + (std::process::id() % 500) as u16 * 24;
@@ -93,7 +93,9 @@ impl Default for Scratch {
         // Beside the build: /tmp may be a tmpfs, which the gateway refuses.
         let parent = workspace().join("target/e2e");
         std::fs::create_dir_all(&parent).expect("target/e2e");
-        Scratch(Some(tempfile::Builder::new().prefix("scene-").tempdir_in(parent).expect("a folder for the scene")))
+        Scratch(Some(
+            tempfile::Builder::new().prefix("scenario-").tempdir_in(parent).expect("a folder for the scenario"),
+        ))
     }
 }
 
@@ -106,7 +108,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let (true, Some(folder)) = (std::thread::panicking(), self.0.take()) {
-            eprintln!("the scene's folder is kept: {}", folder.keep().display());
+            eprintln!("the scenario's folder is kept: {}", folder.keep().display());
         }
     }
 }

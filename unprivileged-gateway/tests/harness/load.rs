@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// A sink that received nothing new for this long has received all it will.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All listeners open on free ports, the last 20,000 records kept.
 pub async fn sink() -> Sink {
@@ -109,8 +109,8 @@ pub struct Sent {
 impl Sent {
     /// Waits until nothing is missing at the sink, or nothing new comes any more.
     pub fn verdict(&self, sink: &Sink) -> Verification {
-        let judged = || verify_until_idle(&self.ledger, PATIENCE, || Ok(sink.report(true)));
-        tokio::task::block_in_place(judged).expect("a report that can be judged")
+        let checked = || verify_until_idle(&self.ledger, TIMEOUT, || Ok(sink.report(true)));
+        tokio::task::block_in_place(checked).expect("a report that can be judged")
     }
 
     /// All that was acknowledged is there, once, and nothing else of ours.

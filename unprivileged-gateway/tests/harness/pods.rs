@@ -1,7 +1,7 @@
-//! A kubelet and its container runtime, as far as a log reader can tell: numbered CRI lines in `<root>/<ns>_<pod>_<uid>/<name>/N.log`.
+//! A kubelet and its container runtime, as far as a log reader can see: numbered CRI lines in `<root>/<ns>_<pod>_<uid>/<name>/N.log`.
 //!
 //! A state machine a container, driven by one thread: write a few lines (some cut into partials), now and then rename `N.log` to
-//! `N.log.<stamp>` and go on in a new file (sometimes twice at once), now and then restart as `N+1.log`. Nothing is deleted, so
+//! `N.log.<stamp>` and continue in a new file (sometimes twice in quick succession), now and then restart as `N+1.log`. Nothing is deleted, so
 //! whatever is missing at the end is the reader's fault. Compression is in [`crate::rotation`].
 
 use std::fmt::Write as _;
@@ -96,7 +96,7 @@ pub(crate) fn stamp() -> String {
     format!("{y:04}-{m:02}-{d:02}T{h:02}:{min:02}:{s:02}.{:09}Z", now.subsec_nanos())
 }
 
-/// Containers that write until they are told to stop.
+/// Containers that write until they are stopped.
 pub struct Pods {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<Vec<(u32, u64)>>>,

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// An identity that nobody else on the machine has.
+/// An identity that nothing else on the machine has.
 pub const UID: u32 = 62_474;
 
-/// Why a scenario with a probe cannot play here. `None`: it can.
+/// Why a scenario with a probe cannot run here. `None`: it can.
 pub fn missing() -> Option<String> {
     if !nix::unistd::geteuid().is_root() {
         return Some("not root: the probe needs an identity and capabilities of its own; sudo make test".into());
@@ -42,7 +42,7 @@ pub struct ProbeSetup {
 }
 
 impl Default for ProbeSetup {
-    /// Folders of its own under /var/tmp: a clone may lie where only root may enter.
+    /// Folders of its own under /var/tmp: a clone may be where only root may enter.
     fn default() -> ProbeSetup {
         let held = tempfile::Builder::new().prefix("bulkhead-probe-").tempdir_in("/var/tmp").expect("a folder");
         let folder = held.path().to_owned();
@@ -106,7 +106,7 @@ impl ProbeSetup {
         let mut probe = self.spawn();
         wait_for("the probe's socket", Duration::from_secs(30), || {
             if let Some(status) = probe.ended() {
-                panic!("the probe ended with {status}:\n{}", probe.said());
+                panic!("the probe ended with {status}:\n{}", probe.reported());
             }
             self.socket().exists().then_some(())
         });
@@ -125,7 +125,7 @@ impl Probe {
         self.child.id()
     }
 
-    pub fn said(&self) -> String {
+    pub fn reported(&self) -> String {
         let text = fs::read(&self.log).map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
         let from = text.char_indices().rev().nth(4_000).map_or(0, |(at, _)| at);
         text[from..].to_owned()
@@ -156,7 +156,7 @@ impl Probe {
             if let Some(status) = self.ended() {
                 return status;
             }
-            assert!(begun.elapsed() < limit, "still running after {limit:?}:\n{}", self.said());
+            assert!(begun.elapsed() < limit, "still running after {limit:?}:\n{}", self.reported());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -170,7 +170,7 @@ impl Probe {
 impl Drop for Probe {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- the probe said:\n{}", self.said());
+            eprintln!("--- the probe said:\n{}", self.reported());
         }
         if self.child.try_wait().is_ok_and(|s| s.is_none()) {
             let _ = self.child.kill();

@@ -20,7 +20,7 @@ pub const STALE: u64 = 0x7ff0_0000_0000_0002;
 /// A label set, `__name__` included.
 pub type Labels = BTreeMap<String, String>;
 
-/// What a series said at one moment.
+/// One sample of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Sample {
     /// The bits of the value: NaN is not NaN otherwise.
@@ -40,11 +40,11 @@ pub fn binary() -> Result<PathBuf, String> {
 
 /// Major and minor version of a binary.
 pub fn version(binary: &Path) -> Result<(u32, u32), String> {
-    let said = Command::new(binary).arg("--version").output().map_err(|e| format!("{}: {e}", binary.display()))?;
-    let said = String::from_utf8_lossy(&said.stdout).into_owned() + &String::from_utf8_lossy(&said.stderr);
-    let number = said.split("version ").nth(1).unwrap_or_default();
+    let reported = Command::new(binary).arg("--version").output().map_err(|e| format!("{}: {e}", binary.display()))?;
+    let reported = String::from_utf8_lossy(&reported.stdout).into_owned() + &String::from_utf8_lossy(&reported.stderr);
+    let number = reported.split("version ").nth(1).unwrap_or_default();
     let mut parts = number.split('.').map_while(|part| part.parse().ok());
-    parts.next().zip(parts.next()).ok_or_else(|| format!("{} says no version: {said}", binary.display()))
+    parts.next().zip(parts.next()).ok_or_else(|| format!("{} says no version: {reported}", binary.display()))
 }
 
 /// One process, killed when dropped.
@@ -76,12 +76,12 @@ impl Prometheus {
 
     /// The data of an instant query. Errors: its own words.
     pub fn query(&self, expression: &str) -> Result<Vec<Json>, String> {
-        self.ask(&format!("/api/v1/query?query={}", encoded(expression)))
+        self.send_request(&format!("/api/v1/query?query={}", encoded(expression)))
             .map(|data| data["result"].as_array().cloned().unwrap_or_default())
     }
 
     /// Field `data` of an answer of the HTTP API.
-    pub fn ask(&self, path: &str) -> Result<Json, String> {
+    pub fn send_request(&self, path: &str) -> Result<Json, String> {
         let answer = http::get(self.at, path).map_err(|e| e.to_string())?.json();
         match answer["status"].as_str() {
             Some("success") => Ok(answer["data"].clone()),
@@ -145,13 +145,13 @@ impl Prometheus {
         stored
     }
 
-    /// Exemplars of the series with this label: the series, and what the exemplar says. Times are left out.
+    /// Exemplars of the series with this label: the series, and what the exemplar contains. Times are left out.
     pub fn exemplars(&self, label: &str, value: &str) -> Vec<(Labels, String)> {
         let path = format!(
             "/api/v1/query_exemplars?start=0&end=99999999999&query={}",
             encoded(&format!("{{{label}=\"{value}\"}}"))
         );
-        let data = self.ask(&path).expect("exemplars");
+        let data = self.send_request(&path).expect("exemplars");
         let mut all = Vec::new();
         for series in data.as_array().into_iter().flatten() {
             let labels = labels_of(&series["seriesLabels"]);
@@ -166,8 +166,8 @@ impl Prometheus {
 impl Drop for Prometheus {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let said = fs::read_to_string(&self.log).unwrap_or_default();
-            let last: Vec<&str> = said.lines().rev().take(5).collect();
+            let reported = fs::read_to_string(&self.log).unwrap_or_default();
+            let last: Vec<&str> = reported.lines().rev().take(5).collect();
             eprintln!("--- Prometheus at {} said:\n{}", self.at, last.into_iter().rev().collect::<Vec<_>>().join("\n"));
         }
         let _ = self.child.kill();

@@ -1,6 +1,6 @@
 //! A container that logs at a high rate while its file is rotated and compressed in the kubelet's order, with `gzip`.
 //!
-//! Every line is numbered and has [`LINE_BYTES`], so that a receiver can tell a broken one. Archives are not removed.
+//! Every line is numbered and has [`LINE_BYTES`], so that a receiver can detect a broken one. Archives are not removed.
 
 use crate::pods::stamp;
 use std::fs::{self, File};

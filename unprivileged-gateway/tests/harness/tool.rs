@@ -1,7 +1,7 @@
 //! Senders of other languages, unpacked under `target/tools` when first needed.
 //!
-//! Each is installed once per list of versions: a stamp file holds the list that was installed. Limitation: needs the registries the
-//! first time; without them the scenario is skipped and says so.
+//! Each is installed once per list of versions: a stamp file holds the list that was installed. Limitation: needs the registries the first time;
+//! without them the scenario is skipped and reports it.
 
 use crate::{free_port, http, tools, wait_for, workspace};
 use std::fs;
@@ -25,11 +25,11 @@ fn call(command: &mut Command) -> Result<Output, String> {
     if output.status.success() {
         return Ok(output);
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{shown}: {}: {}", output.status, said.trim().lines().last().unwrap_or("")))
+    let reported = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{shown}: {}: {}", output.status, reported.trim().lines().last().unwrap_or("")))
 }
 
-/// True when `list` is what lies installed in `folder`.
+/// True when `list` is what is installed in `folder`.
 fn installed(folder: &Path, list: &str) -> bool {
     fs::read_to_string(folder.join("installed")).is_ok_and(|l| l == list)
 }
@@ -43,7 +43,7 @@ fn interpreter() -> Result<PathBuf, String> {
     let venv = tools().join("venv");
     let requirements = senders().join("python/requirements.txt");
     let list = fs::read_to_string(&requirements).map_err(|e| e.to_string())?;
-    // Scenarios play side by side, and only one may install.
+    // Scenarios run side by side, and only one may install.
     let _one = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     if !installed(&venv, &list) {
         call(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
@@ -54,7 +54,7 @@ fn interpreter() -> Result<PathBuf, String> {
     Ok(venv.join("bin/python"))
 }
 
-/// The Python SDK: what it says it sent.
+/// The Python SDK: what it reports it sent.
 pub fn python(protocol: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let args = [protocol.to_owned(), endpoint.to_owned(), count.to_string()];
     let mut command = Command::new(interpreter()?);
@@ -80,8 +80,8 @@ impl Served {
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let mut served = Served { child: child.map_err(|e| format!("{shown}: {e}"))?, at: ([127, 0, 0, 1], 0).into() };
         let mut line = String::new();
-        if let Some(said) = served.child.stdout.take() {
-            BufReader::new(said).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
+        if let Some(reported) = served.child.stdout.take() {
+            BufReader::new(reported).read_line(&mut line).map_err(|e| format!("{shown}: {e}"))?;
         }
         served.at.set_port(line.trim().parse().map_err(|_| format!("{shown} printed no port but `{}`", line.trim()))?);
         Ok(served)
@@ -121,7 +121,7 @@ pub fn go_target() -> Result<Served, String> {
     Served::start(&mut Command::new(binary))
 }
 
-/// The JavaScript SDK: what it says it sent.
+/// The JavaScript SDK: what it reports it sent.
 pub fn javascript(form: &str, endpoint: &str, count: usize) -> Result<serde_json::Value, String> {
     let (node, here) = (tools().join("node"), senders().join("js"));
     let list = fs::read_to_string(here.join("package-lock.json")).map_err(|e| e.to_string())?;

@@ -78,7 +78,7 @@ async fn carry(near: Arc<UdpSocket>, to: SocketAddr, raised: Arc<AtomicBool>, fo
 async fn answer(far: Arc<UdpSocket>, near: Arc<UdpSocket>, client: SocketAddr, raised: Arc<AtomicBool>) {
     let mut buffer = vec![0; DATAGRAM];
     loop {
-        // A port that nobody listens on is reported here, and is no reason to stop.
+        // A port that nothing listens on is reported here, and is no reason to stop.
         let Ok((len, _)) = far.recv_from(&mut buffer).await else { continue };
         if !raised.load(Relaxed) {
             let _ = near.send_to(&buffer[..len], client).await;

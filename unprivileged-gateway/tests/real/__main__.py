@@ -1,4 +1,4 @@
-"""Plays scenes with real backends and prints what came of them. `make real` starts it; see docs/backends.md.
+"""Runs scenarios with real backends and prints what came of them. `make real` starts it; see docs/backends.md.
 
 Programs come from the environment: BULKHEAD_LOKI_BIN, BULKHEAD_TEMPO_BIN, BULKHEAD_PYROSCOPE_BIN and BULKHEAD_PROMETHEUS_BIN, and an older
 Prometheus as BULKHEAD_PROMETHEUS. What is not named is skipped.
@@ -14,7 +14,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import journey  # noqa: F401 - registers its scenes
+import journey  # noqa: F401 - registers its scenarios
 import loki  # noqa: F401
 import prometheus  # noqa: F401
 import pyroscope  # noqa: F401
@@ -22,7 +22,7 @@ import standstill
 import tempo  # noqa: F401
 import work
 from harness import Failed
-from stage import SCENES, Play, Program, Result, Scene, Stage
+from stage import SCENARIOS, Trial, Program, Result, Scenario, Stage
 
 VARIABLES = {
     "loki": ["BULKHEAD_LOKI_BIN"],
@@ -45,63 +45,63 @@ def programs() -> dict[str, list[Program]]:
     return found
 
 
-def perform(stage: Stage, scene: Scene, program: Program, all_programs: dict[str, Program]) -> Result:
-    result = Result(scene, "-" if scene.needs else program.version())
+def perform(stage: Stage, scenario: Scenario, program: Program, all_programs: dict[str, Program]) -> Result:
+    result = Result(scenario, "-" if scenario.needs else program.version())
     begun = time.monotonic()
-    play = Play(stage, program, all_programs, scene.name)
+    trial = Trial(stage, program, all_programs, scenario.name)
     try:
-        with play.cleanup:
-            scene.run(play)
+        with trial.cleanup:
+            scenario.run(trial)
     except Failed as failure:
         result.error = str(failure)
-    except Exception:  # noqa: BLE001 - a scene that breaks must not end the others
+    except Exception:  # noqa: BLE001 - a scenario that breaks must not end the others
         result.error = traceback.format_exc(limit=-3)
     result.seconds = time.monotonic() - begun
-    print(f"{'FAILED' if result.error else 'ok':6} {scene.server} {result.version} {scene.name}", flush=True)
+    print(f"{'FAILED' if result.error else 'ok':6} {scenario.server} {result.version} {scenario.name}", flush=True)
     return result
 
 
-def play_all(stage: Stage, scenes: list[Scene], found: dict[str, list[Program]], jobs: int) -> list[Result]:
+def run_all(stage: Stage, scenarios: list[Scenario], found: dict[str, list[Program]], jobs: int) -> list[Result]:
     first = {server: known[0] for server, known in found.items() if known}
     results: list[Result] = []
-    plays: list[tuple[Scene, Program]] = []
-    for scene in scenes:
-        needed = scene.needs or (scene.server,)
+    is_selected: list[tuple[Scenario, Program]] = []
+    for scenario in scenarios:
+        needed = scenario.needs or (scenario.server,)
         missing = [VARIABLES[server][0] for server in needed if not found[server]]
         if missing:
-            results.append(Result(scene, "-", skipped=f"{', '.join(missing)} is not set"))
+            results.append(Result(scenario, "-", skipped=f"{', '.join(missing)} is not set"))
             continue
-        fitting = [program for program in found[needed[0]] if scene.fits(program.version())]
+        fitting = [program for program in found[needed[0]] if scenario.fits(program.version())]
         if not fitting:
-            results.append(Result(scene, "-", skipped="for another version"))
-        plays += [(scene, program) for program in fitting]
+            results.append(Result(scenario, "-", skipped="for another version"))
+        is_selected += [(scenario, program) for program in fitting]
     with ThreadPoolExecutor(jobs) as pool:
-        return results + list(pool.map(lambda play: perform(stage, play[0], play[1], first), plays))
+        return results + list(pool.map(lambda trial: perform(stage, trial[0], trial[1], first), is_selected))
 
 
 def show(results: list[Result]) -> None:
-    width = max((len(result.scene.name) for result in results), default=0)
-    print(f"\n{'server':11}{'version':9}{'scene':{width + 2}}{'result':9}seconds")
-    for result in sorted(results, key=lambda result: (result.scene.server, result.version, result.scene.name)):
+    width = max((len(result.scenario.name) for result in results), default=0)
+    print(f"\n{'server':11}{'version':9}{'scenario':{width + 2}}{'result':9}seconds")
+    for result in sorted(results, key=lambda result: (result.scenario.server, result.version, result.scenario.name)):
         outcome = "skipped" if result.skipped else "FAILED" if result.error else "ok"
         seconds = "" if result.skipped else f"{result.seconds:7.1f}"
-        print(f"{result.scene.server:11}{result.version:9}{result.scene.name:{width + 2}}{outcome:9}{seconds}")
+        print(f"{result.scenario.server:11}{result.version:9}{result.scenario.name:{width + 2}}{outcome:9}{seconds}")
     for result in results:
         if result.error:
-            print(f"\n{result.scene.server} {result.version} {result.scene.name}:\n  {result.error}")
+            print(f"\n{result.scenario.server} {result.version} {result.scenario.name}:\n  {result.error}")
     print()
-    for reason in sorted({f"{result.scene.server}: {result.skipped}" for result in results if result.skipped}):
+    for reason in sorted({f"{result.scenario.server}: {result.skipped}" for result in results if result.skipped}):
         print(f"SKIP real backends, {reason}")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make real", description=__doc__)
     parser.add_argument("--gateway", type=Path, required=True, help="executable of the gateway")
-    parser.add_argument("--short", action="store_true", help="one scene for each server")
-    parser.add_argument("--jobs", type=int, default=4, help="scenes at a time")
+    parser.add_argument("--short", action="store_true", help="one scenario for each server")
+    parser.add_argument("--jobs", type=int, default=4, help="scenarios at a time")
     parser.add_argument("--keep", action="store_true", help="leave the folder with all logs")
     parser.add_argument(
-        "scenes",
+        "scenarios",
         nargs=argparse.REMAINDER,
         help="parts of their names or servers; or a measurement with Loki and its options: `work`, `standstill`",
     )
@@ -112,18 +112,18 @@ def main() -> int:
     folder = Path(tempfile.mkdtemp(prefix="bulkhead-real-"))
     found = programs()
     try:
-        if options.scenes[:1] in (["work"], ["standstill"]):
+        if options.scenarios[:1] in (["work"], ["standstill"]):
             if not found["loki"]:
                 sys.exit("BULKHEAD_LOKI_BIN is not set")
-            measure = work.main if options.scenes[0] == "work" else standstill.main
-            measure(found["loki"][0].path, gateway, folder, options.scenes[1:])
+            measure = work.main if options.scenarios[0] == "work" else standstill.main
+            measure(found["loki"][0].path, gateway, folder, options.scenarios[1:])
             return 0
-        wanted = [scene for scene in SCENES if scene.short or not options.short]
-        if options.scenes:
-            wanted = [scene for scene in wanted if any(part in f"{scene.server} {scene.name}" for part in options.scenes)]
+        wanted = [scenario for scenario in SCENARIOS if scenario.short or not options.short]
+        if options.scenarios:
+            wanted = [scenario for scenario in wanted if any(part in f"{scenario.server} {scenario.name}" for part in options.scenarios)]
         stage = Stage(gateway, folder)
         with stage.cleanup:
-            results = play_all(stage, wanted, found, options.jobs)
+            results = run_all(stage, wanted, found, options.jobs)
         show(results)
         return 1 if any(result.error for result in results) else 0
     finally:

@@ -18,20 +18,20 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def main(endpoint: str) -> None:
     resource = Resource.create({"service.name": "checkout"})
     tracers = TracerProvider(resource=resource)
-    tracers.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(f"{endpoint}/v1/traces", timeout=PATIENCE_S)))
+    tracers.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(f"{endpoint}/v1/traces", timeout=TIMEOUT_S)))
     trace.set_tracer_provider(tracers)
     loggers = LoggerProvider(resource=resource)
-    loggers.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(f"{endpoint}/v1/logs", timeout=PATIENCE_S)))
+    loggers.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(f"{endpoint}/v1/logs", timeout=TIMEOUT_S)))
     log = logging.getLogger("orders")
     log.addHandler(LoggingHandler(logger_provider=loggers))
     log.setLevel(logging.INFO)
-    reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics", timeout=PATIENCE_S), 1_000)
+    reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics", timeout=TIMEOUT_S), 1_000)
     meters = MeterProvider([reader], resource=resource)
     metrics.set_meter_provider(meters)
 
@@ -43,7 +43,7 @@ def main(endpoint: str) -> None:
                 log.info("order %d", served, extra={"trace": format(span.get_span_context().trace_id, "032x")})
                 orders.add(1)
                 served += 1
-        flushed = [tracers.force_flush(PATIENCE_S * 1000), loggers.force_flush(PATIENCE_S * 1000), meters.force_flush(PATIENCE_S * 1000)]
+        flushed = [tracers.force_flush(TIMEOUT_S * 1000), loggers.force_flush(TIMEOUT_S * 1000), meters.force_flush(TIMEOUT_S * 1000)]
         print(served, all(done is not False for done in flushed), flush=True)
 
 

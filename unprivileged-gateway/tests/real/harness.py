@@ -1,6 +1,6 @@
-"""Processes, ports and waiting: what every scene needs.
+"""Processes, ports and waiting: what every scenario needs.
 
-Everything listens on 127.0.0.1 and writes below the folder of its scene. Processes end with the `with` block that started them.
+Everything listens on 127.0.0.1 and writes below the folder of its scenario. Processes end with the `with` block that started them.
 """
 
 import json
@@ -28,7 +28,7 @@ OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Failed(Exception):
-    """What the scene expects did not happen."""
+    """What the scenario expects did not happen."""
 
 
 def expect(what: str, found: object, wanted: object) -> None:
@@ -147,7 +147,7 @@ class Process:
 
 
 class Server(Process):
-    """A backend. `tenant` lets scenes with different limits share one process."""
+    """A backend. `tenant` lets scenarios with different limits share one process."""
 
     name = ""
     ready = "/ready"
@@ -159,7 +159,7 @@ class Server(Process):
     def is_ready(self) -> bool:
         return call(self.port, self.ready).status == 200
 
-    def ask(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Json:
+    def fetch(self, path: str, query: Mapping[str, object] | None = None, tenant: str = "") -> Json:
         """A GET request of a page that gives JSON."""
         answer = call(self.port, f"{path}?{urlencode(query or {})}", headers={"X-Scope-OrgID": tenant} if tenant else {})
         if answer.status != 200:

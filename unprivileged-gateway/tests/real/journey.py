@@ -16,7 +16,7 @@ from loki import query as loki_streams
 from pyroscope import ticks
 from records import SECOND, form, now, pprof
 from servers import Loki, Prometheus, Pyroscope, Tempo
-from stage import Play, scene
+from stage import Trial, scenario
 from tempo import spans_of
 
 ORDERS = 200
@@ -41,10 +41,10 @@ class Application:
     def finish(self) -> int:
         """Orders served so far, once the gateway has accepted everything about them."""
         assert self.child.stdout is not None
-        said = self.child.stdout.readline().split()
-        if len(said) != 2 or said[1] != "True":
-            raise Failed(f"the SDK did not deliver: {said}")
-        return int(said[0])
+        output = self.child.stdout.readline().split()
+        if len(output) != 2 or output[1] != "True":
+            raise Failed(f"the SDK did not deliver: {output}")
+        return int(output[0])
 
     def __enter__(self) -> Self:
         return self
@@ -57,18 +57,18 @@ class Application:
 class World:
     """Four backends, the gateway in front of them, and the application."""
 
-    def __init__(self, play: Play) -> None:
-        programs, folder = play.programs, play.folder
-        self.loki = play.keep(Loki(programs["loki"].path, folder / "loki"))
-        self.tempo = play.keep(Tempo(programs["tempo"].path, folder / "tempo"))
-        self.pyroscope = play.keep(Pyroscope(programs["pyroscope"].path, folder / "pyroscope"))
-        self.prometheus = play.keep(Prometheus(programs["prometheus"].path, folder / "prometheus"))
+    def __init__(self, trial: Trial) -> None:
+        programs, folder = trial.programs, trial.folder
+        self.loki = trial.keep(Loki(programs["loki"].path, folder / "loki"))
+        self.tempo = trial.keep(Tempo(programs["tempo"].path, folder / "tempo"))
+        self.pyroscope = trial.keep(Pyroscope(programs["pyroscope"].path, folder / "pyroscope"))
+        self.prometheus = trial.keep(Prometheus(programs["prometheus"].path, folder / "prometheus"))
         for server in self.backends():
             server.start()
         for server in self.backends():
             server.wait_ready()
         self.served = self.profiles = self.before_kill = 0
-        self.target = play.cleanup.enter_context(Target(self.page))
+        self.target = trial.cleanup.enter_context(Target(self.page))
         header = {"X-Scope-OrgID": TENANT}
         send = {
             "loki": {"l": {"url": self.loki.push_url(), "tenant": TENANT}},
@@ -77,8 +77,8 @@ class World:
             "pyroscope": {"p": {"url": f"http://127.0.0.1:{self.pyroscope.port}", "tenant": TENANT}},
         }
         scrape = {"static": {"checkout": {"targets": [self.target.address], "interval": "1s"}}}
-        self.gateway: Gateway = play.gateway(send, scrape=scrape)
-        self.application = play.cleanup.enter_context(
+        self.gateway: Gateway = trial.gateway(send, scrape=scrape)
+        self.application = trial.cleanup.enter_context(
             Application(f"http://127.0.0.1:{self.gateway.otlp}", programs["sdk"].path, folder / "application.log")
         )
 
@@ -135,7 +135,7 @@ class World:
     def last(self, name: str) -> float:
         """The newest value by the request of a graph."""
         query = {"query": f'max({name}{{job="checkout"}})', "start": now() / SECOND - 600, "end": now() / SECOND, "step": 1}
-        series = self.prometheus.ask("/api/v1/query_range", query)["data"]["result"]
+        series = self.prometheus.fetch("/api/v1/query_range", query)["data"]["result"]
         return float(series[0]["values"][-1][1]) if series else -1
 
     def spans(self, trace: str, order: int) -> Counter[str]:
@@ -151,13 +151,13 @@ class World:
         wanted = Counter({"POST /order": 1, "insert": 1})
         for trace, order in traces.items():
             wait_equal(f"spans of order {order}", partial(self.spans, trace, order), wanted)
-        found = self.tempo.ask("/api/search", {"q": '{ resource.service.name = "checkout" }', "limit": 5}, TENANT)
+        found = self.tempo.fetch("/api/search", {"q": '{ resource.service.name = "checkout" }', "limit": 5}, TENANT)
         expect("traces by search", len(found["traces"]), 5)
 
 
-@scene("all", needs=("loki", "tempo", "pyroscope", "prometheus", "sdk"))
-def every_record_arrives_once_while_everything_is_killed(play: Play) -> None:
-    world = World(play)
+@scenario("all", needs=("loki", "tempo", "pyroscope", "prometheus", "sdk"))
+def every_record_arrives_once_while_everything_is_killed(trial: Trial) -> None:
+    world = World(trial)
     world.work()
     for server in world.backends():
         world.delivered()

@@ -5,7 +5,7 @@ from collections import Counter
 from harness import Json, call, expect, wait_equal, wait_for
 from records import HOUR, Line, logs, now
 from servers import Loki
-from stage import Play, scene
+from stage import Trial, scenario
 
 DESTINATION = "loki/l"
 # A stream that sends more than this is limited.
@@ -17,20 +17,20 @@ SHOWN = 100
 def query(loki: Loki, tenant: str, selector: str) -> list[Json]:
     """Streams of the last hours as Grafana reads them."""
     time = {"start": now() - 4 * HOUR, "end": now() + 2 * HOUR, "limit": 100_000, "direction": "backward"}
-    found: list[Json] = loki.ask("/loki/api/v1/query_range", {"query": selector, **time}, tenant)["data"]["result"]
+    found: list[Json] = loki.fetch("/loki/api/v1/query_range", {"query": selector, **time}, tenant)["data"]["result"]
     return found
 
 
 class Shop:
     """A tenant of the shared Loki with limits of its own, and a gateway that sends to it."""
 
-    def __init__(self, play: Play, more: Json = None, **limits: Json) -> None:
-        self.tenant = play.name
-        self.loki = play.stage.server(Loki, play.program)
+    def __init__(self, trial: Trial, more: Json = None, **limits: Json) -> None:
+        self.tenant = trial.name
+        self.loki = trial.stage.server(Loki, trial.program)
         if limits:
             self.loki.limit(self.tenant, **limits)
         send = {"loki": {"l": {"url": self.loki.push_url(), "tenant": self.tenant, **(more or {})}}}
-        self.gateway = play.gateway(send)
+        self.gateway = trial.gateway(send)
 
     def send(self, service: str, lines: list[Line]) -> None:
         self.gateway.accept("logs", logs(service, lines))
@@ -58,9 +58,9 @@ class Shop:
         wait_for("the status is idle", lambda: self.gateway.destination(DESTINATION)["state"] == "idle")
 
 
-@scene("loki", short=True)
-def lines_labels_and_metadata_are_found(play: Play) -> None:
-    shop = Shop(play)
+@scenario("loki", short=True)
+def lines_labels_and_metadata_are_found(trial: Trial) -> None:
+    shop = Shop(trial)
     lines = [Line(f"order {n}", attributes={"user.id": f"u{n}"}, trace_id=bytes([n + 1] * 16)) for n in range(50)]
     shop.send("web", lines)
     shop.wait_lines("web", lines)
@@ -70,10 +70,10 @@ def lines_labels_and_metadata_are_found(play: Play) -> None:
     shop.settled(50)
 
 
-@scene("loki")
-def attributes_without_ascii_letters_are_delivered(play: Play) -> None:
+@scenario("loki")
+def attributes_without_ascii_letters_are_delivered(trial: Trial) -> None:
     """Loki answers 500 to a name of which its own rule leaves only underscores."""
-    shop = Shop(play)
+    shop = Shop(trial)
     odd = [Line(f"name {name!r}", attributes={name: "kept"}) for name in ("é", "日本", "ключ", "_", "__", "-", "", "user.имя")]
     shop.send("odd", odd)
     shop.send("other", [Line("behind it")])
@@ -84,26 +84,26 @@ def attributes_without_ascii_letters_are_delivered(play: Play) -> None:
     shop.settled(len(odd) + 1)
 
 
-@scene("loki")
-def one_request_larger_than_lokis_inner_limit_is_delivered(play: Play) -> None:
+@scenario("loki")
+def one_request_larger_than_lokis_inner_limit_is_delivered(trial: Trial) -> None:
     """Between its own parts Loki passes at most 4 MiB."""
-    shop = Shop(play)
+    shop = Shop(trial)
     lines = [Line(f"{n:05} {'x' * 994}") for n in range(9_000)]
     shop.send("large", lines)
     shop.wait_lines("large", lines)
     shop.settled(9_000)
 
 
-@scene("loki")
-def a_limited_stream_loses_nothing_and_delays_no_other(play: Play) -> None:
+@scenario("loki")
+def a_limited_stream_loses_nothing_and_delays_no_other(trial: Trial) -> None:
     """Loki answers 204 although it dropped lines, where the last stream of the push was not limited."""
-    shop = Shop(play, **BUSY, shard_streams={"enabled": False})
+    shop = Shop(trial, **BUSY, shard_streams={"enabled": False})
     limited_stream(shop)
 
 
-@scene("loki")
-def a_limited_stream_that_loki_divides_loses_nothing(play: Play) -> None:
-    limited_stream(Shop(play, **BUSY))
+@scenario("loki")
+def a_limited_stream_that_loki_divides_loses_nothing(trial: Trial) -> None:
+    limited_stream(Shop(trial, **BUSY))
 
 
 def limited_stream(shop: Shop) -> None:
@@ -117,9 +117,9 @@ def limited_stream(shop: Shop) -> None:
     shop.settled(6_120)
 
 
-@scene("loki")
-def one_request_above_the_burst_of_a_tenant_is_delivered(play: Play) -> None:
-    shop = Shop(play, ingestion_rate_mb=0.5, ingestion_burst_size_mb=1)
+@scenario("loki")
+def one_request_above_the_burst_of_a_tenant_is_delivered(trial: Trial) -> None:
+    shop = Shop(trial, ingestion_rate_mb=0.5, ingestion_burst_size_mb=1)
     lines = [Line(f"{n:05} {'x' * 994}") for n in range(2_500)]
     shop.send("burst", lines)
     shop.send("other", [Line("behind it")])
@@ -128,28 +128,28 @@ def one_request_above_the_burst_of_a_tenant_is_delivered(play: Play) -> None:
     shop.settled(2_501)
 
 
-@scene("loki")
-def a_loki_without_structured_metadata_gets_the_lines(play: Play) -> None:
-    shop = Shop(play, allow_structured_metadata=False)
+@scenario("loki")
+def a_loki_without_structured_metadata_gets_the_lines(trial: Trial) -> None:
+    shop = Shop(trial, allow_structured_metadata=False)
     lines = [Line(f"order {n}", attributes={"user.id": "7"}) for n in range(40)]
     shop.send("web", lines)
     shop.wait_lines("web", lines)
     shop.settled(40)
 
 
-@scene("loki")
-def a_loki_that_blocks_a_tenant_is_not_taken_for_one_that_stores(play: Play) -> None:
+@scenario("loki")
+def a_loki_that_blocks_a_tenant_is_not_taken_for_one_that_stores(trial: Trial) -> None:
     """Its default answer is HTTP 260, a success to most clients."""
-    shop = Shop(play, block_ingestion_until="2060-01-01T00:00:00Z")
+    shop = Shop(trial, block_ingestion_until="2060-01-01T00:00:00Z")
     shop.send("web", [Line(f"order {n}") for n in range(7)])
     wait_for("Loki has dropped them", lambda: shop.loki.metric("loki_discarded_samples_total", shop.tenant) >= 7)
     wait_for("the status says why", lambda: "blocked" in str(shop.gateway.destination(DESTINATION)))
     expect("lines counted as sent", shop.gateway.destination(DESTINATION)["sent"], 0)
 
 
-@scene("loki")
-def only_the_line_that_breaks_a_limit_is_quarantined(play: Play) -> None:
-    shop = Shop(play, reject_old_samples_max_age="24h")
+@scenario("loki")
+def only_the_line_that_breaks_a_limit_is_quarantined(trial: Trial) -> None:
+    shop = Shop(trial, reject_old_samples_max_age="24h")
     good = [Line(f"order {n}") for n in range(10)]
     shop.send("old", [*good, Line("too old", at=now() - 30 * HOUR)])
     shop.send("new", [*good, Line("too new", at=now() + HOUR)])
@@ -163,9 +163,9 @@ def only_the_line_that_breaks_a_limit_is_quarantined(play: Play) -> None:
     shop.settled(32, 2)
 
 
-@scene("loki")
-def a_line_is_delivered_from_quarantine_once_loki_takes_it(play: Play) -> None:
-    shop = Shop(play, max_line_size="1KB")
+@scenario("loki")
+def a_line_is_delivered_from_quarantine_once_loki_takes_it(trial: Trial) -> None:
+    shop = Shop(trial, max_line_size="1KB")
     lines = [*(Line(f"order {n}") for n in range(10)), Line("x" * 2_000)]
     shop.send("long", lines)
     shop.wait_lines("long", lines[:10])
@@ -176,20 +176,20 @@ def a_line_is_delivered_from_quarantine_once_loki_takes_it(play: Play) -> None:
     shop.wait_lines("long", lines)
 
 
-@scene("loki")
-def otlp_records_beside_one_with_a_broken_id_are_delivered(play: Play) -> None:
+@scenario("loki")
+def otlp_records_beside_one_with_a_broken_id_are_delivered(trial: Trial) -> None:
     """By Loki's own OTLP endpoint, which refuses a whole request for one id of a wrong length."""
-    loki = play.stage.server(Loki, play.program)
+    loki = trial.stage.server(Loki, trial.program)
     url = f"http://127.0.0.1:{loki.port}/otlp"
-    otlp = {"endpoint": url, "protocol": "http", "signals": ["logs"], "headers": {"X-Scope-OrgID": play.name}}
-    gateway = play.gateway({"otlp": {"l": otlp}})
+    otlp = {"endpoint": url, "protocol": "http", "signals": ["logs"], "headers": {"X-Scope-OrgID": trial.name}}
+    gateway = trial.gateway({"otlp": {"l": otlp}})
     broken = [Line("8 bytes", trace_id=b"8 bytes!"), Line("20 bytes", trace_id=b"x" * 20), Line("4 bytes", span_id=b"four")]
     for n, line in enumerate(broken):
         gateway.offer("logs", logs("web", [Line(f"good {n}"), line]))
     gateway.accept("logs", logs("web", [Line("last")]))
 
     def found() -> set[str]:
-        streams = query(loki, play.name, '{service_name="web"}')
+        streams = query(loki, trial.name, '{service_name="web"}')
         return {value[1] for stream in streams for value in stream["values"]}
 
     wait_for("the good ones", lambda: {"good 0", "good 1", "good 2", "last"} <= found())

@@ -1,6 +1,6 @@
 """The four backends with settings that suit a test: small, quick to be ready, no usage reports.
 
-Limits are set for each tenant in a file that Loki, Tempo and Pyroscope read again every second, so that scenes share one process.
+Limits are set for each tenant in a file that Loki, Tempo and Pyroscope read again every second, so that scenarios share one process.
 """
 
 import json
@@ -110,7 +110,7 @@ class Pyroscope(Tenants):
         self.raft = free_port()
 
     def arguments(self) -> list[str]:
-        # Its parts find each other by these; otherwise by port 9095 and by the addresses of the machine's network cards.
+        # Its parts find each other by these; otherwise by port 9095 and by the addresses of the machine's network interfaces.
         rings = ["segment-writer.lifecycler.addr", "ingester.lifecycler.addr", "query-frontend.instance-addr"]
         rings += [f"{ring}.ring.instance-addr" for ring in ("compactor", "distributor", "overrides-exporter", "query-scheduler")]
         flags = {ring: "127.0.0.1" for ring in rings}

@@ -1,4 +1,4 @@
-"""Scenes, and what they play on: the programs under test and the servers that several scenes share."""
+"""Scenarios, and what they run on: the programs under test and the servers that several scenarios share."""
 
 import re
 import subprocess
@@ -25,13 +25,13 @@ class Program:
     path: Path
 
     def version(self) -> str:
-        said = subprocess.run([self.path, "--version"], capture_output=True, text=True, timeout=60, check=False)
-        found = re.search(r"version (\d+\.\d+\.\d+)", said.stdout + said.stderr)
+        output = subprocess.run([self.path, "--version"], capture_output=True, text=True, timeout=60, check=False)
+        found = re.search(r"version (\d+\.\d+\.\d+)", output.stdout + output.stderr)
         return found[1] if found else "?"
 
 
 class Stage:
-    """Everything that outlives one scene."""
+    """Everything that outlives one scenario."""
 
     def __init__(self, gateway: Path, folder: Path) -> None:
         self.gateway, self.folder = gateway, folder
@@ -40,7 +40,7 @@ class Stage:
         self.lock = threading.Lock()
 
     def server(self, kind: type[S], program: Program) -> S:
-        """One process for all scenes with this program."""
+        """One process for all scenarios with this program."""
         with self.lock:
             known = self.shared.get(program.path)
             if known is None:
@@ -51,8 +51,8 @@ class Stage:
         return known
 
 
-class Play:
-    """One performance of a scene. `name` is also the tenant that it has for itself."""
+class Trial:
+    """One performance of a scenario. `name` is also the tenant that it has for itself."""
 
     def __init__(self, stage: Stage, program: Program, programs: Mapping[str, Program], name: str) -> None:
         self.stage, self.program, self.programs, self.name = stage, program, programs, name
@@ -60,22 +60,22 @@ class Play:
         self.cleanup = ExitStack()
 
     def keep(self, process: P) -> P:
-        """Ends the process with the scene."""
+        """Ends the process with the scenario."""
         self.cleanup.enter_context(process)
         return process
 
     def gateway(self, send: Mapping[str, Json], **more: Json) -> Gateway:
-        """A gateway of this scene's own; `more` is further sections of its configuration."""
+        """A gateway of this scenario's own; `more` is further sections of its configuration."""
         number = sum(1 for _ in self.folder.glob("gateway*"))
         return self.keep(Gateway(self.stage.gateway, self.folder / f"gateway{number}", send, more)).start().wait_ready()
 
 
 @dataclass(frozen=True)
-class Scene:
-    """What is played with a server. `since` and `before` limit it to some versions."""
+class Scenario:
+    """What is run with a server. `since` and `before` limit it to some versions."""
 
     server: str
-    run: Callable[[Play], None]
+    run: Callable[[Trial], None]
     since: tuple[int, int] = (0, 0)
     before: tuple[int, int] = (99, 0)
     short: bool = False
@@ -90,16 +90,16 @@ class Scene:
         return not number or self.since <= number < self.before
 
 
-SCENES: list[Scene] = []
+SCENARIOS: list[Scenario] = []
 
 
-def scene(
+def scenario(
     server: str, since: tuple[int, int] = (0, 0), before: tuple[int, int] = (99, 0), short: bool = False, needs: tuple[str, ...] = ()
-) -> Callable[[Callable[[Play], None]], Callable[[Play], None]]:
-    """Registers a function as a scene. `needs`: servers that it uses in addition."""
+) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
+    """Registers a function as a scenario. `needs`: servers that it uses in addition."""
 
-    def register(run: Callable[[Play], None]) -> Callable[[Play], None]:
-        SCENES.append(Scene(server, run, since, before, short, needs))
+    def register(run: Callable[[Trial], None]) -> Callable[[Trial], None]:
+        SCENARIOS.append(Scenario(server, run, since, before, short, needs))
         return run
 
     return register
@@ -107,7 +107,7 @@ def scene(
 
 @dataclass
 class Result:
-    scene: Scene
+    scenario: Scenario
     version: str
     error: str = ""
     seconds: float = 0.0

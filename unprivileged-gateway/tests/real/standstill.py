@@ -35,19 +35,19 @@ class Relay:
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 if fails and MARK.encode() in snappy.uncompress(body):
-                    status, said = 500, b"rpc error: code = Unknown desc = the relay does not take this line\n"
+                    status, output = 500, b"rpc error: code = Unknown desc = the relay does not take this line\n"
                 else:
                     headers = {name: value for name, value in self.headers.items() if name.lower() not in ("host", "content-length")}
                     answer = call(loki.port, self.path, body, headers)
-                    status, said = answer.status, answer.body
+                    status, output = answer.status, answer.body
                 if status in (204, 400):  # with 400 Loki stores what it does not refuse
                     relay.arrivals.append(time.monotonic())
                 self.send_response(status)
                 if status != 204:
-                    self.send_header("Content-Length", str(len(said)))
+                    self.send_header("Content-Length", str(len(output)))
                 self.end_headers()
                 if status != 204:
-                    self.wfile.write(said)
+                    self.wfile.write(output)
 
             def log_message(self, *_: object) -> None:
                 pass

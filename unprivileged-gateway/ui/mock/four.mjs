@@ -125,7 +125,7 @@ export class Four {
   }
 }
 
-/** How much of the held time a question asks for. */
+/** How much of the held time a question requests. */
 function share(now, params) {
   const from = Math.max(now - 840_000, Number(params.get('from_ms') ?? 0));
   const to = Math.min(now, Number(params.get('to_ms') ?? now));

@@ -58,7 +58,7 @@ export class Mock {
     this.cluster = new Cluster(name, this.scenario.started);
   }
 
-  /** Lines to every tail that asks for them. */
+  /** Lines to every tail that requests them. */
   say(count) {
     const now = Date.now();
     const last = this.scenario.lastLine(now);

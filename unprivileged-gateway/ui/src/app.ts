@@ -2,7 +2,7 @@
 import type { Stream } from './api/stream';
 import type { Status } from './api/types';
 import type { History } from './history';
-import type { Scope } from './page_lifecycle';
+import type { PageLifecycle } from './page_lifecycle';
 import type { TimeWindow } from './timewindow';
 import type { IconName } from './dom/icon';
 
@@ -20,7 +20,7 @@ export type PageName = (typeof PAGES)[number];
 export interface PageContext {
   app: App;
   main: HTMLElement;
-  scope: Scope;
+  scope: PageLifecycle;
   /** The part of the hash behind `?`. */
   args: URLSearchParams;
   /** The line beside the title. */

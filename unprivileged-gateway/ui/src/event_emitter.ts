@@ -1,6 +1,6 @@
 // One thing that happens, and those who want to know. Listeners are called in order of arrival.
 
-export class Topic<T = void> {
+export class EventEmitter<T = void> {
   private readonly listeners = new Set<(value: T) => void>();
 
   /** Returns the function that ends the subscription. */
@@ -9,7 +9,7 @@ export class Topic<T = void> {
     return () => void this.listeners.delete(listener);
   }
 
-  tell(value: T): void {
+  emit(value: T): void {
     for (const listener of [...this.listeners]) listener(value);
   }
 }

@@ -1,7 +1,7 @@
 // One sentence about the whole appliance: is everything delivered, and if not, what is held, how long is there room, is anything lost?
 //
-// Red is kept for data that is lost, refused or about to be; a destination that is down while the log has room is amber. Pure: takes
-// what is known, returns words, so that pill, banner and tank always say the same.
+// Red is kept for data that is lost, refused or about to be; a destination that is down while the log has room is amber. Pure: takes what is known,
+// returns words, so that pill, banner and tank always show the same.
 import type { DestinationStatus, Rejection, Status } from './api/types';
 import * as format from './dom/format';
 import type { State } from './dom/parts';
@@ -20,7 +20,7 @@ export interface Health {
   state: State;
   /** Two or three words, for the pill. */
   word: string;
-  /** The banner; empty when there is nothing to say. */
+  /** The banner; empty when there is nothing to report. */
   lead: string;
   detail: string;
 }
@@ -37,7 +37,7 @@ export const keepsLocal = (status: Status) => !status.destinations.some((d) => !
 
 export const acceptedOf = (status: Status) => Object.values(status.signals).reduce((sum, s) => sum + (s?.accepted ?? 0), 0);
 
-/** Seconds until the log is full if it goes on like this; Infinity if it does not grow. */
+/** Seconds until the log is full if it continues like this; Infinity if it does not grow. */
 export function secondsToFull(status: Status, pace: Pace): number {
   const free = status.storage.max_bytes - status.storage.bytes;
   return pace.growth_bps > 0 ? Math.max(0, free / pace.growth_bps) : Infinity;
@@ -47,7 +47,7 @@ export function secondsToFull(status: Status, pace: Pace): number {
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
 
 /** Data is refused, or soon will be: the log is high, closed, or full within minutes. */
-export function pressed(status: Status, pace: Pace): boolean {
+export function isUnderPressure(status: Status, pace: Pace): boolean {
   return !['ok', 'warn'].includes(status.storage.state) || pace.refused_rps > 0 || secondsToFull(status, pace) < SOON_S;
 }
 
@@ -59,7 +59,7 @@ export function destinationState(d: DestinationStatus, underPressure: boolean): 
   return d.state === 'idle' && d.sent === 0 ? 'off' : 'ok'; // idle between two batches is as good as it gets
 }
 
-/** What people call it: `Loki`, `Tempo`; `Loki archive` where the name says more than the kind. */
+/** What users call it: `Loki`, `Tempo`; `Loki archive` where the name explains more than the kind. */
 export function titleOf(d: DestinationStatus): string {
   const upper = (word: string) => word.charAt(0).toUpperCase() + word.slice(1);
   if (isView(d)) return 'Local view';
@@ -78,21 +78,21 @@ const isDown = (d: DestinationStatus) => d.state === 'retrying' && !failsOnSome(
 /** Every accepted record was delivered, or waits and can be. */
 export const isWhole = (status: Status) => !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
 
-export function judge(status: Status, pace: Pace): Health {
+export function assessHealth(status: Status, pace: Pace): Health {
   return refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status) ?? late(status) ?? lost(status) ?? rejected(status) ?? outdated(status) ?? well(status);
 }
 
 function refusing(status: Status, pace: Pace): Health | null {
   const { state } = status.storage;
   const down = status.destinations.filter(isDown).map(titleOf);
-  const cure = down.length ? `Bring back ${list(down)}, or raise storage.max.` : 'Raise storage.max, or give the disk room.';
+  const remedy = down.length ? `Bring back ${list(down)}, or raise storage.max.` : 'Raise storage.max, or give the disk room.';
   if (state === 'closed') {
     const why = status.ready.why.length ? ` (${status.ready.why.join('; ')})` : '';
     return risk('Refusing new data', 'The log is closed: new data is refused.', `Senders still hold what is refused. What was accepted is on the disk${why}.`);
   }
   if (state === 'full' || pace.refused_rps > 0) {
     const share = format.percent(status.storage.bytes / status.storage.max_bytes, 0);
-    return risk('Refusing new data', 'New data is refused.', `The log stands at ${share}; senders are told to keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${cure}`);
+    return risk('Refusing new data', 'New data is refused.', `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`);
   }
   return null;
 }
@@ -113,13 +113,13 @@ function held(status: Status, pace: Pace): Health | null {
     const [first] = down;
     const error = first?.last_error ? `Last error: ${first.last_error.text}` : '';
     const names = list(down.map(titleOf));
-    const when = room < SOON_S ? `is full in ${format.dur(room)}` : `stands at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}`;
-    if (pressed(status, pace)) return risk('Nearly full', `The log ${when}.`, `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`);
+    const when = room < SOON_S ? `is full in ${format.dur(room)}` : `is at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}`;
+    if (isUnderPressure(status, pace)) return risk('Nearly full', `The log ${when}.`, `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`);
     const word = down.length > 1 ? `${down.length} destinations down, held` : `${names} down, held`;
     return { state: 'wait', word, lead: `${names} ${down.length > 1 ? 'do' : 'does'} not take data.`, detail: `${whole ? 'Nothing is lost: records' : 'Records'} wait on disk. ${room_text}${error}` };
   }
   if (status.storage.state === 'critical' || status.storage.state === 'high') {
-    return risk('Nearly full', `The log stands at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}.`, `${room_text}Raise storage.max, or find out what holds it below.`);
+    return risk('Nearly full', `The log is at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}.`, `${room_text}Raise storage.max, or find out what holds it below.`);
   }
   const gone = status.destinations.filter((d) => d.state === 'removed' && d.waiting.records > 0);
   if (gone.length) {
@@ -138,7 +138,7 @@ function late(status: Status): Health | null {
   return { state: 'wait', word: 'Catching up', lead: 'Catching up.', detail: `${format.bytes(bytes)} left to deliver to ${list(behind.map(titleOf))}.${limited}` };
 }
 
-/** Records that nobody holds any more. */
+/** Records that are no longer stored. */
 function lost(status: Status): Health | null {
   const without = status.destinations.filter((d) => d.given_up);
   if (!without.length) return null;
@@ -181,12 +181,12 @@ function short(text: string): string {
 
 const counted = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
 
-/** A new configuration was refused: what runs is not what the files say. */
+/** A new configuration was refused: what runs is not what the files specify. */
 function outdated(status: Status): Health | null {
   const refused = status.config?.refused;
   if (!refused) return null;
   const first = refused.text.split('\n', 1).join('');
-  return { state: 'wait', word: 'New configuration refused', lead: 'The new configuration is refused; the one before goes on.', detail: `${first}. The page Config has the whole answer.` };
+  return { state: 'wait', word: 'New configuration refused', lead: 'The new configuration is refused; the one before stays in force.', detail: `${first}. The page Config has the whole answer.` };
 }
 
 function well(status: Status): Health {

@@ -2,13 +2,13 @@
 //
 // A window is fetched once; each status then appends the difference to the one before (deltas, not a reload). With steps longer than
 // a second the seconds of a step are averaged. A hole (hidden tab, gateway away) stays a hole: NaN, never a straight line.
-import { ask } from './api/client';
+import { getJson } from './api/client';
 import type { DestinationStatus, HistoryAnswer, SignalName, SourceStatus, Status } from './api/types';
-import { Topic } from './event_emitter';
+import { EventEmitter } from './event_emitter';
 
 /** Rates are shown over this many seconds, so that a burst a second apart does not make the number jump. */
 export const RATE_WINDOW_MS = 5_000;
-/** Scrapes and windows of stacks come at intervals, all at once; their rate is that of a whole interval. */
+/** Scrapes and windows of stacks come at intervals, all together; their rate is that of a whole interval. */
 const BURST_WINDOW_MS = 30_000;
 const KEPT_STATUSES = 34;
 
@@ -40,7 +40,7 @@ function flowOf(status: Status): Flow {
 export function waitingBySignal(status: Status): Map<SignalName, number> {
   const most = new Map<SignalName, number>();
   for (const d of status.destinations) {
-    // A destination of several signals does not say how its bytes divide; they count for its first. The local view is not waited for.
+    // A destination of several signals does not report how its bytes divide; they count for its first. The local view is not waited for.
     const signal = d.signals[0];
     if (signal && d.kind !== 'view') most.set(signal, Math.max(most.get(signal) ?? 0, d.waiting.bytes));
   }
@@ -48,7 +48,7 @@ export function waitingBySignal(status: Status): Map<SignalName, number> {
 }
 
 export class History {
-  readonly changed = new Topic();
+  readonly changed = new EventEmitter();
   step_s = 1;
   /** Start of the first column, ms; column i covers [t0 + i·step, +step). */
   t0_ms = 0;
@@ -60,13 +60,13 @@ export class History {
   async load(window_s: number): Promise<void> {
     this.window_s = window_s;
     const turn = ++this.waits;
-    const answer = await ask<HistoryAnswer>('history', { window_s });
+    const answer = await getJson<HistoryAnswer>('history', { window_s });
     if (turn !== this.waits) return;
     if (!answer.t0_ms) return this.begin(window_s, this.recent.at(-1)?.at ?? Date.now());
     this.step_s = Math.max(1, answer.step_s);
     this.t0_ms = answer.t0_ms;
     this.series = new Map(Object.entries(answer.series).map(([name, values]) => [name, values.map((v) => v ?? NaN)]));
-    this.changed.tell();
+    this.changed.emit();
   }
 
   /** Starts empty, where the gateway has no history to give. */
@@ -75,7 +75,7 @@ export class History {
     this.step_s = Math.max(1, Math.round(window_s / 900));
     this.t0_ms = now_ms - (now_ms % 1000);
     this.series = new Map();
-    this.changed.tell();
+    this.changed.emit();
   }
 
   push(status: Status): void {
@@ -165,7 +165,7 @@ export class History {
       for (const list of this.series.values()) list.splice(0, surplus);
       this.t0_ms += surplus * step;
     }
-    this.changed.tell();
+    this.changed.emit();
   }
 }
 

@@ -1,17 +1,17 @@
-// Pages of the local view: they begin once the first status says whether there is one.
+// Pages of the local view: they begin once the first status shows whether there is one.
 import type { PageContext } from './app';
-import { ask } from './api/client';
+import { getJson } from './api/client';
 import type { ConfigAnswer } from './api/types';
 import { fill } from './dom/element';
-import { skeleton, viewOff } from './placeholders';
+import { skeleton, localViewOff } from './placeholders';
 
 export function withView(context: PageContext, heights_px: readonly number[], start: () => void): void {
   const begin = (enabled: boolean) => {
     if (enabled) return start();
     context.summary('the local view is off');
-    ask<ConfigAnswer>('config', {}, context.scope.signal).then(
-      (config) => fill(context.main, viewOff(config.files[0])),
-      () => fill(context.main, viewOff(undefined)),
+    getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+      (config) => fill(context.main, localViewOff(config.files[0])),
+      () => fill(context.main, localViewOff(undefined)),
     );
   };
   const status = context.app.status();

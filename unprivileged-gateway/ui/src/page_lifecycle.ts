@@ -1,6 +1,6 @@
-// The life of a page: timers, listeners and requests that end when the reader goes elsewhere.
+// The lifecycle of a page: timers, listeners and requests that end when the reader goes elsewhere.
 
-export class Scope {
+export class PageLifecycle {
   private readonly ends: (() => void)[] = [];
   private readonly abort = new AbortController();
   readonly signal = this.abort.signal;

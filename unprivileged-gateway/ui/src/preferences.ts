@@ -1,6 +1,6 @@
 // What the page remembers between visits. A private window may refuse; then it forgets, and nothing else changes.
 
-export function recall(key: string): string | null {
+export function loadPreference(key: string): string | null {
   try {
     return localStorage.getItem(`bulkhead.${key}`);
   } catch {
@@ -8,7 +8,7 @@ export function recall(key: string): string | null {
   }
 }
 
-export function remember(key: string, value: string): void {
+export function savePreference(key: string, value: string): void {
   try {
     localStorage.setItem(`bulkhead.${key}`, value);
   } catch {

@@ -1,10 +1,10 @@
-// Light, dark, or what the system says until the reader chooses. Also the one place that reads tokens for canvases.
-import { Topic } from './event_emitter';
-import { recall, remember } from './preferences';
+// Light, dark, or what the system prefers until the reader chooses. Also the one place that reads tokens for canvases.
+import { EventEmitter } from './event_emitter';
+import { loadPreference, savePreference } from './preferences';
 
 export type Theme = 'light' | 'dark';
 
-export const themeChanged = new Topic<Theme>();
+export const themeChanged = new EventEmitter<Theme>();
 const systemLight = matchMedia('(prefers-color-scheme: light)');
 let tokens = new Map<string, string>();
 
@@ -13,7 +13,7 @@ export function currentTheme(): Theme {
 }
 
 export function startTheme(): void {
-  const chosen = () => recall('theme');
+  const chosen = () => loadPreference('theme');
   const follow = () => {
     const wanted = chosen();
     put(wanted === 'light' || wanted === 'dark' ? wanted : systemLight.matches ? 'light' : 'dark');
@@ -24,14 +24,14 @@ export function startTheme(): void {
 
 export function flipTheme(): void {
   const next = currentTheme() === 'dark' ? 'light' : 'dark';
-  remember('theme', next);
+  savePreference('theme', next);
   put(next);
 }
 
 function put(theme: Theme): void {
   document.documentElement.dataset['theme'] = theme;
   tokens = new Map();
-  themeChanged.tell(theme);
+  themeChanged.emit(theme);
 }
 
 /** The value of a token of the style sheet, such as `--logs`. */
@@ -51,7 +51,7 @@ export function alpha(hex: string, opacity: number): string {
 }
 
 const still = matchMedia('(prefers-reduced-motion: reduce)');
-export const calm = () => still.matches;
+export const prefersReducedMotion = () => still.matches;
 
 const NARROW_PX = 760;
 export const narrow = () => innerWidth <= NARROW_PX;

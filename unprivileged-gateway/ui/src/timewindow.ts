@@ -1,6 +1,6 @@
 // The stretch of time that every chart of a page shows: its length, whether it moves, and the moment under the pointer.
 // Pausing stops the window, never the data.
-import { Topic } from './event_emitter';
+import { EventEmitter } from './event_emitter';
 
 export const RANGES: readonly (readonly [number, string])[] = [
   [300, '5 m'],
@@ -10,8 +10,8 @@ export const RANGES: readonly (readonly [number, string])[] = [
 ];
 
 export class TimeWindow {
-  readonly changed = new Topic();
-  readonly crossed = new Topic();
+  readonly changed = new EventEmitter();
+  readonly crossed = new EventEmitter();
   range_s = 900;
   live = true;
   /** The moment under the pointer, ms, or null. All charts draw it. */
@@ -37,14 +37,14 @@ export class TimeWindow {
 
   setRange(range_s: number): void {
     this.range_s = range_s;
-    this.changed.tell();
+    this.changed.emit();
   }
 
   setLive(live: boolean): void {
     if (live === this.live) return;
     if (!live) this.end_ms = this.now();
     this.live = live;
-    this.changed.tell();
+    this.changed.emit();
   }
 
   setCross(ms: number | null): void {
@@ -53,7 +53,7 @@ export class TimeWindow {
     this.queued = true;
     requestAnimationFrame(() => {
       this.queued = false;
-      this.crossed.tell();
+      this.crossed.emit();
     });
   }
 }

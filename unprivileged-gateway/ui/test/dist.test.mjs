@@ -1,4 +1,4 @@
-// The committed page is what the source builds, weighs what was promised, and asks nobody else for anything.
+// The committed page is what the source builds, weighs what was promised, and makes no outside request.
 import assert from 'node:assert/strict';
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,4 @@
-// Questions that the documents tell people to paste into Grafana are read by Grafana's own grammars. Those in PromQL: helm/monitoring/check.py.
+// Queries that the docs give for pasting into Grafana are read by Grafana's own grammars. Those in PromQL: helm/monitoring/check.py.
 import assert from 'node:assert/strict';
 import { readFile, readdir } from 'node:fs/promises';
 import path from 'node:path';
@@ -27,7 +27,7 @@ test('the grammars know a broken question', () => {
   assert.notEqual(brokenAt(traceql, '{ } | count_over_time( by (name)'), -1);
 });
 
-test('every question of the documents can be asked', async () => {
+test('every query of the documents parses', async () => {
   const seen = { logql: 0, traceql: 0 };
   for (const name of (await readdir(docs)).filter((name) => name.endsWith('.md'))) {
     const text = await readFile(path.join(docs, name), 'utf8');

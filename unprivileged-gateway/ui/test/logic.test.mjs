@@ -22,11 +22,11 @@ await build({ stdin: { contents: source, resolveDir: root, loader: 'ts' }, bundl
 const it = await import(pathToFileURL(path.join(out, 'logic.mjs')));
 
 const NOW = 1_790_000_000_000;
-const calm = { growth_bps: 0, inflow_bps: 1e6, refused_rps: 0 };
+const prefersReducedMotion = { growth_bps: 0, inflow_bps: 1e6, refused_rps: 0 };
 const status = (name) => new Scenario(name, NOW).status(NOW);
 
 test('a destination that is down while the log has room is held, not at risk', () => {
-  const health = it.judge(status('down'), calm);
+  const health = it.assessHealth(status('down'), prefersReducedMotion);
   assert.equal(health.state, 'wait');
   assert.equal(health.word, 'Loki down, held');
   assert.match(health.detail, /Nothing is lost.*503/);
@@ -34,55 +34,55 @@ test('a destination that is down while the log has room is held, not at risk', (
 
 test('a log that is full within ten minutes is a risk and says when', () => {
   const s = status('down');
-  const health = it.judge(s, { ...calm, growth_bps: (s.storage.max_bytes - s.storage.bytes) / 120 });
+  const health = it.assessHealth(s, { ...prefersReducedMotion, growth_bps: (s.storage.max_bytes - s.storage.bytes) / 120 });
   assert.equal(health.state, 'risk');
   assert.match(health.lead, /full in 2\u2009m\u200900\u2009s/);
 });
 
-test('refused data is a risk, and the sender is said to hold it', () => {
-  const health = it.judge(status('full'), { ...calm, refused_rps: 41 });
+test('refused data is a risk, and the sender is shown to hold it', () => {
+  const health = it.assessHealth(status('full'), { ...prefersReducedMotion, refused_rps: 41 });
   assert.equal(health.state, 'risk');
   assert.match(health.detail, /keep what they have.*Nothing accepted has been lost/);
 });
 
 test('all well is quiet', () => {
-  assert.deepEqual(it.judge(status('well'), calm), { state: 'ok', word: 'All delivered', lead: '', detail: '' });
-  assert.equal(it.judge(status('first'), calm).word, 'Local view');
+  assert.deepEqual(it.assessHealth(status('well'), prefersReducedMotion), { state: 'ok', word: 'All delivered', lead: '', detail: '' });
+  assert.equal(it.assessHealth(status('first'), prefersReducedMotion).word, 'Local view');
 });
 
 test('nothing is called delivered or safe while records were refused or dropped', () => {
-  const refused = it.judge(status('refused'), calm);
+  const refused = it.assessHealth(status('refused'), prefersReducedMotion);
   assert.equal(refused.state, 'wait');
   assert.equal(refused.word, '41 records in quarantine');
   assert.match(refused.detail, /entry too far behind/);
-  const dropped = it.judge(status('dropped'), calm);
+  const dropped = it.assessHealth(status('dropped'), prefersReducedMotion);
   assert.equal(dropped.state, 'risk');
   assert.match(dropped.lead, /^40 records did not reach Loki/);
   for (const name of ['refused', 'dropped']) {
     const { quarantine, destinations } = status(name);
     const down = { ...status('down'), quarantine, destinations: destinations.map((d) => ({ ...d, state: 'retrying' })) };
-    assert.doesNotMatch(it.judge(down, calm).detail, /Nothing is lost/);
-    assert.doesNotMatch(it.judge(down, { ...calm, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
+    assert.doesNotMatch(it.assessHealth(down, prefersReducedMotion).detail, /Nothing is lost/);
+    assert.doesNotMatch(it.assessHealth(down, { ...prefersReducedMotion, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
   }
 });
 
 test('a destination that fails on one record is not called down', () => {
-  const health = it.judge(status('stuck'), calm);
+  const health = it.assessHealth(status('stuck'), prefersReducedMotion);
   assert.equal(health.lead, 'Loki fails on 1 record of shop/cart.');
   assert.match(health.detail, /HTTP 500.*Others get through/);
 });
 
-test('a refused configuration is said, unless something is worse', () => {
+test('a refused configuration is shown, unless something is worse', () => {
   const refused = { at_ms: NOW, text: 'error: unknown key `ulr` in send.loki.logs\n  --> gateway.yaml:3:22\n' };
   const s = { ...status('well'), config: { refused, needs_restart: [] } };
-  assert.match(it.judge(s, calm).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
-  assert.equal(it.judge({ ...status('down'), config: s.config }, calm).word, 'Loki down, held');
+  assert.match(it.assessHealth(s, prefersReducedMotion).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
+  assert.equal(it.assessHealth({ ...status('down'), config: s.config }, prefersReducedMotion).word, 'Loki down, held');
 });
 
 test('damage on disk is named by kind', () => {
   const s = status('well');
   s.damage = { torn_tail: 0, checksum: 3 };
-  const health = it.judge(s, calm);
+  const health = it.assessHealth(s, prefersReducedMotion);
   assert.equal(health.state, 'risk');
   assert.match(health.detail, /checksum 3/);
 });
@@ -90,7 +90,7 @@ test('damage on disk is named by kind', () => {
 test('a destination taken out of the configuration with a backlog is named with the way out', () => {
   const s = status('well');
   Object.assign(s.destinations[0], { state: 'removed', configured: false, waiting: { records: 5, bytes: 900, oldest_age_s: 3 } });
-  assert.match(it.judge(s, calm).detail, /gateway wal forget loki\/logs/);
+  assert.match(it.assessHealth(s, prefersReducedMotion).detail, /gateway wal forget loki\/logs/);
 });
 
 test('the ledger says by how much a row does not add up', () => {
@@ -108,7 +108,7 @@ test('history appends the difference between two answers, and a hole stays a hol
   history.push(at(1));
   history.push(at(4));
   assert.equal(history.at('in.logs', NOW + 1000), 100);
-  assert.ok(Number.isNaN(history.at('in.logs', NOW + 2000)), 'nothing was heard then');
+  assert.ok(Number.isNaN(history.at('in.logs', NOW + 2000)), 'nothing was received then');
   assert.equal(history.at('in.logs', NOW + 4000), 100);
   assert.equal(history.sourceRate({ name: 'otlp/grpc', signal: 'logs' }, 'bytes'), 1000);
 });
@@ -150,20 +150,20 @@ test('history keeps no more columns than the window', () => {
 
 const span = (span_id, parent_id, start) => ({ span_id, parent_id, start_ns: String(start), end_ns: String(start + 5) });
 
-test('spans stand below their parents in the order of their start', () => {
-  const placed = it.plant([span('c', 'a', 30), span('b', 'a', 20), span('a', '', 10), span('d', 'b', 25)]);
+test('spans are below their parents in the order of their start', () => {
+  const placed = it.buildSpanTree([span('c', 'a', 30), span('b', 'a', 20), span('a', '', 10), span('d', 'b', 25)]);
   assert.deepEqual(placed.map((p) => [p.span.span_id, p.depth]), [['a', 0], ['b', 1], ['d', 2], ['c', 1]]);
 });
 
 test('a loop of parents, a span that is its own parent and a lost parent all stay visible', () => {
-  const placed = it.plant([span('a', 'b', 1), span('b', 'a', 2), span('s', 's', 3), span('o', 'gone', 4)]);
+  const placed = it.buildSpanTree([span('a', 'b', 1), span('b', 'a', 2), span('s', 's', 3), span('o', 'gone', 4)]);
   assert.deepEqual(placed.map((p) => p.span.span_id).sort(), ['a', 'b', 'o', 's']);
   assert.equal(placed.find((p) => p.span.span_id === 'o').orphan, true);
 });
 
 test('ten thousand spans in one chain do not overflow the stack', () => {
   const chain = Array.from({ length: 10_000 }, (_, i) => span(`s${i}`, i ? `s${i - 1}` : '', i));
-  assert.equal(it.plant(chain).at(-1).depth, 9_999);
+  assert.equal(it.buildSpanTree(chain).at(-1).depth, 9_999);
 });
 
 test('numbers have three significant digits and their unit', () => {
@@ -178,12 +178,12 @@ test('numbers have three significant digits and their unit', () => {
   assert.equal(it.num(NaN), '–');
 });
 
-test('nanoseconds keep their last digit, and text that is no number is said to be none', () => {
+test('nanoseconds keep their last digit, and text that is no number is reported to be none', () => {
   assert.equal(it.nanosBetween('1790000000000000001', '1790000000000000003'), 2e-9);
   assert.ok(Number.isNaN(it.nanosToMs('<b>')));
 });
 
-test('lines that came together stand by their clock, even with fewer digits, then by arrival', () => {
+test('lines that came together sort by their clock, even with fewer digits, then by arrival', () => {
   const line = (id, ts_ns) => ({ id, ts_ns });
   assert.deepEqual(it.ordered([line('04', '10'), line('03', '9'), line('02', '10'), line('01', '11')]).map((l) => l.id), ['03', '02', '04', '01']);
 });
@@ -203,7 +203,7 @@ const named = (fns, name) => fns.find((fn) => fn.name === name);
 
 test('a function that calls itself counts once a stack', () => {
   // f -> f -> g: 10 samples in g, 5 in the inner f.
-  const tree = it.grow(profile([[0, 1, 0, 0, 0, 15], [1, 1, 0, 0, 5, 15], [2, 2, 0, 0, 10, 10]], ['f', 'g']));
+  const tree = it.buildTree(profile([[0, 1, 0, 0, 0, 15], [1, 1, 0, 0, 5, 15], [2, 2, 0, 0, 10, 10]], ['f', 'g']));
   const fns = it.functions(tree);
   assert.deepEqual([named(fns, 'f').self, named(fns, 'f').total], [5, 15]);
   assert.deepEqual([named(fns, 'g').self, named(fns, 'g').total], [10, 10]);
@@ -212,7 +212,7 @@ test('a function that calls itself counts once a stack', () => {
 
 test('callers and callees of a function keep every sample of it', () => {
   // a -> f -> x (3), b -> f (4), f under f under a (2)
-  const tree = it.grow(profile([[0, 1, 0, 0, 0, 5], [1, 3, 0, 0, 0, 5], [2, 4, 0, 0, 3, 3], [2, 3, 0, 0, 2, 2], [0, 2, 0, 0, 0, 4], [5, 3, 0, 0, 4, 4]], ['a', 'b', 'f', 'x']));
+  const tree = it.buildTree(profile([[0, 1, 0, 0, 0, 5], [1, 3, 0, 0, 0, 5], [2, 4, 0, 0, 3, 3], [2, 3, 0, 0, 2, 2], [0, 2, 0, 0, 0, 4], [5, 3, 0, 0, 4, 4]], ['a', 'b', 'f', 'x']));
   const f = named(it.functions(tree), 'f');
   const kids = (t, node) => [...t.kids.subarray(t.first[node], t.first[node + 1])].map((kid) => [it.nameAt(t, kid), t.total[kid], t.self[kid]]);
   const up = it.around(tree, f.key, 'callers');
@@ -224,15 +224,15 @@ test('callers and callees of a function keep every sample of it', () => {
 });
 
 test('a profile that points nowhere is laid out all the same', () => {
-  const tree = it.grow({ names: [''], files: [], nodes: [[0, 0, 0, 0, 0, 9], [7, 99, 99, 9, 9, 9], [-3, 0, 0, 0, 0, 0], [3, 0, 0, 0, 0, 0]] });
+  const tree = it.buildTree({ names: [''], files: [], nodes: [[0, 0, 0, 0, 0, 9], [7, 99, 99, 9, 9, 9], [-3, 0, 0, 0, 0, 0], [3, 0, 0, 0, 0, 0]] });
   assert.deepEqual([...tree.parent], [0, 0, 0, 0]);
   assert.equal(it.nameAt(tree, 1), '(no name)');
-  assert.equal(it.grow({ names: [], files: [], nodes: [] }).count, 1);
+  assert.equal(it.buildTree({ names: [], files: [], nodes: [] }).count, 1);
 });
 
 test('a chain of fifty thousand frames overflows nothing', () => {
   const chain = Array.from({ length: 49_999 }, (_, i) => [i, 1 + (i % 3), 0, 0, i === 49_998 ? 1 : 0, 1]);
-  const tree = it.grow(profile(chain, ['a', 'b', 'c']));
+  const tree = it.buildTree(profile(chain, ['a', 'b', 'c']));
   assert.equal(tree.deepest, 49_999);
   const [a] = it.functions(tree).filter((fn) => fn.name === 'a');
   assert.equal(a.total, 1);
@@ -246,7 +246,7 @@ test('capability sets are decoded to the names of the kernel', () => {
   assert.equal(it.mask(2 ** 19), '0000000000080000');
 });
 
-test('a series name tells its unit, and what only grows is a rate', () => {
+test('a series name gives its unit, and what only grows is a rate', () => {
   const plain = (s) => s.replaceAll('\u2009', ' ');
   const show = (name, rate, n) => plain(it.unitOf(name, rate).text(n));
   assert.equal(show('node_network_receive_bytes_total', true, 2 ** 20), '1.00 MiB/s');
@@ -255,7 +255,7 @@ test('a series name tells its unit, and what only grows is a rate', () => {
   assert.equal(show('node_cpu_seconds_total', true, 0.5), '0.50');
   assert.equal(show('node_boot_time_seconds', false, 1_790_000_000), '2026-09-21 14:13:20');
   assert.equal(show('http_requests_total', true, 12), '12/s');
-  assert.ok(it.growing('counter', 'x') && it.growing('', 'x_total') && !it.growing('gauge', 'x_total'));
+  assert.ok(it.isCounter('counter', 'x') && it.isCounter('', 'x_total') && !it.isCounter('gauge', 'x_total'));
 });
 
 test('a value with quotes, backslashes and line ends is one label value in the question', () => {
@@ -267,7 +267,7 @@ test('series are summed by a label moment by moment, and a hole is no zero', () 
   assert.deepEqual(it.summed(series, 'm', 1000), [{ name: 'a', points: [[0, 11], [1000, 2]] }, { name: 'b', points: [[0, 5]] }]);
 });
 
-test('a quantile lies inside its bucket, and above the last bound it is that bound', () => {
+test('a quantile is inside its bucket, and above the last bound it is that bound', () => {
   const at = (le, n) => ({ name: le, points: [[0, n]] });
   assert.deepEqual(it.quantile([at('+Inf', 100), at('2', 100), at('1', 50)], 0.75), [[0, 1.5]]);
   assert.deepEqual(it.quantile([at('1', 10), at('+Inf', 100)], 0.99), [[0, 1]]);

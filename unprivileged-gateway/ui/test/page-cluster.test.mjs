@@ -3,19 +3,19 @@ import assert from 'node:assert/strict';
 import test from 'node:test';
 import { id, on } from './stage.mjs';
 
-test('each member has a row, and all are asked whether they agree', () =>
+test('each member has a row, and all are compared', () =>
   on('well', 'cluster', {}, async (page, mock) => {
     const rows = page.locator(id('peer-row'));
     await rows.first().waitFor();
     assert.deepEqual(await rows.evaluateAll((all) => all.map((row) => row.dataset.name)), ['n1', 'n2', 'n3', 'n4', 'n5', 'n6']);
     await page.getByText(/6 members of c1, 10.000 targets shared out/).waitFor();
     await page.locator(id('agreed')).getByText('All 5 others see the same members').waitFor();
-    const asked = () => mock.requests.filter((path) => path.startsWith('/api/v1/cluster/compare')).length;
-    assert.equal(asked(), 1, 'once by itself');
+    const requested = () => mock.requests.filter((path) => path.startsWith('/api/v1/cluster/compare')).length;
+    assert.equal(requested(), 1, 'once automatically');
     const again = page.waitForResponse((response) => response.url().includes('cluster/compare'));
-    await page.getByRole('button', { name: 'Ask every member' }).click();
+    await page.getByRole('button', { name: 'Query every member' }).click();
     await again;
-    assert.equal(asked(), 2);
+    assert.equal(requested(), 2);
   }));
 
 test('who vanished keeps a row, and who sees it otherwise is named with the difference', () =>
@@ -27,7 +27,7 @@ test('who vanished keeps a row, and who sees it otherwise is named with the diff
     await page.locator(`${id('disagrees')}[data-name=n3]`).getByText('did not answer in time').waitFor();
   }));
 
-test('a gateway by itself says how to make it one of several, and foreign names stay text', async () => {
+test('a standalone gateway shows how to form a cluster, and foreign names stay text', async () => {
   await on('first', 'cluster', {}, (page) => page.locator(id('no-cluster')).getByText('join:').waitFor());
   await on('hostile', 'cluster', {}, async (page) => {
     await page.locator(id('peer-row')).nth(1).waitFor();

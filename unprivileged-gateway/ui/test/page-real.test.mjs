@@ -63,7 +63,7 @@ before(async () => {
     sender.stdout.resume();
     await new Promise((done) => sender.on('exit', done));
   } else {
-    console.log('SKIP records of a real SDK on the page: target/tools/venv is not there yet (the scenes make it)');
+    console.log('SKIP records of a real SDK on the page: target/tools/venv is not there yet (the scenarios make it)');
   }
   browser = await startBrowser(await findChromium());
 });
@@ -94,7 +94,7 @@ async function startProbe() {
   return 'the probe ended before it was ready';
 }
 
-/** What a test needs of the probe and does not get is said, not passed over. */
+/** What a test needs of the probe and does not get is reported, not passed over. */
 function need(t, why) {
   if (why) {
     console.log(`skipped: ${t.name}: ${why}`);
@@ -137,7 +137,7 @@ test('a trace opens as a waterfall', { skip }, () =>
     await page.getByText('payment.charge').first().waitFor();
   }, 'traces'));
 
-test('the host and the gateway stand as charts, counted by nobody else', { skip }, () =>
+test('the host and the gateway appear as charts, counted by nothing else', { skip }, () =>
   visit('#/metrics', async (page) => {
     const chart = (title) => page.locator('.mini', { has: page.getByRole('heading', { name: title, exact: true }) }).first();
     await page.getByRole('heading', { name: 'This host' }).waitFor();
@@ -184,12 +184,12 @@ test('a line that the probe read from a file is on the page, with its file', { s
     await page.getByTestId('log-details').getByText(/logs\/app\.log$/).waitFor();
   }));
 
-test('programs of this machine stand in a flame graph', { skip }, async (t) => {
+test('programs of this machine appear in a flame graph', { skip }, async (t) => {
   if (!need(t, noProbe)) return;
   const { features } = await fetch(`${new URL(at.page).origin}/api/v1/probe`, { headers: { authorization: `Bearer ${new URL(at.page).searchParams.get('token')}` } }).then(async (r) => (await r.json()).hello);
   const off = features.find((f) => f.name === 'cpu' && !f.on);
   if (off) {
-    // Then the page must say so, in the words of the probe.
+    // Then the page must report it, in the words of the probe.
     await visit('#/profiles', (page) => page.getByTestId('no-cpu').getByText(off.reason).waitFor());
     return void need(t, `the probe does not sample: ${off.reason}`);
   }

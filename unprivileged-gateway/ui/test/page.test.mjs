@@ -108,7 +108,7 @@ test('the policy is sent and the browser enforces it', async () => {
   }
 });
 
-test('what was refused for good says why, is sent again, and stays as long as it is refused', () =>
+test('what was refused permanently shows why, is sent again, and stays as long as it is refused', () =>
   on('refused', 'overview', {}, async (page, mock) => {
     const rows = page.locator(id('quarantined'));
     await rows.first().waitFor();
@@ -140,7 +140,7 @@ test('a destination that fails on a record names it, and sets it aside once that
     assert.equal(await loki.getByRole('button').count(), 0);
   }));
 
-test('refused records are said on a phone, with all of it within the width', async () => {
+test('refused records are shown on a phone, with all of it within the width', async () => {
   for (const name of ['refused', 'stuck', 'dropped']) {
     await on(name, 'overview', { width: 360 }, async (page) => {
       await page.locator(id('banner')).waitFor();
@@ -170,7 +170,7 @@ test('a ledger that does not add up says by how much', () =>
     assert.match(await row.locator('td').nth(8).getAttribute('class'), /bad/);
   }));
 
-test('a destination that is down is an amber diamond with a word and a closed valve, and heals by itself', () =>
+test('a destination that is down is an amber diamond with a word and a closed valve, and heals automatically', () =>
   on('down', 'overview', {}, async (page, mock) => {
     const loki = page.locator(`${id('destination')}[data-name="loki/logs"]`);
     await loki.locator('.st.wait').waitFor();
@@ -230,7 +230,7 @@ test('without a token the page says how to get one, and opens once it has it', (
     assert.equal(await page.locator(id('unauthorised')).count(), 0);
   }));
 
-test('without an event stream the page asks for the status now and then, and not in a circle', async () => {
+test('without an event stream the page polls the status now and then, and not in a circle', async () => {
   const mock = await new Mock({ scenario: 'down', auto: false }).listen();
   const { page } = await openPage(browser.context);
   try {
@@ -268,7 +268,7 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     await rows.first().waitFor();
     await tailing(mock);
     const before = await rows.count();
-    mock.say(3);
+    mock.showMessage(3);
     await until('three more lines', async () => (await rows.count()) === before + 3);
     const list = page.locator('.loglist');
     assert.ok(await list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3), 'the newest line is in view');
@@ -276,10 +276,10 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     await page.mouse.wheel(0, -400);
     await state.getByText('Paused, still receiving').waitFor();
     const held = await rows.count();
-    mock.say(5);
+    mock.showMessage(5);
     await page.locator(id('resume')).getByText('5 new, continue').waitFor();
     assert.equal(await rows.count(), held, 'nothing moves while paused');
-    mock.say(300);
+    mock.showMessage(300);
     await page.locator(id('resume')).getByText('305 new, continue').waitFor();
     await page.locator(id('resume')).click();
     await state.getByText('Live', { exact: true }).waitFor();
@@ -299,17 +299,17 @@ test('older lines are fetched on request, each of them once', () =>
     assert.ok(mock.requests.some((r) => r.includes('before=')));
   }));
 
-test('at most 400 lines stand in the document, and lines that came too fast are counted', () =>
+test('at most 400 lines are in the document, and lines that came too fast are counted', () =>
   on('well', 'logs', {}, async (page, mock) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
     await tailing(mock);
-    for (let i = 0; i < 4; i++) mock.say(250);
+    for (let i = 0; i < 4; i++) mock.showMessage(250);
     await page.locator('.skipped').first().getByText(/^\d+ lines came faster/).waitFor();
     await until('the list is cut', async () => (await page.locator('.loglist > *').count()) === 400);
   }));
 
-test('facets and the filter narrow the lines, stand in the address, and are cleared', () =>
+test('facets and the filter narrow the lines, are in the address, and are cleared', () =>
   on('well', 'logs', {}, async (page) => {
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
@@ -391,20 +391,20 @@ test('traces are walked with the arrows, narrowed to the failed ones, and a span
     await page.locator(id('span-details')).getByText('server.address').waitFor();
   }));
 
-test('new traces do not move the list under somebody who has scrolled', () =>
+test('new traces do not move the list under a user who has scrolled', () =>
   on('well', 'traces', {}, async (page, mock) => {
     await page.locator(id('waterfall')).waitFor();
-    const asked = () => mock.requests.filter((r) => r.startsWith('/api/v1/traces?')).length;
+    const requested = () => mock.requests.filter((r) => r.startsWith('/api/v1/traces?')).length;
     const list = page.getByRole('listbox', { name: 'Traces' });
     await list.hover();
     await page.mouse.wheel(0, 300);
     await until('scrolled', () => list.evaluate((el) => el.scrollTop > 100));
-    const before = asked();
+    const before = requested();
     const beat = mock.beats;
     await until('four beats of new traces, twice what the page waits between two lists', () => mock.beats >= beat + 4);
-    assert.equal(asked(), before);
+    assert.equal(requested(), before);
     await list.evaluate((el) => (el.scrollTop = 0));
-    await until('the list is asked for again', () => asked() > before);
+    await until('the list is requested again', () => requested() > before);
   }));
 
 test('a trace that is not held says so and still leads to its lines', () =>

@@ -1,4 +1,4 @@
-// Runs every test; says SKIP in plain words for what this machine cannot run, and never calls that a pass.
+// Runs every test; prints SKIP in plain words for what this machine cannot run, and never calls that a pass.
 import { spawnSync } from 'node:child_process';
 import { readdir } from 'node:fs/promises';
 import path from 'node:path';

@@ -1,4 +1,4 @@
-// What every test of a page against the mock needs: one browser a file, and a mock and a page a scene.
+// What every test of a page against the mock needs: one browser a file, and a mock and a page a scenario.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { Mock } from '../mock/server.mjs';
@@ -33,5 +33,5 @@ export async function until(what, condition) {
 }
 
 export const id = (name) => `[data-testid=${name}]`;
-/** Thin spaces stand between the digits of large numbers. */
+/** Thin spaces are between the digits of large numbers. */
 export const plain = (text) => text.replaceAll('\u2009', ' ');

@@ -48,7 +48,7 @@ const TAIL_CHUNKS: usize = 1024;
 pub struct CoveredRange {
     pub from_ms: u64,
     pub to_ms: u64,
-    /// Lines, spans or samples let go for want of room; those that left with the window are not counted.
+    /// Lines, spans or samples evicted for space; those that left with the window are not counted.
     pub evicted: u64,
 }
 
@@ -62,7 +62,7 @@ pub struct ViewStats {
     pub spans_evicted: u64,
     pub series: u64,
     pub samples_evicted: u64,
-    /// Windows of stacks held, and samples in those that were let go for want of room.
+    /// Windows of stacks held, and samples in those that were evicted for space.
     pub profiles: u64,
     pub stacks_evicted: u64,
     /// Over all signals; `None` while it is empty.
@@ -71,7 +71,7 @@ pub struct ViewStats {
     pub traces_seen: u64,
 }
 
-/// The bytes were not what their kind says. They were checked before they went to the disk, so this means damage or a bug.
+/// The bytes were not what their kind declares. They were checked before they went to the disk, so this means damage or a bug.
 #[derive(Debug, thiserror::Error)]
 #[error("frame {seq} of {signal} cannot be read: {source}; it is left out of the local view")]
 pub struct NotShown {
@@ -160,7 +160,7 @@ impl View {
         let mut held = self.held();
         held.logs.last_seq = Some(seq);
         for chunk in chunks.into_iter().map(Arc::new) {
-            // Nobody listening is no error.
+            // Having no subscriber is no error.
             let _ = self.0.tail.send(chunk.clone());
             held.logs.push(chunk);
         }
@@ -224,7 +224,7 @@ impl View {
         Ok(samples)
     }
 
-    /// Lets go what is older than the window; to be called now and then, so that silence clears the view too. `now`: unix ns.
+    /// Evicts what is older than the window; to be called now and then, so that silence clears the view too. `now`: unix ns.
     pub fn expire(&self, now: u64) {
         self.held().expire(now.saturating_sub(self.0.window));
     }
@@ -289,7 +289,7 @@ impl View {
         profiles::processes(&windows, covers)
     }
 
-    /// In which functions. Opens every window that is asked for: call it where waiting is allowed.
+    /// In which functions. Opens every window that is requested: call it where waiting is allowed.
     pub fn profile(&self, query: &ProfileQuery) -> ProfileAnswer {
         let (windows, covers) = self.windows(query);
         profiles::flame_graph(&windows, covers, query)
@@ -366,7 +366,7 @@ macro_rules! buffer {
 buffer!(Logs, Traces, Metrics, Profiles);
 
 impl SignalBuffers {
-    fn shelves(&mut self) -> [&mut dyn SignalBuffer; 4] {
+    fn buffers(&mut self) -> [&mut dyn SignalBuffer; 4] {
         [&mut self.logs, &mut self.traces, &mut self.metrics, &mut self.profiles]
     }
 
@@ -378,8 +378,8 @@ impl SignalBuffers {
     fn make_room(&mut self, max: usize) {
         while self.bytes() > max {
             // Four signals cannot all be within their quarter while the whole is full.
-            let shelves = self.shelves().into_iter().filter(|buffer| buffer.bytes() > max / 4);
-            let oldest = shelves.filter_map(|buffer| Some((buffer.oldest()?, buffer))).min_by_key(|(at, _)| *at);
+            let buffers = self.buffers().into_iter().filter(|buffer| buffer.bytes() > max / 4);
+            let oldest = buffers.filter_map(|buffer| Some((buffer.oldest()?, buffer))).min_by_key(|(at, _)| *at);
             match oldest {
                 Some((_, buffer)) => buffer.evict_oldest(),
                 None => return,
@@ -388,7 +388,7 @@ impl SignalBuffers {
     }
 
     fn expire(&mut self, before: u64) {
-        for buffer in self.shelves() {
+        for buffer in self.buffers() {
             while buffer.oldest().is_some_and(|at| at < before) {
                 buffer.drop_oldest();
             }
@@ -429,8 +429,8 @@ impl Tail {
     fn take(&mut self, chunk: &Chunk) -> Tailed {
         let skipped = chunk.first_number.saturating_sub(self.next);
         self.next = chunk.first_number + chunk.lines.len() as u64;
-        let sieve = CompiledFilter::new(&self.filter);
-        let passing = chunk.lines.iter().enumerate().filter(|(_, line)| sieve.passes(&chunk.group, line));
+        let compiled = CompiledFilter::new(&self.filter);
+        let passing = chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line));
         Tailed { lines: passing.filter_map(|(place, _)| logs::shown(chunk, place)).collect(), skipped }
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Bytes of a line that the view keeps.
 pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
-/// Lines that live and are let go together.
+/// Lines that live and are released together.
 pub(super) const CHUNK_LINES_MAX: usize = 256;
 /// What one heap allocation costs beside its bytes.
 pub(super) const ALLOCATION_BYTES: usize = 16;
@@ -253,7 +253,7 @@ fn level(record: &LogRecord) -> &'static str {
     }
 }
 
-/// What the record's severity adds to its metadata: only what the level does not say.
+/// What the record's severity adds to its metadata: only what the level does not imply.
 fn severity(record: &LogRecord, level: &str) -> Pairs {
     let (number, text) = (record.severity_number, record.severity_text.as_str());
     let mut pairs = Pairs::new();

@@ -45,7 +45,7 @@ pub struct LogQuery {
     pub before: Option<LineId>,
 }
 
-/// Names a line for good: WAL frame and place in it. Printed as 24 hex digits, so that text order is arrival order.
+/// Names a line permanently: WAL frame and place in it. Printed as 24 hex digits, so that text order is arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineId {
     seq: u64,
@@ -83,7 +83,7 @@ pub struct ShownLine {
 #[derive(Clone, Debug, Serialize)]
 pub struct LogsAnswer {
     pub covers: CoveredRange,
-    /// Lines in the asked time.
+    /// Lines in the requested time.
     pub total: u64,
     /// Of these, lines that pass the whole filter.
     pub matched: u64,
@@ -229,7 +229,7 @@ fn id_of(chunk: &Chunk, place: usize) -> LineId {
 
 /// Answers from a snapshot of the buffer. Takes milliseconds per MiB: not for a task that must stay quick.
 pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query: &LogQuery) -> LogsAnswer {
-    let sieve = CompiledFilter::new(&query.filter);
+    let compiled = CompiledFilter::new(&query.filter);
     let mut answer = LogsAnswer {
         covers,
         total: 0,
@@ -240,14 +240,14 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
     };
     let mut bytes = 0;
     for chunk in chunks.iter().rev() {
-        let service = sieve.service(&chunk.group);
+        let service = compiled.service(&chunk.group);
         for (place, line) in chunk.lines.iter().enumerate().rev() {
-            if !sieve.in_time(line) {
+            if !compiled.in_time(line) {
                 continue;
             }
             answer.total += 1;
-            let level = sieve.level(line);
-            if !(level || service) || !sieve.rest(&chunk.group, line) {
+            let level = compiled.level(line);
+            if !(level || service) || !compiled.rest(&chunk.group, line) {
                 continue;
             }
             if service {
@@ -279,7 +279,7 @@ fn count(facet: &mut BTreeMap<String, u64>, value: &str) {
     }
 }
 
-/// An empty histogram over the asked time, or over the time that is held where nothing was asked.
+/// An empty histogram over the requested time, or over the time that is held where nothing was requested.
 fn frame(chunks: &VecDeque<Arc<Chunk>>, filter: &LogFilter, covers: CoveredRange) -> Histogram {
     if chunks.is_empty() {
         return Histogram { step_ms: 1000, ..Histogram::default() };

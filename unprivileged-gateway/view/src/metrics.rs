@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 const SERIES_MAX: usize = 50_000;
 /// Names of one answer.
 pub const NAMES_MAX: usize = 2000;
-/// Series of one answer; how many more there were is said in it.
+/// Series of one answer; how many more there were is reported in it.
 pub const SERIES_ANSWERED_MAX: usize = 200;
 /// Values of one label that an answer names.
 const VALUES_MAX: usize = 100;
@@ -30,7 +30,7 @@ const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
 /// Different times of one request; samples at further ones are counted as evicted. A scrape has one.
 const MOMENTS_MAX: usize = 1000;
-/// Fewer new places are never made at once when a strip grows.
+/// Fewer new places are never made at a time when a strip grows.
 const GROWTH_MIN: usize = 8;
 
 /// Names of series that match a search.
@@ -76,7 +76,7 @@ pub struct RangeAnswer {
     #[serde(rename = "type")]
     pub kind: &'static str,
     pub rate: bool,
-    /// Width of a step where points were thinned, else the usual time between two samples; 0: too few to say.
+    /// Width of a step where points were thinned, else the usual time between two samples; 0: too few to estimate.
     pub step_ms: u64,
     /// Series that match and were left out.
     pub cut: u64,

@@ -10,7 +10,7 @@ use tokio::time::MissedTickBehavior;
 /// How long a span may wait before the view shows it.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Samples spans and shows them, until `stop` says true.
+/// Samples spans and shows them, until `stop` is true.
 pub async fn run(telemetry: Telemetry, view: View, node: String, mut stop: watch::Receiver<bool>) {
     telemetry.trace();
     let mut ticks = tokio::time::interval(EVERY);

@@ -24,7 +24,7 @@ pub const GROUPS_MAX: usize = 1_000;
 pub const PROCESSES_MAX: usize = 500;
 /// Points of the line of used processors.
 const POINTS_MAX: u64 = 300;
-/// Width of a point where nothing asks for a wider one: the probe's window.
+/// Width of a point where nothing requests a wider one: the probe's window.
 const STEP_MS: u64 = 15_000;
 /// Windows whose time makes no sense are kept this long at most in the sums. Unit: nanoseconds.
 const WINDOW_NS_MAX: u64 = 3_600 * 1_000_000_000;
@@ -122,7 +122,7 @@ pub(super) struct Window {
     bytes: usize,
 }
 
-/// All letters.
+/// The text of all names.
 #[derive(Default)]
 pub(super) struct Profiles {
     windows: VecDeque<Arc<Window>>,
@@ -325,7 +325,7 @@ pub(super) fn flame_graph(windows: &[Arc<Window>], covers: CoveredRange, query: 
     let mut tree = Tree::default();
     let mut ends: BTreeMap<&'static str, u64> = BTreeMap::new();
     for window in windows {
-        // It was opened once before; what cannot be opened now is nobody's sample.
+        // It was opened once before; what cannot be opened now is skipped.
         let Ok(inflated) = inflate(&window.gzip) else { continue };
         let Ok(profile) = pprof::read(&inflated) else { continue };
         let steps = tree.steps(&profile);

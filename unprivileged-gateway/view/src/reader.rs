@@ -23,7 +23,7 @@ use wal::{DestinationId, Frame, Log, SkipReason};
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 /// How much is read to learn the time at one place of the log. Unit: bytes.
 const PROBE_BYTES: usize = 64 << 10;
-/// Lines of a file's chunk that are shown at once.
+/// Lines of a file's chunk that are shown at a time.
 const LINES_AT_A_TIME: usize = 4096;
 /// Bytes of an open line that are kept for the page, which shows no more of it.
 const LINE_BYTES_MAX: usize = 32 << 10;
@@ -90,7 +90,7 @@ impl ViewReader {
                     for frame in &batch.frames {
                         self.show(frame);
                     }
-                    // What lies below the cursor was counted before the restart.
+                    // What is below the cursor was counted before the restart.
                     let new = batch.frames.iter().filter(|f| f.seq >= cursor);
                     if let Some(last) = batch.frames.last().filter(|f| f.seq >= cursor) {
                         let id = tracker.add_batch(last.seq + 1, new.map(|f| u64::from(f.items)).sum());
@@ -123,7 +123,7 @@ impl ViewReader {
             Kind::Pprof if !is_cpu(&intake_meta) => return,
             Kind::Pprof => self.view.profiles(frame.seq, &intake_meta, &raw),
             Kind::LogChunk => return self.show_lines(frame),
-            // What SDKs push has many forms, and most of them say too little to be shown beside the rest.
+            // What SDKs push has many forms, and most of them carry too little to be shown beside the rest.
             Kind::Quarantined | Kind::PyroscopeIngest => return,
         };
         if let Err(e) = shown {

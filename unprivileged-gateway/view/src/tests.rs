@@ -57,7 +57,7 @@ fn shop() -> View {
     view
 }
 
-fn ask(view: &View, filter: LogFilter) -> LogsAnswer {
+fn query(view: &View, filter: LogFilter) -> LogsAnswer {
     view.search(&LogQuery { filter, limit: 100, before: None })
 }
 
@@ -67,7 +67,7 @@ fn texts(answer: &LogsAnswer) -> Vec<&str> {
 
 #[test]
 fn lines_carry_the_labels_and_metadata_that_loki_would_get() {
-    let answer = ask(&shop(), LogFilter { q: "payment failed".to_owned(), ..LogFilter::default() });
+    let answer = query(&shop(), LogFilter { q: "payment failed".to_owned(), ..LogFilter::default() });
     let line = &answer.lines[0];
     let pairs = |map: &std::collections::BTreeMap<String, String>| -> Vec<String> {
         map.iter().map(|(name, value)| format!("{name}={value}")).collect()
@@ -77,7 +77,7 @@ fn lines_carry_the_labels_and_metadata_that_loki_would_get() {
     assert_eq!(pairs(&line.metadata), metadata);
     assert_eq!((line.level.as_str(), line.service.as_str()), ("error", "payment"));
     assert_eq!((line.trace_id.as_str(), line.span_id.as_str()), ("ab".repeat(16).as_str(), "cd".repeat(8).as_str()));
-    let front = ask(&shop(), LogFilter { services: vec!["front".to_owned()], ..LogFilter::default() });
+    let front = query(&shop(), LogFilter { services: vec!["front".to_owned()], ..LogFilter::default() });
     assert_eq!(front.lines[0].labels["job"], "web/front");
 }
 
@@ -87,15 +87,15 @@ fn severity_is_repeated_only_where_the_level_does_not_say_it() {
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
     view.logs(1, &intake_meta(T0), &request(&[], records)).unwrap();
-    let answer = ask(&view, LogFilter::default());
-    let said = |line: &ShownLine| {
+    let answer = query(&view, LogFilter::default());
+    let reported = |line: &ShownLine| {
         let get = |name: &str| line.metadata.get(name).cloned().unwrap_or_default();
         (line.level.clone(), get("severity_text"), get("severity_number"))
     };
-    let said: Vec<_> = answer.lines.iter().rev().map(said).collect();
+    let reported: Vec<_> = answer.lines.iter().rev().map(reported).collect();
     let expected =
         [("info", "", ""), ("info", "", "10"), ("error", "SEVERE", ""), ("unknown", "Notice", ""), ("unknown", "", "")];
-    assert_eq!(said, expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c.to_owned())));
+    assert_eq!(reported, expected.map(|(a, b, c)| (a.to_owned(), b.to_owned(), c.to_owned())));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
     let enrichment = enrichment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let intake_meta = IntakeMetadata { received_at: T0, enrichment, ..IntakeMetadata::default() };
     view.logs(1, &intake_meta, &request(&[("k8s.pod.name", "theirs")], vec![record(T0, 9, "x")])).unwrap();
-    let line = ask(&view, LogFilter::default()).lines.remove(0);
+    let line = query(&view, LogFilter::default()).lines.remove(0);
     assert_eq!((line.labels["pod"].as_str(), line.labels["namespace"].as_str()), ("theirs", "shop"));
 }
 
@@ -113,42 +113,42 @@ fn enrichment_never_overwrites_what_the_sender_wrote() {
 fn colour_codes_are_left_out_of_the_text() {
     let view = view();
     view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, "payment \x1b[1;31mfailed\x1b[0m")])).unwrap();
-    assert_eq!(texts(&ask(&view, LogFilter::default())), ["payment failed"]);
+    assert_eq!(texts(&query(&view, LogFilter::default())), ["payment failed"]);
 }
 
 #[test]
 fn every_filter_narrows_and_all_hold_together() {
     let view = shop();
-    let newest_first = ask(&view, LogFilter::default());
+    let newest_first = query(&view, LogFilter::default());
     assert_eq!(
         texts(&newest_first),
         ["slow query 4", "slow query 3", "slow query 2", "payment FAILED: Timeout", "started"]
     );
     let level = LogFilter { levels: vec!["error".to_owned(), "info".to_owned()], ..LogFilter::default() };
-    assert_eq!(ask(&view, level.clone()).matched, 2);
+    assert_eq!(query(&view, level.clone()).matched, 2);
     let trace = LogFilter { trace_id: "AB".repeat(16), ..LogFilter::default() };
-    assert_eq!(texts(&ask(&view, trace)), ["payment FAILED: Timeout"]);
-    assert_eq!(ask(&view, LogFilter { trace_id: "no id".to_owned(), ..LogFilter::default() }).matched, 0);
+    assert_eq!(texts(&query(&view, trace)), ["payment FAILED: Timeout"]);
+    assert_eq!(query(&view, LogFilter { trace_id: "no id".to_owned(), ..LogFilter::default() }).matched, 0);
     let pair = |name: &str, value: &str| LogFilter {
         pairs: vec![(name.to_owned(), value.to_owned())],
         ..LogFilter::default()
     };
-    assert_eq!(ask(&view, pair("k8s_pod_uid", "record")).matched, 1);
-    assert_eq!(ask(&view, pair("k8s_pod_uid", "resource")).matched, 1, "the other line of that resource");
-    assert_eq!(ask(&view, pair("namespace", "shop")).matched, 2);
-    assert_eq!(ask(&view, pair("detected_level", "warn")).matched, 3);
+    assert_eq!(query(&view, pair("k8s_pod_uid", "record")).matched, 1);
+    assert_eq!(query(&view, pair("k8s_pod_uid", "resource")).matched, 1, "the other line of that resource");
+    assert_eq!(query(&view, pair("namespace", "shop")).matched, 2);
+    assert_eq!(query(&view, pair("detected_level", "warn")).matched, 3);
     let by_id = LogFilter { q: "CDCD".to_owned(), ..LogFilter::default() };
-    assert_eq!(texts(&ask(&view, by_id)), ["payment FAILED: Timeout"]);
+    assert_eq!(texts(&query(&view, by_id)), ["payment FAILED: Timeout"]);
     let ms = |at: u64| Some(at / 1_000_000);
     let time = LogFilter { from_ms: ms(T0 + SECOND), to_ms: ms(T0 + 2 * SECOND), ..level };
-    let answer = ask(&view, time);
+    let answer = query(&view, time);
     assert_eq!((answer.total, answer.matched), (2, 1));
 }
 
 #[test]
 fn a_facet_counts_past_its_own_filter_and_the_histogram_counts_what_matched() {
     let filter = LogFilter { services: vec!["payment".to_owned()], ..LogFilter::default() };
-    let answer = ask(&shop(), filter);
+    let answer = query(&shop(), filter);
     assert_eq!(answer.facets.service, [("payment".to_owned(), 2), ("front".to_owned(), 3)].into());
     assert_eq!(answer.facets.level, [("error".to_owned(), 1), ("info".to_owned(), 1)].into());
     let counted: u64 = answer.histogram.levels.values().flatten().sum();
@@ -224,7 +224,7 @@ fn one_signal_cannot_push_the_other_out() {
 }
 
 #[test]
-fn a_line_longer_than_the_whole_view_is_let_go_and_counted() {
+fn a_line_longer_than_the_whole_view_is_released_and_counted() {
     let view = View::new(4096, Duration::from_secs(900));
     view.logs(1, &intake_meta(T0), &request(&[], vec![record(T0, 9, &"x".repeat(10_000))])).unwrap();
     let stats = view.stats();
@@ -412,7 +412,7 @@ fn values() -> Vec<Any> {
     ]
 }
 
-/// Lines with every level and way of saying it, every type of value, names to clean, repeated names.
+/// Lines with every level and way of writing it, every type of value, names to clean, repeated names.
 fn varied() -> Vec<u8> {
     let values = values();
     let texts = ["", "INFO", "Information", "warning", "Notice", "CRITICAL", "größe"];

@@ -28,7 +28,7 @@ impl Needle {
     }
 }
 
-/// A trace id as people paste it: 32 hex digits, in any case.
+/// A trace id as users paste it: 32 hex digits, in any case.
 pub(super) fn trace_id(text: &str) -> Option<[u8; 16]> {
     if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;

@@ -46,7 +46,7 @@ pub struct TraceQuery {
 #[derive(Clone, Debug, Serialize)]
 pub struct TracesAnswer {
     pub covers: CoveredRange,
-    /// Traces held, whatever was asked.
+    /// Traces held, before filtering.
     pub total: u64,
     pub matched: u64,
     pub services: Vec<Arc<str>>,

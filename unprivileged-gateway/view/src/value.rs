@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_beyond_the_limit_is_cut_and_said() {
+    fn nesting_beyond_the_limit_is_cut_and_reported() {
         let mut value = any(Any::IntValue(7));
         for _ in 0..200 {
             value = any(Any::ArrayValue(ArrayValue { values: vec![value] }));

@@ -1,8 +1,7 @@
 //! Group commit: one write and one sync, and only then the acknowledgement.
 //!
-//! Invariants: a segment is never written again after a failed write or sync. Its unacknowledged frames go to the next segment under
-//! the same sequence numbers, whose header says where the failed one ends. Two failures in a row close the intake; reading and deletion
-//! continue.
+//! Invariants: a segment is never written again after a failed write or sync. Its unacknowledged frames go to the next segment under the same
+//! sequence numbers, whose header records where the failed one ends. Two failures in a row close the intake; reading and deletion continue.
 //!
 //! Rolling, snapshots and deletion run on the same thread between groups. A panic here ends the process, since memory would be ahead of
 //! the disk.
@@ -19,11 +18,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::*;
 
-/// Rolling by age stops while this many segments are held, so that cover pages stay small in a year-long outage.
+/// Rolling by age stops while this many segments are held, so that segment headers stay small in a year-long outage.
 pub(crate) const AGED_SEGMENTS_MAX: usize = 1_024;
 /// Written groups kept for the next groups.
 const SPARES_MAX: usize = 2;
-/// Ranges of refused numbers remembered; the oldest are forgotten first, when nobody can still be waiting for them.
+/// Ranges of refused numbers remembered; the oldest are forgotten first, when no sender can still be waiting for them.
 const REFUSED_MAX: usize = 4_096;
 /// Name of the file that holds the reserve.
 pub(crate) const RESERVE: &str = "reserve";
@@ -221,7 +220,7 @@ impl Inner {
         Ok(c.place)
     }
 
-    /// A group that begins with cover page and snapshot. The snapshot holds only marks of synced frames.
+    /// A group that begins with segment header and snapshot. The snapshot holds only marks of synced frames.
     fn add_segment_header(
         &self,
         intake: &mut AppendState,
@@ -299,7 +298,7 @@ impl Inner {
         let (frames, bytes) = (group.frames, group.buf.len() as u64);
         let spares = shown.publish(group, totals.next_seq, self.tail_bytes);
         self.space.set_used(&self.name, shown.bytes());
-        // Before the lock is released: a reader of a frame may ask immediately whether it is synced.
+        // Before the lock is released: a reader of a frame may check immediately whether it is synced.
         self.synced_seq.store(totals.next_seq, Release);
         drop(shown);
         if !spares.is_empty() {
@@ -310,7 +309,7 @@ impl Inner {
         Synced { seq: totals.next_seq, frames, bytes, wrote: true, _only_here: () }
     }
 
-    /// The segment ends where it was synced last. Once more in the next one; then the intake closes.
+    /// The segment ends where it was synced last. Again in the next one; then the intake closes.
     fn failed(
         &self,
         c: &mut Committer,

@@ -52,29 +52,30 @@ impl Inner {
     /// The oldest segment, if two later snapshots are synced and every registered destination's *synced* cursor has
     /// passed it.
     fn deletable(&self, c: &Committer, now: u64) -> Option<u64> {
-        let pressed = self.is_pressed();
+        let under_pressure = self.is_under_pressure();
         let registry = lock(&self.registry);
         let shown = lock(&self.shown);
         let keep = *c.with_snapshot.get(c.with_snapshot.len().checked_sub(2)?)?;
         let oldest = shown.segments.first().filter(|s| s.n < keep)?;
-        let yields = |d: &RegisteredDestination| pressed && self.evictable.contains(&d.kind);
-        let asked = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
-        let passed = asked.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
-        let retained = !pressed && self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
+        let yields = |d: &RegisteredDestination| under_pressure && self.evictable.contains(&d.kind);
+        let requested = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
+        let passed = requested.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
+        let retained =
+            !under_pressure && self.retain_ns > 0 && oldest.last_time.max(oldest.first_time) + self.retain_ns > now;
         (oldest.upper <= passed && !retained).then_some(oldest.n)
     }
 
-    fn is_pressed(&self) -> bool {
+    fn is_under_pressure(&self) -> bool {
         self.out_of_space.load(Acquire) || self.space.pressure(&self.name).level >= Level::High85
     }
 
-    /// Under pressure: rolls a delivered active segment (twice, because two snapshots must stand behind what is
-    /// deleted), and opens the intake again once the reserve is allocated.
+    /// Under pressure: rolls a delivered active segment (twice, because two snapshots must follow what is deleted), and opens the intake again once
+    /// the reserve is allocated.
     pub(crate) fn make_room(&self, c: &mut Committer, now: u64) {
         if c.frozen {
             return;
         }
-        if c.dead.is_none() && c.ready && !c.delete_failed && self.is_pressed() {
+        if c.dead.is_none() && c.ready && !c.delete_failed && self.is_under_pressure() {
             for _ in 0..2 {
                 if !self.would_free(c) || self.write_group(c, now, true).is_err() {
                     break;
@@ -95,8 +96,8 @@ impl Inner {
         let registry = lock(&self.registry);
         let shown = lock(&self.shown);
         let yields = |d: &RegisteredDestination| self.evictable.contains(&d.kind);
-        let asked = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
-        let passed = asked.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
+        let requested = registry.by_uid.values().filter(|d| !yields(d)).chain(&registry.leaving);
+        let passed = requested.map(|d| d.synced.map_or(0, |s| s.seq)).min().unwrap_or(u64::MAX);
         let active = c.place.segment;
         let oldest = shown.segments.iter().find(|s| s.upper > s.first_seq);
         oldest.is_some_and(|s| s.upper <= passed && (s.n != active || c.holds_frames))

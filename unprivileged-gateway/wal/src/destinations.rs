@@ -19,8 +19,8 @@ pub struct DroppedBacklog {
 }
 
 impl Log {
-    /// Makes the list match the configuration, synced before it returns. Destinations that are no longer named stay
-    /// registered, unless their last registration said `on_remove: discard`. Nothing is deleted before the first call.
+    /// Makes the list match the configuration, synced before it returns. Destinations that are no longer named stay registered, unless their last
+    /// registration had `on_remove: discard`. Nothing is deleted before the first call.
     pub fn register(&self, wanted: &[Destination], now: u64) -> Result<(), CommitFailed> {
         let _guard = AbortOnPanic;
         let inner = &*self.0;

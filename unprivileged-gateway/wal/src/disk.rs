@@ -53,7 +53,7 @@ impl RealDisk {
     /// Opens the folder, creating it (and syncing its parent) when it is missing.
     pub fn open(path: &Path) -> io::Result<RealDisk> {
         if !path.is_dir() {
-            // What is kept in here is other people's telemetry: its owner alone may look. A folder that exists keeps its mode.
+            // What is kept in here is third-party telemetry: its owner alone may look. A folder that exists keeps its mode.
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
             if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
                 File::open(parent)?.sync_all()?;

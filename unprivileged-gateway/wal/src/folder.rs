@@ -31,11 +31,11 @@ pub enum FolderError {
     Unwritable {
         /// The folder or the file in it.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// The file system forgets everything at a power cut.
-    #[error("storage folder {} lies on {fs}, which is gone after a restart: choose a real disk, or allow volatile storage", path.display())]
+    #[error("storage folder {} is on {fs}, which does not survive a reboot: use a persistent disk, or allow volatile storage", path.display())]
     Volatile {
         /// The folder.
         path: PathBuf,
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_opener_is_told_who_holds_the_folder() {
+    fn a_second_opener_learns_who_holds_the_folder() {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path()).unwrap();
         let second = open(dir.path()).unwrap_err();

@@ -19,7 +19,7 @@ pub(crate) struct SegmentRef {
     pub(crate) previous_end: u64,
 }
 
-/// Where a frame stands, and how much came before it.
+/// Where a frame is, and how much came before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FramePosition {
     pub(crate) seq: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Group {
     /// Offset in the segment of the first byte.
     pub(crate) base: u64,
     pub(crate) buf: BytesMut,
-    /// Where records begin; before it lie cover page and snapshot of a new segment.
+    /// Where records begin; before it are segment header and snapshot of a new segment.
     pub(crate) records_at: usize,
     /// Offset of the segment that was synced when the group was begun.
     pub(crate) synced: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// An empty group for `place`, whose first byte will lie at `base`.
+    /// An empty group for `place`, whose first byte will be at `base`.
     pub(crate) fn new(place: SegmentRef, base: u64, synced: u64, buf: BytesMut) -> Group {
         Group { place, base, synced, buf, ..Group::default() }
     }
@@ -102,7 +102,7 @@ impl Group {
         self.buf.extend_from_slice(&marker.bytes());
     }
 
-    /// Lays a record behind the others.
+    /// Appends a record behind the others.
     pub(crate) fn push(&mut self, header: &Header, ext: &[u8], parts: &[&[u8]], totals: &RunningTotals, rehash: bool) {
         let payload: usize = parts.iter().map(|p| p.len()).sum();
         self.mark(record::HEADER_BYTES + ext.len() + payload, totals);
@@ -111,6 +111,7 @@ impl Group {
             if self.frames == 0 {
                 (self.first_seq, self.first_time) = (header.seq, header.appended_at);
             }
+            assert_eq!(header.seq, self.first_seq + self.frames, "a gap in the sequence numbers of a group");
             self.frames += 1;
             self.payload_bytes += payload as u64;
             let last = self.points.last().map(|p| p.offset).or(self.last_point);
@@ -158,8 +159,8 @@ impl Group {
         self.push(&header, &[], &[payload], totals, true);
     }
 
-    /// Lays frames and gaps of another group here, with the same seq, epoch and hash. State is written from memory
-    /// instead, because memory knows better.
+    /// Copies frames and gaps of another group here, with the same seq, epoch and hash. State is written from memory instead, because memory knows
+    /// better.
     pub(crate) fn rewrite_from(&mut self, other: &Group) {
         let b = &other.buf;
         let mut at = other.records_at;

@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 
 /// Destinations that a transfer may have: one bit each in `done`.
 pub const DESTINATIONS_MAX: usize = 64;
-/// Frames on the batch that nobody has signed for; [`HandOverReader::next_item`] gives no more until some are.
+/// Limit of unacknowledged frames; at it, [`HandOverReader::next_item`] returns no more.
 pub const UNACKED_MAX: usize = 16 << 10;
-/// Read at once. Unit: stored bytes.
+/// Read at a time. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
 
 /// Numbers of one start of this node, about to be handed over.
@@ -23,38 +23,38 @@ pub struct EpochRange {
     pub epoch: Epoch,
     /// The lowest cursor that is on the disk: nothing below it will ever come again.
     pub first: u64,
-    /// Where it goes on.
+    /// Where it continues.
     pub next: u64,
     /// Behind the newest number.
     pub last: u64,
 }
 
-/// What to say next.
+/// What to send next.
 #[derive(Clone, Debug)]
 pub enum HandOverItem {
-    /// Nothing comes for the numbers `[from, to)`: everybody has them, or the disk has damaged them.
+    /// Nothing comes for the numbers `[from, to)`: every destination has them, or the disk has damaged them.
     Gap {
         /// First number.
         from: u64,
         /// Behind the last.
         to: u64,
-        /// Records in them that are damaged; 0: everybody has them.
+        /// Records in them that are damaged; 0: every destination has them.
         damaged: u64,
     },
-    /// A frame that somebody needs.
+    /// A frame that a destination needs.
     Frame {
-        /// As it lies in the log.
+        /// As it is in the log.
         frame: Frame,
         /// Of the transfer's destinations, in their order, those that need it no more.
         done: u64,
     },
-    /// Too much is not signed for.
+    /// Too much is not acknowledged.
     Wait,
-    /// All that there is under this start's numbers. What is signed for may leave more under the next one's.
+    /// All that there is under this start's numbers. What is acknowledged may leave more under the next one's.
     End,
 }
 
-/// A destination's cursor passes what another node has signed for. Unit: records, unless said otherwise.
+/// A destination's cursor passes what another node has acknowledged. Unit: records, unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CursorAdvance {
     /// Whose.
@@ -73,11 +73,11 @@ pub struct CursorAdvance {
     pub excluded: u64,
 }
 
-/// The other node has signed for what it was not given.
+/// The other node has acknowledged what it was not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it confirms number {upto}, and was sent up to {sent}")]
 pub struct InvalidAck {
-    /// What it said.
+    /// The acknowledged number.
     pub upto: u64,
     /// What is true.
     pub sent: u64,
@@ -89,7 +89,7 @@ struct PendingDestination {
     from: u64,
 }
 
-/// On the batch, or passed over, and not signed for.
+/// On the batch, or passed over, and not acknowledged.
 struct UnackedFrame {
     end: u64,
     items: u64,
@@ -102,12 +102,12 @@ struct UnackedFrame {
 /// Numbers of one start.
 struct EpochReader {
     epoch: Epoch,
-    /// Behind the last number that was said.
+    /// Behind the last number that was reported.
     next: u64,
     /// Behind the last number that was looked at.
     passed: u64,
     reader: Reader,
-    /// Read and not looked at; holes lie before frames.
+    /// Read and not looked at; holes are before frames.
     holes: VecDeque<Skipped>,
     frames: VecDeque<Frame>,
     ended: bool,
@@ -129,12 +129,12 @@ impl HandOverReader {
         HandOverReader { log: log.clone(), owed, batch: None, unsigned: VecDeque::new() }
     }
 
-    /// For whom something may wait. More than [`DESTINATIONS_MAX`] cannot be told apart on the way.
+    /// For whom something may wait. More than [`DESTINATIONS_MAX`] cannot be distinguished on the way.
     pub fn destinations(&self) -> impl ExactSizeIterator<Item = &DestinationId> {
         self.owed.iter().map(|one| &one.id)
     }
 
-    /// Frames that nobody has signed for.
+    /// Unacknowledged frames.
     pub fn unacked_count(&self) -> usize {
         self.unsigned.len()
     }
@@ -143,7 +143,7 @@ impl HandOverReader {
         self.owed.iter().map(|one| one.from).min()
     }
 
-    /// Everything below `upto` is at the other node already: says what that changes. Call it before anything is sent anywhere.
+    /// Everything below `upto` is at the other node already: returns what that changes. Call it before anything is sent anywhere.
     pub fn skip_to(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, ReadError> {
         let mut crossed = Vec::new();
         let Some(first) = self.first().filter(|first| *first < upto) else { return Ok(crossed) };
@@ -160,7 +160,7 @@ impl HandOverReader {
         }
     }
 
-    /// Begins with the oldest frame that somebody needs. None: nothing waits. All that was given before must be signed for, or is given again.
+    /// Begins with the oldest frame that a destination needs. None: nothing waits. All that was given before must be acknowledged, or is given again.
     pub fn open(&mut self) -> Result<Option<EpochRange>, ReadError> {
         (self.batch, self.unsigned) = (None, VecDeque::new());
         let Some(next) = self.first() else { return Ok(None) };
@@ -184,13 +184,13 @@ impl HandOverReader {
         Ok(Some(opening))
     }
 
-    /// The next thing to say, in the order of the numbers.
+    /// The next item to send, in the order of the numbers.
     pub fn next_item(&mut self) -> Result<HandOverItem, ReadError> {
         let Some(batch) = &mut self.batch else { return Ok(HandOverItem::End) };
-        let everybody = bits(&self.owed, |_| true);
+        let all_destinations = bits(&self.owed, |_| true);
         while !batch.ended {
             if self.unsigned.len() >= UNACKED_MAX {
-                // What nobody needs is signed for like the rest, but somebody must have mentioned it.
+                // Frames that no destination needs are acknowledged too, but only after they were announced.
                 return Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::Wait));
             }
             if let Some(skipped) = batch.holes.pop_front() {
@@ -212,7 +212,7 @@ impl HandOverReader {
                 continue;
             }
             let done = bits(&self.owed, |one| frame.seq < one.from || frame.is_done(&one.id));
-            if done != everybody {
+            if done != all_destinations {
                 if let Some(gap) = batch.gap(frame.seq, 0) {
                     batch.frames.push_front(frame);
                     return Ok(gap);
@@ -221,14 +221,14 @@ impl HandOverReader {
             }
             batch.passed = frame.seq + 1;
             self.unsigned.push_back(note(&self.owed, &frame));
-            if done != everybody {
+            if done != all_destinations {
                 return Ok(HandOverItem::Frame { frame, done });
             }
         }
         Ok(batch.gap(batch.passed, 0).unwrap_or(HandOverItem::End))
     }
 
-    /// The other node has everything below `upto` on its disk: says what that changes.
+    /// The other node has everything below `upto` on its disk: returns what that changes.
     pub fn ack(&mut self, upto: u64) -> Result<Vec<CursorAdvance>, InvalidAck> {
         let sent = self.batch.as_ref().map_or(0, |batch| batch.next);
         if upto > sent {
@@ -239,7 +239,7 @@ impl HandOverReader {
         Ok(self.cursor_advances(&signed))
     }
 
-    /// For everybody who had not got it.
+    /// For every destination that had not got it.
     fn cursor_advances(&mut self, signed: &[UnackedFrame]) -> Vec<CursorAdvance> {
         let Some(end) = signed.last().map(|last| last.end) else { return Vec::new() };
         let mut all = Vec::new();

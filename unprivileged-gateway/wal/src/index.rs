@@ -83,7 +83,7 @@ impl Index {
         self.fresh.load(Acquire)
     }
 
-    /// How often it was thrown away in this process.
+    /// How often it was discarded in this process.
     pub fn rebuilds(&self) -> u64 {
         self.rebuilds.load(Acquire)
     }
@@ -97,7 +97,7 @@ impl Index {
     pub fn discard(&self, why: &str) {
         let mut db = lock(&self.db);
         let n = self.rebuilds.fetch_add(1, AcqRel);
-        tracing::warn!(path = %self.path.display(), why, "the index is thrown away and built again from the segments");
+        tracing::warn!(path = %self.path.display(), why, "the index is discarded and built again from the segments");
         // sled's own threads may still hold files of it; its destructor may panic as well as anything else in there.
         let old = db.take();
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
@@ -136,7 +136,7 @@ impl Index {
         rows.iter().filter_map(|(k, v)| read_summary(&prefix, k, v)).collect()
     }
 
-    /// A short note under a seq of a log, for instance what the quarantine list says of a frame.
+    /// A short note under a seq of a log, for instance what the quarantine list shows of a frame.
     pub fn note(&self, log: &str, seq: u64, note: &[u8]) {
         if note.len() <= NOTE_BYTES_MAX {
             let key = key(b'n', log, &[seq]);

@@ -1,10 +1,10 @@
 //! Read-only inspection of a WAL.
 //!
-//! [`Inspection`] opens a storage folder that nobody holds, [`LogView::live`] looks at a log that this process holds. Neither
-//! writes a byte: no epoch is counted, no tail copied, no leftover removed; the disk they read through cannot write. What
-//! recovery would make of the folder is asked of recovery itself; every record is then read and checked ([`Walk`]).
-//! Segment by segment, so that memory does not grow with the backlog. Limitation: the lock is probed, not kept, so a
-//! process that starts meanwhile may change the folder under the reader's eyes; [`Inspection::still_free`] tells.
+//! [`Inspection`] opens a storage folder that no process holds, [`LogView::live`] looks at a log that this process holds. Neither writes a byte: no
+//! epoch is counted, no tail copied, no leftover removed; the disk they read through cannot write. What recovery would make of the folder is computed
+//! by recovery itself; every record is then read and checked ([`Walk`]). Segment by segment, so that memory does not grow with the backlog.
+//! Limitation: the lock is probed, not kept, so a process that starts meanwhile may change the folder under the reader's eyes;
+//! [`Inspection::still_free`] detects that.
 
 mod verify;
 mod walk;
@@ -36,8 +36,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Why a folder cannot be looked at. Nothing was changed in it.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// A process holds it: ask that one.
-    #[error("storage folder {} is in use by process {}: ask that process, or stop it first", path.display(),
+    /// A process holds it: query that one.
+    #[error("storage folder {} is in use by process {}: query that process, or stop it first", path.display(),
         holder_pid.map_or("(unknown)".to_string(), |p| p.to_string()))]
     InUse {
         /// The folder.
@@ -56,7 +56,7 @@ pub enum InspectError {
     Unreadable {
         /// The folder or the file.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }
@@ -65,22 +65,22 @@ pub enum InspectError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockHolder {
     /// The lock is free.
-    Nobody,
+    NoObserver,
     /// The pid as written in the lock file.
     Process(Option<u32>),
 }
 
-/// Asks the lock and lets it go at once. A process that starts in that instant may be told that the folder is in use.
+/// Takes the lock and releases it immediately. A process that starts in that instant may find that the folder is in use.
 pub fn holder(path: &Path) -> Result<LockHolder, InspectError> {
     let name = path.join("lock");
     let file = match File::open(&name) {
         Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound && path.is_dir() => return Ok(LockHolder::Nobody),
+        Err(e) if e.kind() == io::ErrorKind::NotFound && path.is_dir() => return Ok(LockHolder::NoObserver),
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(InspectError::Missing { path: path.into() }),
         Err(source) => return Err(InspectError::Unreadable { path: name, source }),
     };
     match Flock::lock(file, FlockArg::LockSharedNonblock) {
-        Ok(_) => Ok(LockHolder::Nobody),
+        Ok(_) => Ok(LockHolder::NoObserver),
         Err((file, Errno::EWOULDBLOCK)) => {
             let mut text = String::new();
             let _ = file.take(32).read_to_string(&mut text);
@@ -90,12 +90,12 @@ pub fn holder(path: &Path) -> Result<LockHolder, InspectError> {
     }
 }
 
-/// A storage folder that nobody holds.
+/// A storage folder that no process holds.
 #[derive(Clone, Debug)]
 pub struct Inspection {
     /// The folder.
     pub path: PathBuf,
-    /// Its identity; `None`: not there, or damaged (then a problem says so).
+    /// Its identity; `None`: not there, or damaged (then a problem reports it).
     pub node: Option<NodeId>,
     /// The last start.
     pub epoch: Option<Epoch>,
@@ -106,10 +106,10 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Looks around. Errors: somebody holds the folder; it is missing; it cannot be read.
+    /// Looks around. Errors: a process holds the folder; it is missing; it cannot be read.
     pub fn open(path: &Path) -> Result<Inspection, InspectError> {
         match holder(path)? {
-            LockHolder::Nobody => Inspection::look(path),
+            LockHolder::NoObserver => Inspection::look(path),
             LockHolder::Process(holder_pid) => Err(InspectError::InUse { path: path.into(), holder_pid }),
         }
     }
@@ -139,15 +139,15 @@ impl Inspection {
         Ok(seen)
     }
 
-    /// Whether still nobody holds the folder.
+    /// Whether still no process holds the folder.
     pub fn still_free(&self) -> Result<(), InspectError> {
         match holder(&self.path)? {
-            LockHolder::Nobody => Ok(()),
+            LockHolder::NoObserver => Ok(()),
             LockHolder::Process(holder_pid) => Err(InspectError::InUse { path: self.path.clone(), holder_pid }),
         }
     }
 
-    /// One of [`Inspection::logs`]: cover pages and the last segment are read now, the rest by [`LogView::walk`].
+    /// One of [`Inspection::logs`]: segment headers and the last segment are read now, the rest by [`LogView::walk`].
     pub fn log(&self, name: &str) -> Result<LogView, InspectError> {
         let path = self.path.join(name);
         let disk = Arc::new(ReadOnlyDisk { path: path.clone() });
@@ -208,12 +208,12 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-/// In what condition a cover page was found.
+/// In what condition a segment header was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderCondition {
     /// Every byte as written.
     Whole,
-    /// Unreadable; a sync marker inside the file still told how to read the rest.
+    /// Unreadable; a sync marker inside the file still showed how to read the rest.
     Lost,
     /// Unreadable, and no marker either: nothing of the segment can be read.
     Unknown,
@@ -228,11 +228,11 @@ pub struct SegmentInfo {
     pub file: String,
     /// Of the file.
     pub bytes: u64,
-    /// Where it ends for readers; what lies beyond was left by a failed write and is never read.
+    /// Where it ends for readers; what is beyond was left by a failed write and is never read.
     pub end: u64,
-    /// Below it everything was synced, as far as the file or its successors say.
+    /// Below it everything was synced, as far as the file or its successors record.
     pub synced: u64,
-    /// Its cover page.
+    /// Its segment header.
     pub cover: HeaderCondition,
     /// The start that began it.
     pub epoch: Option<Epoch>,
@@ -280,7 +280,7 @@ pub struct LogView {
     disk: Arc<dyn Disk>,
     spans: Vec<SegmentRange>,
     registered: Vec<RegisteredDestination>,
-    /// Shortens a walk that begins inside a segment; believed only where the record stands.
+    /// Shortens a walk that begins inside a segment; believed only where the record is found.
     index: Option<Arc<Index>>,
     read: AtomicU64,
 }
@@ -367,7 +367,7 @@ impl LogView {
         self.spans.iter().map(|s| &s.info)
     }
 
-    /// Everybody who is registered. Reads one frame a destination, for the age of what waits.
+    /// All registered destinations. Reads one frame a destination, for the age of what waits.
     pub fn destinations(&self) -> Vec<DestinationView> {
         let view = |r: &RegisteredDestination| DestinationView {
             id: r.id(),

@@ -11,7 +11,7 @@
 //! | who reads, how far | `register`, `state`, `reader`, `shown` |
 //! | what a restart does | `recover`, `start` |
 //! | where the room goes | `space`, `delete` |
-//! | what lies in a folder nobody holds | [`inspect`] |
+//! | what is in a folder no process holds | [`inspect`] |
 //! | how a reader finds its place sooner | [`Index`] |
 //! | how another node takes it over | [`HandOverReader`], `relay` |
 #![forbid(unsafe_code)]

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub const PENDING_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
 /// A segment that holds frames is rolled at this age.
 pub const ROLL_AGE_NS: u64 = 60 * 1_000_000_000;
-/// Recent commits kept in memory for readers, unless the options say otherwise.
+/// Recent commits kept in memory for readers, unless the options specify otherwise.
 pub const TAIL_BYTES: usize = 8 << 20;
 
 /// What a log is made of.
@@ -160,7 +160,7 @@ pub enum Refused {
     },
 }
 
-/// What may be said about a number.
+/// What may be reported about a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Wait.
@@ -190,7 +190,7 @@ pub enum OpenError {
     Unreadable {
         /// Which log.
         log: String,
-        /// What the system said.
+        /// The system's error.
         source: std::io::Error,
     },
 }
@@ -216,7 +216,7 @@ pub(crate) struct Inner {
     pub(crate) shown: Mutex<VisibleState>,
     /// All frames below it are synced or refused.
     pub(crate) synced_seq: AtomicU64,
-    /// Shortens walks; may be missing, may lie.
+    /// Shortens walks; may be missing, may be wrong.
     pub(crate) index: Mutex<Option<Arc<crate::Index>>>,
     /// A frame was refused for want of room: the next commit tries to make some.
     pub(crate) out_of_space: AtomicBool,
@@ -228,7 +228,7 @@ pub(crate) struct AppendState {
     pub(crate) totals: RunningTotals,
     pub(crate) marks: Watermarks,
     pub(crate) closed: Option<String>,
-    /// Written groups that nobody reads any more.
+    /// Written groups that no reader needs any more.
     pub(crate) spares: Vec<BytesMut>,
 }
 
@@ -236,7 +236,7 @@ pub(crate) struct AppendState {
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) by_uid: BTreeMap<u64, RegisteredDestination>,
-    /// Tombstones that are not yet synced: still asked before anything is deleted.
+    /// Tombstones that are not yet synced: still consulted before anything is deleted.
     pub(crate) leaving: Vec<RegisteredDestination>,
 }
 
@@ -263,7 +263,7 @@ impl Log {
         crate::open::open(disk, options, now).map_err(|source| OpenError::Unreadable { log, source })
     }
 
-    /// Lays a frame on the group. Copies once; never waits for the disk.
+    /// Appends a frame to the group. Copies once; never waits for the disk.
     pub fn append(&self, frame: NewFrame<'_>) -> Result<Appended, Refused> {
         let inner = &*self.0;
         let payload: usize = frame.parts.iter().map(|p| p.len()).sum();
@@ -334,7 +334,7 @@ impl Log {
         PendingBytes { bytes, frames, cursors }
     }
 
-    /// What may be said about a number now. 0 is synced: see [`Appended::Duplicate`].
+    /// What may be reported about a number now. 0 is synced: see [`Appended::Duplicate`].
     pub fn outcome(&self, seq: u64) -> Outcome {
         // The end is read first: a number below it whose refusal is not yet listed cannot exist, because refusals are
         // listed before the end moves over them.
@@ -344,8 +344,8 @@ impl Log {
         if lock(&self.0.shown).has_refused(seq) { Outcome::Refused } else { Outcome::Synced }
     }
 
-    /// One write and one sync for everything on the group, the moved cursors and whatever else is due; rolls and deletes
-    /// segments. Touches no disk when there is nothing to do. One caller at a time; appends go on meanwhile.
+    /// One write and one sync for everything on the group, the moved cursors and whatever else is due; rolls and deletes segments. Touches no disk
+    /// when there is nothing to do. One caller at a time; appends continue meanwhile.
     pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
         self.0.commit(now)
     }
@@ -360,7 +360,7 @@ impl Log {
         lock(&self.0.registry).find(d).and_then(|r| r.synced)
     }
 
-    /// The first number of the segment in which `seq` lies, or would lie; 0: before everything held.
+    /// The first number of the segment in which `seq` is, or would be; 0: before everything held.
     pub fn segment_of(&self, seq: u64) -> u64 {
         let shown = lock(&self.0.shown);
         shown.segments.iter().rev().find(|s| s.first_seq <= seq).map_or(0, |s| s.first_seq)
@@ -416,7 +416,7 @@ impl Log {
         lock(&self.0.shown).marks.get(stream).cloned()
     }
 
-    /// The sender says where a stream begins: what lies before the first thing held is then missing, not unknown.
+    /// The sender declares where a stream begins: what is before the first thing held is then missing, not unknown.
     pub fn set_stream_start(&self, stream: &Stream, first: u64) {
         lock(&self.0.intake).marks.entry(stream.clone()).or_default().begin(first);
         lock(&self.0.shown).marks.entry(stream.clone()).or_default().begin(first);
@@ -495,7 +495,7 @@ fn known(marks: &Watermarks, origin: &Origin, synced: impl Fn() -> bool, next_se
     let (stream, from, to) = origin.range();
     let mark = marks.get(&stream)?;
     if mark.covers(from, to) {
-        // Held as appended: it is acknowledged with whatever is on the group now, or at once.
+        // Held as appended: it is acknowledged with whatever is on the group now, or immediately.
         return Some(Appended::Duplicate { seq: if synced() { 0 } else { next_seq.saturating_sub(1) } });
     }
     match origin {

@@ -1,4 +1,4 @@
-//! How far back the newest bytes of a log reach: for whoever keeps only so many.
+//! How far back the newest bytes of a log reach: for a destination that keeps only so many.
 //!
 //! Answered from places that are known (segments, a place at each MiB of what this process wrote, places that readers passed). Only where
 //! none is near, as in what an earlier process wrote, the log is read between the two that are nearest; that leaves new places behind.

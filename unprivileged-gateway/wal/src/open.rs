@@ -146,7 +146,7 @@ impl Inner {
         Ok(report)
     }
 
-    /// Cover page, snapshot and tail, durable before anybody sees them.
+    /// Segment header, snapshot and tail, durable before any reader sees them.
     fn begin_with_tail(&self, c: &mut Committer, image: &RecoveredLog, state: &State, now: u64) -> io::Result<Segment> {
         let n = c.newest + 1;
         let last = image.segments.last();
@@ -181,7 +181,7 @@ impl Inner {
         }
         file.write_all_at(&group.buf, group.base)?;
         if let Some(page) = page {
-            // Said last, because only now it is known; the name comes after the sync, so whoever reads it may rely on it.
+            // Written last, because only now it is known; the name comes after the sync, so a reader may rely on it.
             file.write_all_at(&SegmentHeader { synced_before_rename: group.end(), ..page }.bytes(), 0)?;
         }
         file.sync_data()?;
@@ -197,7 +197,7 @@ impl Inner {
         Ok(segment)
     }
 
-    /// Memory becomes what the disk says; cursors that memory knows to be further stay there.
+    /// Memory becomes what the disk holds; cursors that memory knows to be further stay there.
     fn take_over(&self, c: &mut Committer, image: RecoveredLog, begun: Option<Segment>) {
         let mut intake = lock(&self.intake);
         let mut registry = lock(&self.registry);

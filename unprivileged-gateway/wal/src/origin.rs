@@ -200,7 +200,7 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// End of the contiguous part: where a sender goes on.
+    /// End of the contiguous part: where a sender continues.
     pub fn contiguous_end(&self) -> Option<u64> {
         self.ranges.first().map(|r| r.1)
     }

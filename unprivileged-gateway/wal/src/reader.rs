@@ -1,8 +1,7 @@
 //! Reads a WAL: from memory without a copy near its end, from the disk with checksums further behind.
 //!
-//! It sees nothing past the synced end, reads a seq once, and never stops at damage: what could not be read comes back
-//! as a range of seqs in front of the frames that follow it. Limitation: a payload handed out keeps the whole group
-//! it lies in alive.
+//! It sees nothing past the synced end, reads a seq once, and never stops at damage: what could not be read comes back as a range of seqs in front of
+//! the frames that follow it. Limitation: a payload handed out keeps the whole group it is in alive.
 
 use crate::disk::DiskFile;
 use crate::group::FramePosition;
@@ -99,7 +98,7 @@ pub struct Skipped {
     pub why: SkipReason,
 }
 
-/// What one read gave. `skipped` lies before `frames`. Both empty: caught up with the synced end.
+/// What one read gave. `skipped` is before `frames`. Both empty: caught up with the synced end.
 #[derive(Clone, Debug, Default)]
 pub struct ReadBatch {
     /// In seq order, each seq once.
@@ -116,7 +115,7 @@ pub struct ReadError {
     pub log: String,
     /// Which file.
     pub segment: String,
-    /// What the system said.
+    /// The system's error.
     pub source: std::io::Error,
 }
 
@@ -249,7 +248,7 @@ impl Reader {
         ReadSource::Disk(DiskPosition { segment: x.n, nonce: x.nonce, at, end: x.end, known: point.copied() })
     }
 
-    /// Everything synced has been passed; if the end of it was unreadable, say so.
+    /// Everything synced has been passed; if the end of it was unreadable, report it.
     fn caught_up(&mut self, next: u64, items: u64, batch: &mut ReadBatch) {
         if self.next < next && batch.frames.is_empty() {
             let lost = items.saturating_sub(self.items.unwrap_or(items));
@@ -300,7 +299,7 @@ impl Reader {
     ) -> Result<bool, ReadError> {
         let &DiskPosition { segment, nonce, at, end, known } = on_disk;
         let Some(nonce) = nonce else {
-            // Neither page nor marker is readable: all of it is a hole; go on behind it.
+            // Neither page nor marker is readable: all of it is a hole; continue behind it.
             self.gap_ahead = true;
             lock(&self.inner.shown).count("segments");
             self.tried.push(segment);
@@ -328,7 +327,7 @@ impl Reader {
         while *room > 0 {
             let Some(r) = self.step(end) else { break };
             if r.header.seq < self.next {
-                // Read before, or below the place we were asked for.
+                // Read before, or below the place we were requested.
                 self.items = Some(self.items.unwrap_or(0).max(r.header.items_before + u64::from(r.header.items)));
                 continue;
             }
@@ -348,7 +347,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// Asks the index for a nearer place, and believes it only when the frame stands there.
+    /// Queries the index for a nearer place, and believes it only when the frame is there.
     fn look_up(&self, disk: &mut SegmentCursor) -> Option<FramePosition> {
         let index = lock(&self.inner.index).clone()?;
         let p = index.place(&self.inner.name, disk.segment, disk.nonce, self.next)?;
@@ -396,7 +395,7 @@ impl Reader {
         }
     }
 
-    /// Looks at what lies between the last frame and this one. False: frames already in the batch go out first.
+    /// Looks at what is between the last frame and this one. False: frames already in the batch go out first.
     fn check_gap(&mut self, h: &Header, batch: &mut ReadBatch) -> bool {
         let lost = h.items_before.saturating_sub(self.items.unwrap_or(h.items_before));
         if h.seq > self.next && (self.gap_ahead || lost > 0) {
@@ -423,7 +422,7 @@ fn point(offset: u64, h: &Header) -> FramePosition {
     FramePosition { seq, offset, items_before, bytes_before, appended_at: h.appended_at }
 }
 
-/// Frames of a written group, as our own hands laid them: not checked again. Index in the chunk, header.
+/// Frames of a written group, as our own hands appended them: not checked again. Index in the chunk, header.
 pub(crate) fn frames_of(chunk: &SyncedGroup) -> impl Iterator<Item = (usize, Header)> + '_ {
     frames_from(chunk, chunk.records_at)
 }

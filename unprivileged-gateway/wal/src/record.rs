@@ -1,8 +1,8 @@
 //! One WAL record: a header with length and position, and a payload, each with a checksum.
 //!
-//! The seed of either CRC32C is made from the segment's random nonce and the offset, so that neither a log line that
-//! looks like a record nor an old block that comes back can pass for one. Drawn byte by byte in `docs/wire.md`. The
-//! weakness: a CRC is no signature; whoever can write the folder can write records.
+//! The seed of either CRC32C is made from the segment's random nonce and the offset, so that neither a log line that looks like a record nor an old
+//! block that comes back can pass for one. Drawn byte by byte in `docs/wire.md`. The limitation: a CRC is no signature; any process that can write
+//! the folder can write records.
 
 use crate::origin::Origin;
 use crate::wire::{Put, Take};
@@ -14,7 +14,7 @@ pub(crate) const MARKER_MAGIC: [u8; 8] = *b"BHsync1\n";
 pub(crate) const HEADER_BYTES: usize = 104;
 /// Bytes of a sync marker.
 pub(crate) const MARKER_BYTES: usize = 80;
-/// A marker stands between records at least this often, so that damage costs little more.
+/// A marker is between records at least this often, so that damage costs little more.
 pub(crate) const MARKER_EVERY_BYTES: u64 = 64 * 1024;
 /// Largest payload of one record; a length above it is damage, never an allocation.
 pub const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -103,9 +103,8 @@ pub(crate) fn seed(nonce: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&nonce.to_le_bytes()), &offset.to_le_bytes())
 }
 
-/// Writes a record at the end of `buf`, which lies at `offset` in a segment with `nonce`.
-/// The payload is copied once and summed where it lies. `header.{payload_len, ext_len, payload_crc}` are filled in here;
-/// the hash too, when `rehash` says that the payload is new.
+/// Writes a record at the end of `buf`, which is at `offset` in a segment with `nonce`. The payload is copied once and summed in place.
+/// `header.{payload_len, ext_len, payload_crc}` are filled in here; the hash too, when `rehash` signals that the payload is new.
 pub(crate) fn write(buf: &mut BytesMut, at: (u64, u64), header: &Header, ext: &[u8], parts: &[&[u8]], rehash: bool) {
     let (nonce, offset) = at;
     let start = buf.len();
@@ -233,7 +232,7 @@ pub(crate) struct Marker {
     /// The next frame's seq, and the items of all frames before it.
     pub(crate) next_seq: u64,
     pub(crate) items_before: u64,
-    /// The segment before this one and where it ends: the most important line of the cover page, said again.
+    /// The segment before this one and where it ends: the most important line of the segment header, repeated.
     pub(crate) previous: u64,
     pub(crate) previous_end: u64,
 }
@@ -320,7 +319,7 @@ mod tests {
             bad[bit / 8] ^= 1 << (bit % 8);
             let whole = check_header(&bad, 42, 1000)
                 .is_some_and(|h| h.record_bytes() == bad.len() && check_payload(&h, &bad[h.payload_at()..], 42, 1000));
-            assert!(!whole, "bit {bit} flipped and nobody noticed");
+            assert!(!whole, "bit {bit} flipped and nothing noticed");
         }
     }
 

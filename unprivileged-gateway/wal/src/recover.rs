@@ -1,9 +1,9 @@
 //! Recovers the state of a WAL.
 //!
-//! Segment headers say where earlier segments end. The newest whole snapshot is the state; frames and state records behind it are
-//! replayed. Below a stated synced offset a hole is damage; above the last one lies the tail, which nobody may see before it has been
-//! copied and synced again. Only the last segment is read, so that a restart costs the same whatever the backlog. Limitation: damage in
-//! older segments is found by whoever reads them, not here.
+//! Segment headers record where earlier segments end. The newest whole snapshot is the state; frames and state records behind it are replayed. Below
+//! a stated synced offset a hole is damage; above the last one is the tail, which no reader may see before it has been copied and synced again. Only
+//! the last segment is read, so that a restart costs the same whatever the backlog. Limitation: damage in older segments is found by their readers,
+//! not here.
 
 use crate::disk::{Disk, DiskFile};
 use crate::group::{FramePosition, POINT_EVERY_BYTES};
@@ -71,7 +71,7 @@ pub struct Recovery {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub(crate) n: u64,
-    /// `None`: neither cover page nor marker can be read.
+    /// `None`: neither segment header nor marker can be read.
     pub(crate) nonce: Option<u64>,
     /// Where to begin reading.
     pub(crate) data_at: u64,
@@ -93,7 +93,7 @@ pub(crate) struct UnsyncedRecord {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) at: u64,
     pub(crate) header: Header,
-    /// What it says has been seen of a source. It counts once the record is known to be synced, or has been copied.
+    /// What it records has been seen of a source. It counts once the record is known to be synced, or has been copied.
     pub(crate) seen: Option<ReceivedRange>,
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct RecoveredLog {
     pub(crate) segments: Vec<Segment>,
     /// Numbers of files that a power cut brought back after they were deleted.
     pub(crate) ghosts: Vec<u64>,
-    /// Segments below whose synced end a whole snapshot stands: the base, as far as anybody has looked.
+    /// Segments below whose synced end a whole snapshot is stored: the base, as far as recovery has looked.
     pub(crate) clean: Vec<u64>,
     /// Highest segment number ever seen.
     pub(crate) newest: u64,
@@ -126,7 +126,7 @@ pub(crate) struct SegmentFile {
 pub(crate) fn run(disk: &dyn Disk) -> io::Result<RecoveredLog> {
     let names = disk.list()?;
     if names.iter().any(|n| n == TEMPORARY) {
-        // A leftover of a recovery that never came to its end: nothing in it was ever shown to anybody.
+        // A leftover of a recovery that never came to its end: nothing in it was ever shown to a reader.
         let _ = disk.remove(TEMPORARY);
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|n| segment::number(n)).collect();
@@ -195,7 +195,7 @@ pub(crate) fn open_page(disk: &dyn Disk, n: u64, ends: &mut BTreeMap<u64, u64>) 
     Ok(page)
 }
 
-/// A cover page names every earlier segment that was held; one it does not name had been deleted.
+/// A segment header names every earlier segment that was held; one it does not name had been deleted.
 fn drop_stale_segments(pages: &mut Vec<SegmentFile>, image: &mut RecoveredLog) {
     let Some((newest, held)) = pages.iter().rev().find_map(|p| Some((p.n, p.header.as_ref()?.ends.clone()))) else {
         return;
@@ -336,7 +336,7 @@ impl Walk {
         s
     }
 
-    /// The tail is what lies above the last stated synced offset of this segment.
+    /// The tail is what is above the last stated synced offset of this segment.
     fn forget_synced(&mut self, first: usize, synced: u64) {
         let keep = self.tail[first..].iter().position(|t| t.at >= synced).map_or(self.tail.len(), |i| first + i);
         for synced in self.tail.drain(first..keep) {
@@ -370,8 +370,8 @@ impl Walk {
         self.count(h.seq, h.items_before, h.bytes_before);
     }
 
-    /// What a record says came before it did come before it, readable or not: a hole in the tail keeps its numbers and
-    /// its items, so that readers report them.
+    /// A record's running totals count all earlier ones, readable or not: a hole in the tail keeps its numbers and its items, so that readers report
+    /// them.
     fn count(&mut self, next_seq: u64, items: u64, bytes: u64) {
         let s = &mut self.state;
         (s.next_seq, s.items, s.bytes) = (s.next_seq.max(next_seq), s.items.max(items), s.bytes.max(bytes));
@@ -407,7 +407,7 @@ impl Walk {
     }
 }
 
-/// What a frame's origin or a gap says has been seen.
+/// What a frame's origin or a gap records has been seen.
 fn seen_in(r: &scan::ScannedRecord) -> Option<ReceivedRange> {
     match r.header.kind {
         kind::FRAME => {
@@ -450,7 +450,7 @@ fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, pages: &[
         list.push(SeqRange { from: (*from).max(1), to: walk.state.next_seq });
     }
     if image.frozen.is_some() {
-        // Nothing can be copied, and nothing will ever be written: the tail is read where it lies.
+        // Nothing can be copied, and nothing will ever be written: the tail is read in place.
         walk.forget_synced(0, u64::MAX);
         for s in &mut image.segments {
             s.end = s.end.max(walk.whole_ends.get(&s.n).copied().unwrap_or(0));
@@ -479,8 +479,8 @@ fn finish(image: &mut RecoveredLog, mut walk: Walk, base: Option<u64>, pages: &[
     image.state = walk.state;
 }
 
-/// An unread segment holds nothing at or above its successor's first seq; one whose page is lost is taken to be empty
-/// and to stand right before its successor.
+/// An unread segment holds nothing at or above its successor's first seq; one whose header is lost is taken to be empty and to come right before its
+/// successor.
 fn bound_upper(segments: &mut [Segment], first_walked: Option<usize>, state: &State) {
     let walked = first_walked.unwrap_or(segments.len());
     let mut next = (state.next_seq, state.items, state.bytes);

@@ -21,8 +21,8 @@ fn end(mark: Option<Watermark>) -> u64 {
 }
 
 impl Log {
-    /// Another node begins to send the frames of one of its starts. `first`: nothing below it will ever come again, so earlier starts that end
-    /// below it are forgotten. `next`: what lies between was acknowledged to it, by this node or by another.
+    /// Another node begins to send the frames of one of its starts. `first`: nothing below it will ever come again, so earlier starts that end below
+    /// it are forgotten. `next`: what is between was acknowledged to it, by this node or by another.
     pub fn begin_epoch(&self, node: NodeId, epoch: Epoch, (first, next): (u64, u64), now: u64) -> Result<(), Refused> {
         let stream = Stream::Gateway(node, epoch);
         self.forget_streams(&|s, mark| match s {
@@ -42,7 +42,7 @@ impl Log {
         StreamProgress { synced: end(self.synced_watermark(stream)), appended: end(self.watermark(stream)) }
     }
 
-    /// How far another node's log is held, whichever of its starts gave the numbers: everything below is here, or needed by nobody.
+    /// How far another node's log is held, whichever of its starts gave the numbers: everything below is here, or needed by no destination.
     pub fn node_progress(&self, node: NodeId) -> StreamProgress {
         let is_its = |stream: &Stream| matches!(stream, Stream::Gateway(of, _) if *of == node);
         let furthest =

@@ -76,7 +76,7 @@ impl Scanner {
         ScanStep::Record(Box::new(ScannedRecord { at, header, ext, payload }))
     }
 
-    /// Whether the frame `seq` stands at `at`.
+    /// Whether the frame `seq` is at `at`.
     pub(crate) fn is_frame_at(&mut self, at: u64, seq: u64) -> bool {
         self.header_at(at).is_some_and(|h| h.kind == record::kind::FRAME && h.seq == seq)
     }

@@ -18,7 +18,7 @@ pub(crate) const ENDS_MAX: usize = 1 << 16;
 const READ_SAFE_KNOWN: u32 = 0;
 const MUST_UNDERSTAND_KNOWN: u32 = 0;
 
-/// The cover page.
+/// The segment header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) ignore_safe: u32,
@@ -154,7 +154,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     u64::from_str_radix(hex, 16).ok()
 }
 
-/// The nonce of a segment whose cover page is lost: the first marker that stands where it says it stands.
+/// The nonce of a segment whose segment header is lost: the first marker that is at the offset that it declares.
 pub(crate) fn find_marker(bytes: &[u8], at: u64, segment: u64, nonce: Option<u64>) -> Option<Marker> {
     let mut from = 0;
     while let Some(i) = find(&bytes[from..], &MARKER_MAGIC) {
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cover_page_reads_back_or_not_at_all() {
+    fn a_segment_header_reads_back_or_not_at_all() {
         let h = SegmentHeader {
             ignore_safe: 1,
             read_safe: 0,

@@ -1,10 +1,9 @@
 //! A disk that forgets: everything written since the last sync may be gone, whole or in sectors, in any order, names too.
 //!
-//! It lives in memory. What was written is readable at once (the page cache); what was synced survives [`power_cut`].
-//! Of the rest a power cut keeps any 512-byte sector in any version it has had, any file length, and any of the pending
-//! changes to names. A failed sync leaves ghosts: bytes that read back well, that a second sync claims to have written,
-//! and that the next power cut takes. A fault strikes at a counted operation, so that a seed is a whole bug report. The
-//! weakness: it forgets sectors, it never writes them to the wrong place.
+//! It lives in memory. What was written is readable immediately (the page cache); what was synced survives [`power_cut`]. Of the rest a power cut
+//! keeps any 512-byte sector in any version it has had, any file length, and any of the pending changes to names. A failed sync leaves ghosts: bytes
+//! that read back well, that a second sync claims to have written, and that the next power cut takes. A fault strikes at a counted operation, so that
+//! a seed is a whole bug report. The limitation: it forgets sectors, it never writes them to the wrong place.
 //!
 //! [`power_cut`]: ForgetfulDisk::power_cut
 
@@ -133,7 +132,7 @@ impl SimulatedDisk {
         let mut p = self.lock();
         let pending = std::mem::take(&mut p.pending);
         for op in pending {
-            if p.coin() {
+            if p.random_bool() {
                 op.apply(&mut p.durable_names);
             }
         }
@@ -176,7 +175,7 @@ impl SimulatedDisk {
         p.names.get(name).and_then(|n| p.nodes.get(n)).map(|n| n.now.clone())
     }
 
-    /// Puts a file there, durable at once.
+    /// Puts a file there, durable immediately.
     pub fn write_durable(&self, name: &str, bytes: &[u8]) {
         let mut p = self.lock();
         let n = p.new_node();
@@ -250,7 +249,7 @@ impl Inode {
     fn sync(&mut self, p: &mut DiskState, whole: bool) {
         if whole {
             if self.lost_by_failed_sync {
-                // Clean in the cache, never written: a later sync has nothing to say about them.
+                // Clean in the cache, never written: a later sync ignores them.
                 let dirty = std::mem::take(&mut self.dirty);
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
                 for sector in dirty.keys() {
@@ -262,10 +261,10 @@ impl Inode {
         } else {
             self.lost_by_failed_sync = true;
             let sectors: Vec<usize> = self.dirty.keys().copied().collect();
-            if p.coin() {
+            if p.random_bool() {
                 self.durable.resize(self.durable.len().max(self.now.len()), 0);
                 for sector in sectors {
-                    if p.coin() {
+                    if p.random_bool() {
                         self.persist(sector);
                     }
                 }
@@ -296,7 +295,7 @@ impl DiskState {
         (self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) as usize % n.max(1)
     }
 
-    fn coin(&mut self) -> bool {
+    fn random_bool(&mut self) -> bool {
         self.below(2) == 0
     }
 

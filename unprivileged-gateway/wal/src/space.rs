@@ -1,9 +1,9 @@
 //! Shares `storage.max` between the WALs.
 //!
-//! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a
-//! fiftieth; 70, 85, 95 and 100 % are judged per log against its guarantee plus what is free of the shared part. The
-//! weakness: bytes appended but not yet committed by *other* logs are not counted, so the cap may be passed by a group; and
-//! a log that comes later gets its share at once, though the others may still hold it.
+//! Used bytes are what the segments hold on disk. Each served log is guaranteed an eighth of the cap and quarantine a fiftieth; 70, 85, 95 and 100 %
+//! are checked per log against its guarantee plus what is free of the shared part. The limitation: bytes appended but not yet committed by *other*
+//! logs are not counted, so the cap may be passed by a group; and a log that comes later gets its share immediately, though the others may still hold
+//! it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};

@@ -24,11 +24,11 @@ impl DestinationId {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-    /// How it stands in a done set once another node has delivered the frame to it.
+    /// How it is in a done set once another node has delivered the frame to it.
     pub fn delivered(&self) -> DestinationId {
         DestinationId(format!("{DELIVERED_PREFIX}{}", self.0))
     }
-    /// What stands before the slash.
+    /// What is before the slash.
     pub fn kind(&self) -> &str {
         self.0.split('/').next().unwrap_or_default()
     }
@@ -232,7 +232,7 @@ pub(crate) fn snapshot(
     b
 }
 
-/// What a gap record says is not to be waited for.
+/// What a gap record covers is not to be waited for.
 pub(crate) fn read_gap(payload: &[u8], at: u64) -> Option<ReceivedRange> {
     let mut t = Take(payload);
     Some(ReceivedRange { stream: Stream::read(&mut t)?, from: t.u64()?, to: t.u64()?, at, text: String::new() })
@@ -316,7 +316,7 @@ pub(crate) const FILES_MAX: usize = 65_536;
 /// Probe starts and journals remembered.
 pub(crate) const OTHER_STREAMS_MAX: usize = 1_024;
 
-/// Starts of other nodes remembered: their senders let go of those that are over, unless they never come back.
+/// Starts of other nodes remembered: their senders release those that are over, unless they never come back.
 pub(crate) const HOP_STREAMS_MAX: usize = 16_384;
 
 /// Forgets what a snapshot need not carry.

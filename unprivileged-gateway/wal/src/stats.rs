@@ -1,4 +1,4 @@
-//! What the log tells about itself.
+//! Statistics of a WAL.
 
 use crate::space::Pressure;
 use crate::state::{Cursor, DestinationId};

@@ -1,8 +1,8 @@
 //! What readers may see. Invariant: all of it is synced.
 //!
-//! The segment table, totals and marks of what is synced, and the last written groups, kept in memory up to a limit so
-//! that a reader that keeps up never touches the disk. Places that readers have passed are noted, so that a cursor's
-//! bytes and age are exact where somebody looked and estimated elsewhere.
+//! The segment table, totals and marks of what is synced, and the last written groups, kept in memory up to a limit so that a reader that keeps up
+//! never touches the disk. Places that readers have passed are noted, so that a cursor's bytes and age are exact where a reader looked and estimated
+//! elsewhere.
 
 use crate::group::{FramePosition, Group, RunningTotals};
 use crate::origin::Watermarks;
@@ -98,7 +98,7 @@ impl VisibleState {
         })
     }
 
-    /// Items and bytes behind a cursor that moves by `items` to a place nobody knows exactly.
+    /// Items and bytes behind a cursor that moves by `items` to a place that is not known exactly.
     pub(crate) fn estimate(&self, cursor: &Cursor, items: u64) -> (u64, u64) {
         let items = (cursor.items + items).min(self.totals.items);
         let (left, all) = (items - cursor.items.min(items), self.totals.items.saturating_sub(cursor.items).max(1));
@@ -143,7 +143,7 @@ impl VisibleState {
         }
     }
 
-    /// Keeps a written group for readers, within the limit. Returns groups that nobody reads any more.
+    /// Keeps a written group for readers, within the limit. Returns groups that no reader needs any more.
     pub(crate) fn publish(&mut self, group: Group, next_seq: u64, limit: usize) -> Vec<BytesMut> {
         let mut spares = Vec::new();
         if group.frames == 0 {
@@ -158,7 +158,7 @@ impl VisibleState {
         } else {
             group.buf.freeze()
         };
-        // The group may be up to this much larger than what lies on it.
+        // The group may be up to this much larger than what is on it.
         let capacity = bytes.len();
         self.chunk_bytes += capacity;
         self.chunks.push_back(Arc::new(SyncedGroup { base, records_at, first_seq, next_seq, capacity, bytes }));

@@ -1,4 +1,5 @@
-//! Rot: any bit, any block, any missing end. Never a panic; everything else is still read; what is gone is named by seq.
+//! Scenario: bits, blocks and ends of segments are damaged.
+//! Guarantee: no panic; all other frames are read, and lost ones are reported by sequence number.
 
 mod sim;
 
@@ -11,12 +12,12 @@ use wal::*;
 const FRAMES: u64 = 120;
 
 fn try_open(disk: &SimulatedDisk, start: u64) -> (Log, Recovery) {
-    let mut dice = Prng(start);
+    let mut rng = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 40_000,
         tail_bytes: 0,
-        ..LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), Box::new(move || dice.next()))
+        ..LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), Box::new(move || rng.next()))
     };
     Log::open(Arc::new(disk.clone()), options, 1).unwrap()
 }
@@ -65,14 +66,14 @@ fn look(disk: &SimulatedDisk) -> Seen {
         for f in batch.frames {
             assert!(f.seq > last, "order");
             last = f.seq;
-            assert_eq!(fid_of(&f.payload), Some(f.seq), "a frame that nobody wrote");
+            assert_eq!(fid_of(&f.payload), Some(f.seq), "a frame that was never written");
             fids.insert(f.seq);
         }
     }
     Seen { fids, named, items_skipped }
 }
 
-fn judge(seen: &Seen, lost_max: u64, what: &str) {
+fn evaluate(seen: &Seen, lost_max: u64, what: &str) {
     let lost: Vec<u64> = (1..=FRAMES).filter(|f| !seen.fids.contains(f)).collect();
     for seq in &lost {
         assert!(
@@ -95,14 +96,14 @@ fn one_flipped_bit_costs_at_most_its_neighbourhood() {
     let disk = written();
     let files = segments(&disk);
     assert!(files.len() >= 4, "{files:?}");
-    let mut dice = Prng(9);
+    let mut rng = Prng(9);
     for round in 0..500 {
-        let (name, len) = &files[dice.below(files.len() as u64) as usize];
-        let (at, bit) = (dice.below(*len as u64) as usize, dice.below(8) as u8);
-        let rotten = disk.fork();
-        assert!(rotten.flip(name, at, bit));
+        let (name, len) = &files[rng.below(files.len() as u64) as usize];
+        let (at, bit) = (rng.below(*len as u64) as usize, rng.below(8) as u8);
+        let damaged = disk.fork();
+        assert!(damaged.flip(name, at, bit));
         // A lost length costs up to 64 KiB, which is more than one of these segments holds.
-        judge(&look(&rotten), 40, &format!("round {round}: {name} byte {at} bit {bit}"));
+        evaluate(&look(&damaged), 40, &format!("round {round}: {name} byte {at} bit {bit}"));
     }
 }
 
@@ -119,18 +120,18 @@ fn a_flipped_payload_bit_costs_one_frame_and_counts_its_items() {
     let Some(at) = at else { panic!("fid 40 is not in {name}") };
     disk.flip(name, at + 20, 3);
     let seen = look(&disk);
-    judge(&seen, 1, "payload");
+    evaluate(&seen, 1, "payload");
     assert_eq!((seen.fids.len() as u64, seen.items_skipped), (FRAMES - 1, 2));
 }
 
 #[test]
-fn a_lost_cover_page_loses_nothing() {
+fn a_lost_segment_header_loses_nothing() {
     let disk = written();
     for (name, _) in segments(&disk) {
         for at in [0, 9, 13, 40, 60, 130] {
-            let rotten = disk.fork();
-            rotten.flip(&name, at, 2);
-            judge(&look(&rotten), 0, &format!("{name} byte {at}"));
+            let damaged = disk.fork();
+            damaged.flip(&name, at, 2);
+            evaluate(&look(&damaged), 0, &format!("{name} byte {at}"));
         }
     }
 }
@@ -141,40 +142,40 @@ fn unreadable_blocks_cut_ends_and_missing_files_are_named() {
     let files = segments(&disk);
     for (name, len) in &files {
         for block in 0..len.div_ceil(4096) {
-            let rotten = disk.fork();
-            rotten.fail_reads(name, block);
-            judge(&look(&rotten), 40, &format!("{name} block {block}"));
+            let damaged = disk.fork();
+            damaged.fail_reads(name, block);
+            evaluate(&look(&damaged), 40, &format!("{name} block {block}"));
         }
         // Nothing states where the newest segment ends but what is in it: of a missing end only the rest of a record shows.
         let newest = Some(name) == files.last().map(|f| &f.0);
         for cut in [1, len / 3, len - 1].into_iter().filter(|_| !newest) {
-            let rotten = disk.fork();
+            let damaged = disk.fork();
             let mut bytes = disk.content(name).unwrap();
             bytes.truncate(len - cut);
-            rotten.write_durable(name, &bytes);
-            judge(&look(&rotten), 40, &format!("{name} without its last {cut} bytes"));
+            damaged.write_durable(name, &bytes);
+            evaluate(&look(&damaged), 40, &format!("{name} without its last {cut} bytes"));
         }
     }
-    let rotten = disk.fork();
-    rotten.remove(&files[1].0).unwrap();
-    judge(&look(&rotten), 40, "a missing file");
+    let damaged = disk.fork();
+    damaged.remove(&files[1].0).unwrap();
+    evaluate(&look(&damaged), 40, "a missing file");
 }
 
 #[test]
 fn many_flips_never_panic_and_rubbish_is_no_segment() {
     let disk = written();
     let files = segments(&disk);
-    let mut dice = Prng(17);
+    let mut rng = Prng(17);
     for _ in 0..60 {
-        let rotten = disk.fork();
-        for _ in 0..dice.below(40) {
-            let (name, len) = &files[dice.below(files.len() as u64) as usize];
-            rotten.flip(name, dice.below(*len as u64) as usize, dice.below(8) as u8);
+        let damaged = disk.fork();
+        for _ in 0..rng.below(40) {
+            let (name, len) = &files[rng.below(files.len() as u64) as usize];
+            damaged.flip(name, rng.below(*len as u64) as usize, rng.below(8) as u8);
         }
-        let rubbish: Vec<u8> = (0..dice.below(5000)).map(|_| dice.next() as u8).collect();
-        rotten.write_durable("00000000000000ff.seg", &rubbish);
-        rotten.write_durable("new.tmp", &rubbish);
-        judge(&look(&rotten), FRAMES, "many flips");
+        let garbage: Vec<u8> = (0..rng.below(5000)).map(|_| rng.next() as u8).collect();
+        damaged.write_durable("00000000000000ff.seg", &garbage);
+        damaged.write_durable("new.tmp", &garbage);
+        evaluate(&look(&damaged), FRAMES, "many flips");
     }
 }
 
@@ -196,7 +197,7 @@ fn with_every_snapshot_gone_an_unknown_destination_starts_at_the_oldest_frame() 
 
 /// Deletion waits for two snapshots, so that one of them may rot.
 #[test]
-fn one_rotten_snapshot_forgets_nobody() {
+fn one_damaged_snapshot_loses_no_destination() {
     let disk = SimulatedDisk::new(4);
     let (log, _) = try_open(&disk, 1);
     let b = Destination { name: "b".into(), ..a() };
@@ -210,9 +211,9 @@ fn one_rotten_snapshot_forgets_nobody() {
         }
         for (name, len) in segments(&disk) {
             let page = u32::from_le_bytes(disk.content(&name).unwrap()[12..16].try_into().unwrap()) as usize;
-            let rotten = disk.fork();
-            assert!(page + 200 < len && rotten.flip(&name, page + 80 + 104 + 3, 0));
-            let (again, _) = try_open(&rotten, 2);
+            let damaged = disk.fork();
+            assert!(page + 200 < len && damaged.flip(&name, page + 80 + 104 + 3, 0));
+            let (again, _) = try_open(&damaged, 2);
             for id in [a().id(), b.id()] {
                 let cursor = again.cursor(&id);
                 assert!(cursor.is_some(), "{id} is forgotten when the snapshot of {name} rots at frame {fid}");

@@ -1,5 +1,5 @@
-//! A disk that fails or fills: nothing acknowledged is lost, nothing refused is acknowledged, and reading, sending and
-//! deleting go on.
+//! Scenario: the disk fails or fills.
+//! Guarantee: nothing acknowledged is lost, nothing refused is acknowledged, and reading and deleting continue.
 
 mod sim;
 
@@ -9,11 +9,11 @@ use wal::simulated_disk::{Fault, SimulatedDisk};
 use wal::*;
 
 fn open(disk: &SimulatedDisk, space: &Arc<Space>, start: u64) -> (Log, Recovery) {
-    let mut dice = Prng(start);
+    let mut rng = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 8192,
-        ..LogOptions::new("logs", NodeId([1; 16]), epoch, space.clone(), Box::new(move || dice.next()))
+        ..LogOptions::new("logs", NodeId([1; 16]), epoch, space.clone(), Box::new(move || rng.next()))
     };
     Log::open(Arc::new(disk.clone()), options, 1).unwrap()
 }
@@ -44,7 +44,7 @@ fn read_fids(log: &Log, from: u64) -> Vec<u64> {
 }
 
 #[test]
-fn one_failed_sync_ends_the_segment_and_nobody_notices() {
+fn one_failed_sync_ends_the_segment_and_no_sender_notices() {
     let disk = SimulatedDisk::new(5);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
@@ -64,7 +64,7 @@ fn one_failed_sync_ends_the_segment_and_nobody_notices() {
 }
 
 #[test]
-fn two_failures_in_a_row_close_the_intake_and_reads_go_on_until_it_reopens() {
+fn two_failures_in_a_row_close_the_intake_and_reads_continue_until_it_reopens() {
     let disk = SimulatedDisk::new(6);
     let (log, _) = open(&disk, &Space::new(1 << 30, &["logs"]), 1);
     log.register(&[a()], 1).unwrap();
@@ -180,7 +180,7 @@ fn the_cap_refuses_and_delivered_segments_make_room() {
     assert!(matches!(full, Refused::Full { fraction, .. } if fraction > 0.95), "{full}");
     assert_eq!(space.pressure("logs").level, Level::Critical95.max(space.pressure("logs").level));
     let _ = log.commit(3).unwrap();
-    assert!(append(&log, fid, 3000).is_err(), "nobody has taken anything");
+    assert!(append(&log, fid, 3000).is_err(), "no destination has taken anything");
     log.advance(&a().id(), fid, fid - 1, fid);
     let _ = log.commit(4).unwrap();
     assert!(log.stats().bytes < 10_000, "{:?}", log.stats());
@@ -229,7 +229,7 @@ fn a_log_of_a_later_version_is_read_and_left_alone() {
     let _ = log.commit(2).unwrap();
     drop(log);
     drop(open(&disk, &space, 2));
-    // The read-safe mask of the first segment gets a bit nobody knows; its checksum is made right again.
+    // The read-safe mask of the first segment gets an unknown bit; its checksum is made right again.
     let name = "0000000000000001.seg";
     let mut bytes = disk.content(name).unwrap();
     bytes[20] |= 1;

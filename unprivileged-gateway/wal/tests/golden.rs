@@ -21,9 +21,9 @@ fn folder() -> PathBuf {
 }
 
 fn open(disk: &SimulatedDisk, epoch: Epoch) -> (Log, Recovery) {
-    let mut dice = Prng(epoch.random);
+    let mut rng = Prng(epoch.random);
     let space = Space::new(1 << 30, &["logs"]);
-    let nonce = Box::new(move || dice.next());
+    let nonce = Box::new(move || rng.next());
     let options =
         LogOptions { segment_bytes: 2500, ..LogOptions::new("logs", NodeId([0xaa; 16]), epoch, space, nonce) };
     Log::open(Arc::new(disk.clone()), options, T0).unwrap()

@@ -1,4 +1,5 @@
-//! What a log owes, handed over: in order, with a note of who needs it, and with a batch that is never too full.
+//! Scenario: undelivered frames are read for a successor.
+//! Guarantee: they come in order, with the destinations that need them, and within the window.
 
 use std::sync::Arc;
 use wal::simulated_disk::SimulatedDisk;
@@ -8,7 +9,7 @@ fn sink(name: &str) -> DestinationId {
     DestinationId::new("sink", name)
 }
 
-fn lay(log: &Log, frames: usize, done: &[DestinationId]) {
+fn append_frames(log: &Log, frames: usize, done: &[DestinationId]) {
     for n in 0..frames {
         let frame = NewFrame { parts: &[b"letter"], items: 1, done, ..NewFrame::default() };
         assert!(matches!(log.append(frame), Ok(Appended::New { .. })));
@@ -20,7 +21,7 @@ fn lay(log: &Log, frames: usize, done: &[DestinationId]) {
 }
 
 #[test]
-fn a_transfer_waits_for_signatures_and_not_for_what_nobody_needs() {
+fn a_transfer_waits_for_acknowledgements_of_needed_frames_only() {
     let epoch = Epoch { counter: 1, random: 1 };
     let mut nonce = 0;
     let nonce = Box::new(move || {
@@ -32,8 +33,8 @@ fn a_transfer_waits_for_signatures_and_not_for_what_nobody_needs() {
     let named = |name: &str| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() };
     log.register(&[named("a"), named("b")], 1).unwrap();
     let many = UNACKED_MAX + 10;
-    lay(&log, many, &[sink("a"), sink("b").delivered()]);
-    lay(&log, many, &[sink("b").delivered()]);
+    append_frames(&log, many, &[sink("a"), sink("b").delivered()]);
+    append_frames(&log, many, &[sink("b").delivered()]);
 
     let mut transfer = HandOverReader::of(&log, |_| true);
     let Some(EpochRange { mut next, .. }) = transfer.open().unwrap() else { panic!("something waits") };

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use wal::*;
 
 fn log(dir: &std::path::Path, start: u64) -> Log {
-    let mut dice = Prng(start);
+    let mut rng = Prng(start);
     let space = Space::new(1 << 30, &["logs"]);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 4 << 20,
         tail_bytes: 0,
-        ..LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || dice.next()))
+        ..LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()))
     };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&dir.join("logs")).unwrap());
     let (log, _) = Log::open(disk, options, 1).unwrap();
@@ -64,7 +64,7 @@ fn a_reader_far_behind_finds_its_place_through_the_index_and_without_it() {
 }
 
 #[test]
-fn an_index_full_of_rubbish_is_thrown_away() {
+fn an_index_full_of_rubbish_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let log = log(dir.path(), 1);
     fill(&log, 300);
@@ -91,7 +91,7 @@ fn an_index_of_another_log_is_not_believed() {
     let first = log(a.path(), 2);
     let index = Index::open(&dir.path().join("index"));
     while index.update(&first) > 0 {}
-    // Same name, same segment numbers, other contents: the nonce tells them apart.
+    // Same name, same segment numbers, other contents: the nonce distinguishes them.
     fill(&log(b.path(), 3), 600);
     let second = log(b.path(), 4);
     index.attach(&second);

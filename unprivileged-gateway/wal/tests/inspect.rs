@@ -126,7 +126,7 @@ fn a_log_that_is_held_here_is_read_as_far_as_it_is_synced() {
     assert_eq!(seqs(&view, 0), (1..=200).collect::<Vec<_>>());
     assert!(view.verify().is_whole());
     assert_eq!(view.destinations()[0].waiting, log.waiting(&destination("a").id()));
-    // Segments that are delivered and deleted while somebody looks are passed over.
+    // Segments that are delivered and deleted during an inspection are passed over.
     log.advance(&destination("a").id(), 201, 570, 0);
     for _ in 0..3 {
         let _ = log.commit(61 * 1_000_000_000).unwrap();
@@ -149,7 +149,7 @@ fn a_held_folder_is_refused_with_its_holder() {
     drop(held);
     let seen = Inspection::open(dir.path()).unwrap();
     let again = folder(dir.path());
-    assert!(seen.still_free().is_err(), "somebody came meanwhile, and was not kept out by the look");
+    assert!(seen.still_free().is_err(), "a process came meanwhile, and was not kept out by the look");
     drop(again);
     let e = Inspection::open(&dir.path().join("nowhere")).unwrap_err();
     assert!(matches!(e, InspectError::Missing { .. }) && !dir.path().join("nowhere").exists(), "{e}");
@@ -187,11 +187,11 @@ fn damage_is_named_with_file_and_offset_and_the_rest_is_still_read() {
     assert_eq!((&a.file, a.from, a.to, a.was_synced), (&victim.file, victim.at, victim.at + victim.bytes, true));
     assert_eq!((&b.file, b.from, b.was_synced), (&torn.file, torn.at, false));
     assert_eq!((sum.damaged_bytes, sum.torn_bytes), (victim.bytes, 1000));
-    assert_eq!(sum.lost_items, 3, "of frame 50; nobody knows any more what the torn one held");
+    assert_eq!(sum.lost_items, 3, "of frame 50; it is unknown what the torn one held");
 }
 
 #[test]
-fn a_lost_cover_page_costs_a_page_and_a_missing_segment_is_counted() {
+fn a_lost_segment_header_costs_a_page_and_a_missing_segment_is_counted() {
     let dir = tempfile::tempdir().unwrap();
     let held = folder(dir.path());
     fill(&open(&held, "logs"));

@@ -1,7 +1,7 @@
-//! Random operation sequences against the oracle of `sim`: crashes, kills, failed writes and syncs, full disks, renames,
-//! discards, reopenings, all mixed. A failing story is shrunk before it is told.
+//! Scenario: seeded sequences of crashes, failed writes and syncs, full disks, renames and discards.
+//! Guarantee: the invariants of `sim` hold; a failing sequence is shrunk and printed.
 //!
-//! `BULKHEAD_STORIES=5000` tells more, `BULKHEAD_SEED=n` one again.
+//! `BULKHEAD_STORIES=5000` runs more, `BULKHEAD_SEED=n` one again.
 
 mod sim;
 
@@ -21,7 +21,7 @@ const MIXED: Weights = Weights {
     b_takes: true,
 };
 
-fn play(seed: u64, ops: &[Op]) -> Result<(), String> {
+fn run_case(seed: u64, ops: &[Op]) -> Result<(), String> {
     Sim::new(seed, 1500 + (seed % 5) * 2500, 1 << 26).run(ops)
 }
 
@@ -33,17 +33,17 @@ fn number(name: &str, default: u64) -> u64 {
 fn every_story_keeps_the_rules() {
     let (first, stories) = (number("BULKHEAD_SEED", 1), number("BULKHEAD_STORIES", 400));
     for seed in first..first + stories {
-        let mut dice = Prng(seed.wrapping_mul(77));
+        let mut rng = Prng(seed.wrapping_mul(77));
         let weights = match seed % 4 {
             0 => MIXED,
             1 => Weights { fail: 0, full: 0, crash: 0, power: 1, deliver: 30, ..MIXED },
             2 => Weights { fail: 8, full: 8, ..MIXED },
             _ => Weights { append: 12, configure: 10, fail: 14, full: 8, power: 5, time: 0, ..MIXED },
         };
-        let ops = story(&mut dice, 120, &weights);
-        if let Err(first) = play(seed, &ops) {
+        let ops = history(&mut rng, 120, &weights);
+        if let Err(first) = run_case(seed, &ops) {
             eprintln!("seed {seed}: {first}");
-            let (ops, why) = shrink::shrink(ops, |ops| play(seed, ops).err());
+            let (ops, why) = shrink::shrink(ops, |ops| run_case(seed, ops).err());
             let _ = Sim::new(seed, 1500 + (seed % 5) * 2500, 1 << 26).run_verbose(&ops);
             panic!("seed {seed}: {why}\nshortest story: {ops:?}");
         }
@@ -55,10 +55,10 @@ fn a_hop_goes_back_to_what_is_missing_and_a_file_is_trimmed_to_what_is_new() {
     use wal::*;
     let disk = simulated_disk::SimulatedDisk::new(3);
     let open = |start: u64| {
-        let mut dice = Prng(start);
+        let mut rng = Prng(start);
         let space = Space::new(1 << 30, &["logs"]);
         let epoch = Epoch { counter: start, random: start };
-        let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || dice.next()));
+        let options = LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()));
         Log::open(std::sync::Arc::new(disk.clone()), options, 1).map(|(log, _)| log).unwrap()
     };
     let log = open(1);

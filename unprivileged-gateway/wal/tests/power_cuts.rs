@@ -1,4 +1,5 @@
-//! What was acknowledged is still there after the lights went out, wherever they went out.
+//! Scenario: the power fails at any point.
+//! Guarantee: every acknowledged frame is recovered.
 //!
 //! `BULKHEAD_POWER_CUTS=1000` runs more (200 by default), `BULKHEAD_SEED=n` one campaign again.
 
@@ -26,25 +27,25 @@ const CALM: Weights = Weights {
 };
 
 fn campaign(seed: u64) -> (Vec<Op>, Weights) {
-    let mut dice = Prng(seed);
+    let mut rng = Prng(seed);
     let w = match seed % 4 {
         0 => CALM,
         1 => Weights { fail: 3, full: 2, ..CALM },
         2 => Weights { b_takes: true, deliver: 20, time: 3, ..CALM },
         _ => Weights { b_takes: true, fail: 4, full: 3, deliver: 20, time: 3, configure: 3, ..CALM },
     };
-    (story(&mut dice, 60, &w), w)
+    (history(&mut rng, 60, &w), w)
 }
 
-/// An index accompanies every story. At half of the starts it is deleted first; at the others it is what the last life
-/// left behind, and may know segments that no longer exist.
-fn play(seed: u64, ops: &[Op]) -> Result<SimCounters, String> {
+/// An index accompanies every story. At half of the starts it is deleted first; at the others it is what the last run left behind, and may know
+/// segments that no longer exist.
+fn run_case(seed: u64, ops: &[Op]) -> Result<SimCounters, String> {
     let dir = tempfile::tempdir().map_err(|e| e.to_string())?;
     let path = dir.path().join("index");
     let mut sim = Sim::new(seed, 2048 + (seed % 3) * 4096, 1 << 30);
-    let mut dice = Prng(seed);
+    let mut rng = Prng(seed);
     sim.on_start = Some(Box::new(move |log, _| {
-        if dice.below(2) == 0 {
+        if rng.below(2) == 0 {
             let _ = std::fs::remove_dir_all(&path);
         }
         let index = Index::open(&path);
@@ -62,7 +63,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
     let mut seed = first;
     while sum.cuts < wanted {
         let (ops, _) = campaign(seed);
-        match play(seed, &ops) {
+        match run_case(seed, &ops) {
             Ok(t) => {
                 sum.cuts += t.cuts;
                 sum.kills += t.kills;
@@ -77,7 +78,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
             }
             Err(first) => {
                 eprintln!("seed {seed}: {first}");
-                let (ops, why) = shrink::shrink(ops, |ops| play(seed, ops).err());
+                let (ops, why) = shrink::shrink(ops, |ops| run_case(seed, ops).err());
                 panic!("seed {seed}: {why}\nshortest story: {ops:?}");
             }
         }
@@ -93,7 +94,7 @@ fn acknowledged_frames_stay_acknowledged_after_power_loss() {
 fn a_cut_at_any_disk_operation_loses_nothing() {
     use wal::simulated_disk::Fault;
     let put = || Op::Append { source: Source::Plain, bytes: 300 };
-    let take = || Op::Deliver { slot: 0, frames: 50, told: true };
+    let take = || Op::Deliver { slot: 0, frames: 50, notified: true };
     let minute = || Op::Time { seconds: 61 };
     let crash = |after| Op::Arm { after, fault: Fault::Crash };
     let mut cuts = 0;

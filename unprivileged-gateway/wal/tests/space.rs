@@ -1,4 +1,5 @@
-//! Room: who may hold it, and who gives way.
+//! Scenario: several WALs compete for one size limit.
+//! Guarantee: each keeps its share, and the local view is evicted before a sender is refused.
 
 mod sim;
 
@@ -10,13 +11,13 @@ use wal::*;
 const MINUTE: u64 = 60_000_000_000;
 
 fn open(disk: &SimulatedDisk, name: &str, space: &Arc<Space>, retain_ns: u64) -> Log {
-    let mut dice = Prng(1);
+    let mut rng = Prng(1);
     let epoch = Epoch { counter: 1, random: 1 };
     let options = LogOptions {
         segment_bytes: 16_384,
         retain_ns,
         tail_bytes: 20_000,
-        ..LogOptions::new(name, NodeId([1; 16]), epoch, space.clone(), Box::new(move || dice.next()))
+        ..LogOptions::new(name, NodeId([1; 16]), epoch, space.clone(), Box::new(move || rng.next()))
     };
     Log::open(Arc::new(disk.clone()), options, 1).unwrap().0
 }
@@ -35,7 +36,7 @@ fn append(log: &Log, fid: u64) -> Result<u64, Refused> {
 }
 
 #[test]
-fn the_local_view_gives_way_before_anybody_is_refused() {
+fn the_local_view_gives_way_before_a_sender_is_refused() {
     let space = Space::new(1 << 20, &["logs"]);
     let log = open(&SimulatedDisk::new(1), "logs", &space, 0);
     let (sink, view) = (destination("loki", "a"), destination("view", "local"));
@@ -50,7 +51,7 @@ fn the_local_view_gives_way_before_anybody_is_refused() {
         let _ = log.commit(2).unwrap();
     }
     assert!(log.stats().deleted > 10 && space.pressure("logs").fraction < 1.0, "{:?}", log.stats());
-    // The view's reader is told what it missed, and goes on.
+    // The view's reader learns what it missed, and continues.
     let batch = reader.read(1 << 20).unwrap();
     let [skipped] = batch.skipped[..] else { panic!("{:?}", batch.skipped) };
     assert_eq!((skipped.from, skipped.why), (2, SkipReason::Deleted));
@@ -84,7 +85,7 @@ fn delivered_segments_are_retained_while_there_is_room_and_no_longer() {
 }
 
 #[test]
-fn a_log_that_nobody_empties_leaves_its_neighbour_its_share() {
+fn a_log_that_is_never_emptied_leaves_the_others_their_share() {
     let space = Space::new(4 << 20, &["logs", "traces", QUARANTINE]);
     let (logs, traces) =
         (open(&SimulatedDisk::new(1), "logs", &space, 0), open(&SimulatedDisk::new(2), "traces", &space, 0));
@@ -137,9 +138,9 @@ fn the_newest_bytes_are_found_without_known_places_too() {
     let space = Space::new(1 << 30, &["logs"]);
     let disk = SimulatedDisk::new(1);
     let open = |epoch| {
-        let mut dice = Prng(epoch);
+        let mut rng = Prng(epoch);
         let epoch = Epoch { counter: epoch, random: 1 };
-        let nonce = Box::new(move || dice.next());
+        let nonce = Box::new(move || rng.next());
         let options = LogOptions {
             segment_bytes: 64 << 20,
             tail_bytes: 1 << 20,

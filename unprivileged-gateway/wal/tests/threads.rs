@@ -10,7 +10,7 @@ use wal::*;
 const APPENDERS: u64 = 3;
 const FRAMES: u64 = 1500;
 
-/// Ends the committer also when an assertion fails: otherwise the scope would wait for it for ever and say nothing.
+/// Ends the committer also when an assertion fails: otherwise the scope would wait for it for ever and report nothing.
 struct Finally<'a>(&'a AtomicBool);
 
 impl Drop for Finally<'_> {
@@ -20,12 +20,12 @@ impl Drop for Finally<'_> {
 }
 
 fn open(dir: &std::path::Path, start: u64) -> Log {
-    let mut dice = Prng(start);
+    let mut rng = Prng(start);
     let epoch = Epoch { counter: start, random: start };
     let options = LogOptions {
         segment_bytes: 200_000,
         tail_bytes: 50_000,
-        ..LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), Box::new(move || dice.next()))
+        ..LogOptions::new("logs", NodeId([1; 16]), epoch, Space::new(1 << 30, &["logs"]), Box::new(move || rng.next()))
     };
     let (log, _) = Log::open(Arc::new(RealDisk::open(dir).unwrap()), options, 1).unwrap();
     let sink = |name: &str| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() };
@@ -45,7 +45,7 @@ fn take_all(log: &Log, name: &str, bytes: usize, done: &AtomicBool) -> Vec<u64> 
         for f in &batch.frames {
             assert!(f.seq > last && log.outcome(f.seq) == Outcome::Synced, "seen before it was synced");
             last = f.seq;
-            got.push(fid_of(&f.payload).expect("a frame that nobody wrote"));
+            got.push(fid_of(&f.payload).expect("a frame that was never written"));
         }
         match batch.frames.last() {
             Some(f) => log.advance(&id, f.seq + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), f.seq + 1),

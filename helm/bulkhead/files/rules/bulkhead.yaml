@@ -1,5 +1,5 @@
-# Alerts of Bulkhead, for Prometheus and for the operator's PrometheusRule. Each has a page in docs/runbook/. The names of the groups alloy_* and
-# what they mean are those of Alloy's mixin, so that routes and silences go on working.
+# Alerts of Bulkhead, for Prometheus and for the operator's PrometheusRule. Each has a page in docs/runbook/. The names of the groups alloy_* and what
+# they mean are those of Alloy's mixin, so that routes and silences continue working.
 groups:
   - name: alloy_clustering
     rules:
@@ -58,7 +58,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Some targets of {{ $labels.cluster_name }} are asked by nobody.
+          summary: Some targets of {{ $labels.cluster_name }} have no owner.
           runbook: docs/runbook/TargetsUnowned.md
       - alert: TargetsDoubleOwned
         expr: >-
@@ -67,7 +67,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: Some targets of {{ $labels.cluster_name }} are asked by two members.
+          summary: Some targets of {{ $labels.cluster_name }} are scraped by two members.
           runbook: docs/runbook/TargetsDoubleOwned.md
   - name: alloy_controller
     rules:
@@ -190,14 +190,14 @@ groups:
           ) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} records of {{ $labels.signal }} ({{ $labels.rule }}): nobody holds them."
+          summary: "{{ $labels.instance }} has dropped {{ $value | humanize }} records of {{ $labels.signal }} ({{ $labels.rule }}): they are lost."
           runbook: docs/runbook/DataDropped.md
       - alert: OrphanedWal
         expr: max by (cluster, namespace, job, cluster_name, node) (bulkhead_orphaned_wal_records) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} was taken away with {{ $value | humanize }} records that nobody could take over; they lie on its volume."
+          summary: "{{ $labels.node }} was taken away with {{ $value | humanize }} records that no other member could take over; they are on its volume."
           runbook: docs/runbook/OrphanedWal.md
   - name: bulkhead_destinations
     rules:
@@ -228,7 +228,7 @@ groups:
         expr: sum without (reason) (increase(bulkhead_quarantined_records_total[10m])) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.destination }} has refused {{ $value | humanize }} records of {{ $labels.signal }} for good; {{ $labels.instance }} keeps them for you."
+          summary: "{{ $labels.destination }} has refused {{ $value | humanize }} records of {{ $labels.signal }} permanently; {{ $labels.instance }} keeps them for you."
           runbook: docs/runbook/RecordsQuarantined.md
       - alert: QuarantineNearlyFull
         expr: bulkhead_wal_fill_ratio{signal="quarantine"} > 0.8

@@ -21,7 +21,7 @@ metadata:
 {{- end }}
 {{- if .Values.collector.rbac.create }}
 ---
-# It asks for the pods of its own node only; rights cannot be narrowed that far.
+# It requests the pods of its own node only; rights cannot be narrowed that far.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -28,7 +28,7 @@ metadata:
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
   {{- if $monitors }}
-  # A monitor may ask for labels of nodes (attachMetadata.node).
+  # A monitor may request labels of nodes (attachMetadata.node).
   - { apiGroups: [ "" ], resources: [ services, nodes ], verbs: [ list, watch ] }
   - { apiGroups: [ discovery.k8s.io ], resources: [ endpointslices ], verbs: [ list, watch ] }
   - { apiGroups: [ monitoring.coreos.com ], resources: [ servicemonitors, podmonitors ], verbs: [ list, watch ] }
@@ -44,7 +44,7 @@ subjects: [ {{ $subject }} ]
 {{- end }}
 {{- if and (eq .Values.gateway.kind "StatefulSet") (include "bulkhead.clustered" .) }}
 ---
-# A replica that is asked to end looks whether it is one too many: then it hands over what it holds.
+# A terminating replica checks whether this is a scale-down; if so, it hands over its undelivered data.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -12,11 +12,11 @@ spec:
     matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
   policyTypes: [ Ingress ]
   ingress:
-    {{- $doors := dict }}
+    {{- $listeners := dict }}
     {{- range include "bulkhead.gateway.ports" . | fromYamlArray }}
-    {{- $_ := set $doors .for (append (get $doors .for | default list) (dict "port" .name "protocol" .protocol)) }}
+    {{- $_ := set $listeners .for (append (get $listeners .for | default list) (dict "port" .name "protocol" .protocol)) }}
     {{- end }}
-    {{- range $for, $ports := $doors }}
+    {{- range $for, $ports := $listeners }}
     - ports:  {{- toYaml $ports | nindent 8 }}
       {{- if eq $for "members" }}
       from:

@@ -19,7 +19,7 @@ spec:
     {{- end }}
     {{- end }}
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# What a system would hold: unit texts as NixOS writes them, files, groups, sysctls, open ports, and what its assertions say.
+# What a system would hold: unit texts as NixOS writes them, files, groups, sysctls, open ports, and its failed assertions.
 { lib }:
 system:
 let

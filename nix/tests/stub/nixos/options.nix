@@ -1,4 +1,4 @@
-# The options of NixOS that our modules and scenes set, with its types and merge rules. What is not here cannot be set by mistake.
+# The options of NixOS that our modules and scenarios set, with its types and merge rules. What is not here cannot be set by mistake.
 {
   lib,
   config,

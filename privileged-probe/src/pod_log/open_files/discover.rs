@@ -15,14 +15,14 @@ use std::collections::HashSet;
 const EVICT_ONE_IN: usize = 16;
 
 impl OpenFiles {
-    pub(in crate::pod_log) fn apply_scan(&mut self, mut census: ScanResult, sink: &dyn LogSink, now: Now) {
+    pub(in crate::pod_log) fn apply_scan(&mut self, mut scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
         // A container's files in their order; a file under its own name before a link to it.
-        census.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
-        let mut seen: HashSet<Inode> = HashSet::with_capacity(census.files.len());
+        scanned.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
+        let mut seen: HashSet<Inode> = HashSet::with_capacity(scanned.files.len());
         self.by_name.clear();
         self.queued.clear();
-        for found in census.files {
+        for found in scanned.files {
             let inode = (found.device, found.inode);
             if seen.insert(inode) {
                 self.by_name.insert((found.place, found.path.clone()), inode);
@@ -44,9 +44,9 @@ impl OpenFiles {
         for group in several.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
             self.sort_group(&group, now);
         }
-        let refused: HashSet<&Name> = census.refused.iter().map(|(name, _)| name).collect();
+        let refused: HashSet<&Name> = scanned.refused.iter().map(|(name, _)| name).collect();
         self.refusals.retain(|(name, _)| refused.contains(name) || self.by_name.contains_key(name));
-        census.refused.into_iter().for_each(|(name, why)| self.refuse(name, why));
+        scanned.refused.into_iter().for_each(|(name, why)| self.refuse(name, why));
     }
 
     fn apply_found(&mut self, inode: Inode, found: FoundFile, now: Now) {

@@ -128,7 +128,7 @@ impl OpenFiles {
         !(self.unresolved.is_empty() && self.ending.is_empty() && self.queued.is_empty())
     }
 
-    /// Pipes whose output lets a file go on.
+    /// Pipes whose output lets a file continue.
     pub(super) fn pipes(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.stalled.iter().filter_map(|inode| self.open.get(inode)?.compressed.as_ref()?.pipe())
     }
@@ -269,7 +269,7 @@ impl OpenFiles {
             self.poll(inode, sink, now);
             let Some(file) = self.open.get(&inode).filter(|file| self.is_read(inode, file)) else { continue };
             let is_deleted = file.is_deleted() && file.next_since.is_none();
-            // An editor saves a file as a new one with the same name, which goes on at this position.
+            // An editor saves a file as a new one with the same name, which continues at this position.
             let is_replaced =
                 is_deleted && self.by_name.get(&(file.place, file.path.clone())).is_some_and(|now| *now != inode);
             let reason = match () {

@@ -158,7 +158,7 @@ impl OpenFiles {
         true
     }
 
-    /// Hands over text without a newline. Closing the stream makes it a line at the gateway; a new one goes on behind it.
+    /// Hands over text without a newline. Closing the stream makes it a line at the gateway; a new one continues behind it.
     fn flush(&mut self, inode: Inode, bytes: Vec<u8>, sink: &dyn LogSink) {
         self.give(inode, bytes, true, sink);
         let Some(stream) = self.open.get_mut(&inode).and_then(|file| file.stream.take()) else { return };

@@ -6,7 +6,7 @@ use discovery::TargetOwnership;
 use loadgen::certificates::{Authority, Pair};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits until a member sees so many, itself included.
 async fn sees(cluster: &Cluster, members: usize) {
@@ -16,11 +16,11 @@ async fn sees(cluster: &Cluster, members: usize) {
             changes.changed().await.unwrap();
         }
     };
-    timeout(PATIENCE, seen).await.unwrap_or_else(|_| panic!("{:?}, {:?}", cluster.peers(), cluster.notice()));
+    timeout(TIMEOUT, seen).await.unwrap_or_else(|_| panic!("{:?}, {:?}", cluster.peers(), cluster.notice()));
 }
 
 #[tokio::test]
-async fn members_meet_over_https_and_show_a_certificate_where_the_port_asks_for_one() {
+async fn members_meet_over_https_and_show_a_certificate_where_the_port_requests_one() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(&folder.path().join("tls")).unwrap();
     let key = folder.path().join("key");
@@ -28,7 +28,7 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_asks_for_
     let mut first = None;
     let mut members = Vec::new();
     for name in ["n1", "n2"] {
-        // Nobody dials this name: members know each other by addresses.
+        // This name is never resolved: members know each other by addresses.
         let pair: Pair = authority.issue(name, &[&format!("{name}.example")]).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -48,17 +48,17 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_asks_for_
         let config = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}")).config;
         let (cluster, engine) = Cluster::open(&config, address, None).unwrap();
         let tls = tls::Server::load(config.http.tls.as_ref().unwrap(), &[tls::ALPN_HTTP1]).unwrap();
-        let office = office_of(cluster.clone(), listener, config.http, Arc::new(NoWalAdmin), Some(tls));
+        let fixture = fixture_of(cluster.clone(), listener, config.http, Arc::new(NoWalAdmin), Some(tls));
         let (stop, stopped) = watch::channel(false);
         let engine = tokio::spawn(engine.unwrap().run(stopped));
         cluster.activate();
-        members.push((cluster, office, stop, engine));
+        members.push((cluster, fixture, stop, engine));
     }
     for (cluster, ..) in &members {
         sees(cluster, 2).await;
     }
     // Goodbyes are packets, which go the same way.
-    let (_, _office, stop, engine) = members.pop().unwrap();
+    let (_, _fixture, stop, engine) = members.pop().unwrap();
     stop.send_replace(true);
     engine.await.unwrap();
     sees(&members[0].0, 1).await;

@@ -1,4 +1,4 @@
-//! The front office on a loopback socket, with a store that is only played.
+//! The admin server on a loopback socket, with a fake store.
 
 mod answers;
 mod authorization;
@@ -59,8 +59,8 @@ struct TestAdmin {
     address: SocketAddr,
     telemetry: Telemetry,
     view: View,
-    played: Arc<FakeStatus>,
-    /// Dropped: the office closes.
+    fake: Arc<FakeStatus>,
+    /// Dropped: the server stops.
     _open: oneshot::Sender<()>,
     closed: tokio::task::JoinHandle<()>,
 }
@@ -70,20 +70,20 @@ fn shown() -> crate::reloads::ConfigStatus {
     crate::reloads::ConfigStatus { page, ..Default::default() }
 }
 
-async fn office() -> TestAdmin {
-    office_with(Http::default(), Arc::new(NoWalAdmin)).await
+async fn fixture() -> TestAdmin {
+    fixture_with(Http::default(), Arc::new(NoWalAdmin)).await
 }
 
-async fn office_with(http: Http, wal: Arc<dyn WalAdmin>) -> TestAdmin {
-    office_on("127.0.0.1:0", http, wal, None).await
+async fn fixture_with(http: Http, wal: Arc<dyn WalAdmin>) -> TestAdmin {
+    fixture_on("127.0.0.1:0", http, wal, None).await
 }
 
-async fn office_on(listen: &str, http: Http, wal: Arc<dyn WalAdmin>, tls: Option<Arc<tls::Server>>) -> TestAdmin {
+async fn fixture_on(listen: &str, http: Http, wal: Arc<dyn WalAdmin>, tls: Option<Arc<tls::Server>>) -> TestAdmin {
     let listener = TcpListener::bind(listen).await.unwrap();
-    office_of(Cluster::alone("n1", SocketAddr::from(([127, 0, 0, 1], 12345))), listener, http, wal, tls)
+    fixture_of(Cluster::alone("n1", SocketAddr::from(([127, 0, 0, 1], 12345))), listener, http, wal, tls)
 }
 
-fn office_of(
+fn fixture_of(
     cluster: Cluster,
     listener: TcpListener,
     http: Http,
@@ -105,14 +105,14 @@ fn office_of(
     let quarantined = [("line_too_long", RecordsAndBytes { records: 1, bytes: 9 })];
     let settled = FinishedRecords { sent: 7, sent_bytes: 700, quarantined: &quarantined, ..FinishedRecords::default() };
     destination.record_finished(Signal::Logs, &settled, || ());
-    let played = Arc::new(FakeStatus { destination, why: Mutex::default(), closed: Mutex::default() });
+    let fake = Arc::new(FakeStatus { destination, why: Mutex::default(), closed: Mutex::default() });
     let view = View::new(1 << 20, Duration::from_secs(900));
     let admin = Admin::new(AdminContext {
         telemetry: telemetry.clone(),
-        status: played.clone(),
+        status: fake.clone(),
         view: Some(view.clone()),
         probe: None,
-        targets: targets::played(),
+        targets: targets::fake(),
         cluster,
         wal,
         node: NodeInfo { name: "n1".to_owned(), id: "ab".repeat(16), role: "node" },
@@ -126,7 +126,7 @@ fn office_of(
     let closed = tokio::spawn(admin.serve(listener, tls, async {
         let _ = closing.await;
     }));
-    TestAdmin { address, telemetry, view, played, _open: open, closed }
+    TestAdmin { address, telemetry, view, fake, _open: open, closed }
 }
 
 #[derive(Debug)]
@@ -173,7 +173,7 @@ impl TestAdmin {
         answer
     }
 
-    async fn ask(&self, line: &str, headers: &[&str]) -> Reply {
+    async fn send_request(&self, line: &str, headers: &[&str]) -> Reply {
         let mut request = format!("{line} HTTP/1.1\r\nConnection: close\r\n");
         if !headers.iter().any(|header| header.to_ascii_lowercase().starts_with("host:")) {
             request += &format!("Host: {}\r\n", self.address);
@@ -186,6 +186,6 @@ impl TestAdmin {
 
     /// With the token.
     async fn get(&self, path: &str) -> Reply {
-        self.ask(&format!("GET {path}"), &[&format!("Authorization: Bearer {TOKEN}")]).await
+        self.send_request(&format!("GET {path}"), &[&format!("Authorization: Bearer {TOKEN}")]).await
     }
 }

@@ -27,11 +27,11 @@ fn show(view: &View, at_ms: u64) {
 
 #[tokio::test]
 async fn processes_and_flame_graphs_come_in_the_shape_the_page_expects() {
-    let office = office().await;
+    let fixture = fixture().await;
     let at_ms = unix_ms() - 20_000;
-    show(&office.view, at_ms);
+    show(&fixture.view, at_ms);
     let covers = json!({ "from_ms": at_ms, "to_ms": at_ms + 15_000, "evicted": 0 });
-    let answer = office.get("/api/v1/processes").await.json();
+    let answer = fixture.get("/api/v1/processes").await.json();
     let expected = json!({
         "covers": covers, "total_samples": 5, "period_ns": 10_309_278, "cut": 0,
         "groups": [{
@@ -41,17 +41,17 @@ async fn processes_and_flame_graphs_come_in_the_shape_the_page_expects() {
         "timeline": { "t0_ms": at_ms, "step_ms": 15_000, "cores": [0.003] },
     });
     assert_eq!(answer, expected);
-    let graph = office.get("/api/v1/profile?service=ebpf/init&pid=1").await.json();
+    let graph = fixture.get("/api/v1/profile?service=ebpf/init&pid=1").await.json();
     let expected = json!({
         "covers": covers, "samples": 5, "period_ns": 10_309_278, "ends": { "complete": 5 }, "cut": 0,
         "names": ["", "main", "work"], "files": [""],
         "nodes": [[0, 0, 0, 0, 0, 5], [0, 1, 0, 0, 0, 5], [1, 2, 0, 0, 5, 5]],
     });
     assert_eq!(graph, expected);
-    assert_eq!(office.get("/api/v1/profile?pid=2").await.json()["samples"], 0);
+    assert_eq!(fixture.get("/api/v1/profile?pid=2").await.json()["samples"], 0);
     for bad in ["profile?pid=x", "processes?from_ms=-1"] {
-        assert_eq!(office.get(&format!("/api/v1/{bad}")).await.status, 400, "{bad}");
+        assert_eq!(fixture.get(&format!("/api/v1/{bad}")).await.status, 400, "{bad}");
     }
-    let probe = office.get("/api/v1/probe").await.json();
+    let probe = fixture.get("/api/v1/probe").await.json();
     assert_eq!((&probe["configured"], &probe["hello"]), (&json!(false), &json!(null)));
 }

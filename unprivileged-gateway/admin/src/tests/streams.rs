@@ -10,8 +10,8 @@ struct Stream {
 }
 
 impl Stream {
-    async fn open(office: &TestAdmin, query: &str) -> Stream {
-        let mut socket = TcpStream::connect(office.address).await.unwrap();
+    async fn open(fixture: &TestAdmin, query: &str) -> Stream {
+        let mut socket = TcpStream::connect(fixture.address).await.unwrap();
         let request =
             format!("GET /api/v1/events{query} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
         socket.write_all(request.as_bytes()).await.unwrap();
@@ -48,12 +48,12 @@ impl Stream {
 
 #[tokio::test]
 async fn a_stream_tells_the_status_at_once_and_every_second() {
-    let office = office().await;
-    let mut stream = Stream::open(&office, "").await;
+    let fixture = fixture().await;
+    let mut stream = Stream::open(&fixture, "").await;
     assert!(stream.text.contains("text/event-stream") && stream.text.contains("no-store"));
     let first = stream.next("status").await;
     assert_eq!(first["destinations"][0]["sent"], 7);
-    office.telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 5, 1);
+    fixture.telemetry.accepted(Source::OtlpGrpc, Signal::Logs, 5, 1);
     loop {
         let later = stream.next("status").await;
         if later["signals"]["logs"]["accepted"] == 15 {
@@ -64,13 +64,13 @@ async fn a_stream_tells_the_status_at_once_and_every_second() {
 
 #[tokio::test]
 async fn a_tail_sends_lines_that_match_and_says_what_it_left_out() {
-    let office = office().await;
-    let mut stream = Stream::open(&office, "?logs=1&level=error").await;
-    office.view.logs(1, &intake_meta(), &request(&[9, 17, 9])).unwrap();
+    let fixture = fixture().await;
+    let mut stream = Stream::open(&fixture, "?logs=1&level=error").await;
+    fixture.view.logs(1, &intake_meta(), &request(&[9, 17, 9])).unwrap();
     let event = stream.next("logs").await;
     assert_eq!((event["lines"].as_array().unwrap().len(), event["skipped"].as_u64()), (1, Some(0)));
     assert_eq!(event["lines"][0]["level"], "error");
-    office.view.logs(2, &intake_meta(), &request(&[17; 700])).unwrap();
+    fixture.view.logs(2, &intake_meta(), &request(&[17; 700])).unwrap();
     let (mut lines, mut skipped) = (0, 0);
     while lines + skipped < 700 {
         let event = stream.next("logs").await;
@@ -87,26 +87,26 @@ async fn new_traces_are_announced() {
     use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
     use prost::Message as _;
-    let office = office().await;
-    let mut stream = Stream::open(&office, "").await;
+    let fixture = fixture().await;
+    let mut stream = Stream::open(&fixture, "").await;
     stream.next("status").await;
     let spans = (1..4).map(|i| Span { trace_id: vec![i; 16], span_id: vec![1; 8], ..Span::default() }).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
     let resource_spans = vec![ResourceSpans { scope_spans, ..ResourceSpans::default() }];
-    office.view.traces(1, &intake_meta(), &ExportTraceServiceRequest { resource_spans }.encode_to_vec()).unwrap();
+    fixture.view.traces(1, &intake_meta(), &ExportTraceServiceRequest { resource_spans }.encode_to_vec()).unwrap();
     assert_eq!(stream.next("traces").await["new"], 3);
 }
 
 #[tokio::test]
-async fn streams_beyond_the_limit_are_refused_and_end_with_the_office() {
-    let office = office().await;
+async fn streams_beyond_the_limit_are_refused_and_end_with_the_server() {
+    let fixture = fixture().await;
     let mut streams = Vec::new();
     for _ in 0..events::STREAMS_MAX {
-        streams.push(Stream::open(&office, "").await);
+        streams.push(Stream::open(&fixture, "").await);
     }
-    assert_eq!(office.get("/api/v1/events").await.status, 503);
-    assert_eq!(office.get("/api/v1/status").await.status, 200);
-    let TestAdmin { _open, closed, .. } = office;
+    assert_eq!(fixture.get("/api/v1/events").await.status, 503);
+    assert_eq!(fixture.get("/api/v1/status").await.status, 200);
+    let TestAdmin { _open, closed, .. } = fixture;
     drop(_open);
     for stream in &mut streams {
         while stream.more().await {}
@@ -117,12 +117,12 @@ async fn streams_beyond_the_limit_are_refused_and_end_with_the_office() {
 }
 
 #[tokio::test]
-async fn the_curves_begin_with_the_office() {
-    let office = office().await;
-    let mut stream = Stream::open(&office, "").await;
+async fn the_curves_begin_with_the_server() {
+    let fixture = fixture().await;
+    let mut stream = Stream::open(&fixture, "").await;
     stream.next("status").await;
     stream.next("status").await;
-    let history = office.get("/api/v1/history?window_s=60").await.json();
+    let history = fixture.get("/api/v1/history?window_s=60").await.json();
     assert_eq!(history["step_s"], 1);
     let newest = |name: &str| history["series"][name].as_array().and_then(|series| series.last().cloned());
     assert_eq!(newest("wal_bytes"), Some(4096.0.into()));

@@ -1,4 +1,4 @@
-//! `/api/v1/targets` as Prometheus' readers and our page ask for it.
+//! `/api/v1/targets` as Prometheus' readers and our web UI request it.
 
 use super::*;
 use discovery::relabel::{self, TargetDefaults};
@@ -9,7 +9,7 @@ use scrape::scrape_loop::LoopStatus;
 use scrape::{ActiveTarget, LastScrape};
 
 /// Two jobs: one with an answer, a silence and a dropped target; one that cannot be served.
-pub(super) fn played() -> Targets {
+pub(super) fn fake() -> Targets {
     let drop = Rule {
         source_labels: vec!["__address__".to_owned()],
         regex: "c:.*".to_owned(),
@@ -31,17 +31,17 @@ pub(super) fn played() -> Targets {
         skipped: None,
     };
     let watched =
-        vec![ActiveTarget::played(&job, 0, at(None)), ActiveTarget::played(&job, 1, at(Some("Connection refused")))];
-    let targets = Targets { roll: LoopStatus::played(watched), ..Targets::default() };
+        vec![ActiveTarget::fake(&job, 0, at(None)), ActiveTarget::fake(&job, 1, at(Some("Connection refused")))];
+    let targets = Targets { loop_status: LoopStatus::fake(watched), ..Targets::default() };
     let jobs = [job, broken].map(|job| (job.id.clone(), Arc::new(job)));
-    targets.board.replace_jobs("test", jobs.into_iter().collect());
+    targets.registry.replace_jobs("test", jobs.into_iter().collect());
     targets
 }
 
 #[tokio::test]
-async fn the_shape_is_prometheus_and_ours_stands_beside_it() {
-    let office = office().await;
-    let answer = office.get("/api/v1/targets").await.json();
+async fn the_shape_is_prometheus_and_ours_is_beside_it() {
+    let fixture = fixture().await;
+    let answer = fixture.get("/api/v1/targets").await.json();
     assert_eq!(answer["status"], "success");
     let first = &answer["data"]["activeTargets"][0];
     assert_eq!(
@@ -61,7 +61,7 @@ async fn the_shape_is_prometheus_and_ours_stands_beside_it() {
 
 #[tokio::test]
 async fn a_filter_narrows_the_rows_and_never_the_summary() {
-    let office = office().await;
+    let fixture = fixture().await;
     for (query, total, first) in [
         ("health=down", 1, "http://b:1/metrics"),
         ("search=REFUSED%20b:1", 1, "http://b:1/metrics"),
@@ -70,10 +70,10 @@ async fn a_filter_narrows_the_rows_and_never_the_summary() {
         ("scrapePool=static/other", 0, ""),
         ("state=dropped", 0, ""),
     ] {
-        let data = office.get(&format!("/api/v1/targets?{query}")).await.json()["data"].clone();
+        let data = fixture.get(&format!("/api/v1/targets?{query}")).await.json()["data"].clone();
         assert_eq!(data["total"], total, "{query}");
         assert_eq!(data["activeTargets"][0]["scrapeUrl"].as_str().unwrap_or_default(), first, "{query}");
         assert_eq!(data["jobs"][1]["down"], 1, "{query}");
     }
-    assert_eq!(office.get("/api/v1/targets?health=ill").await.status, 400);
+    assert_eq!(fixture.get("/api/v1/targets?health=ill").await.status, 400);
 }

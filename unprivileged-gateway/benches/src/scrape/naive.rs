@@ -14,7 +14,7 @@ pub(crate) struct Naive {
 }
 
 impl Naive {
-    /// The record of a scrape, without the series that are said of every scrape. Errors: a line that is no exposition.
+    /// The record of a scrape, without the series that are reported of every scrape. Errors: a line that is no exposition.
     pub(crate) fn scraped(&mut self, target: &[(&str, &str)], body: &str, at_ms: i64) -> Result<Vec<u8>, String> {
         let mut writer = SeriesWriter::new(&[]);
         let (mut seen, mut help) = (BTreeSet::new(), HashMap::new());

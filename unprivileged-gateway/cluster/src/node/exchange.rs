@@ -18,7 +18,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Member as Told, Message};
+use foca::{Member as Notified, Message};
 
 use super::{Effect, Node};
 use crate::bytes::Reader;
@@ -38,12 +38,12 @@ pub(super) struct PendingExchange {
     cookie: u64,
     /// Requests made in this conversation.
     rounds: u8,
-    /// Somebody takes this member for dead, and we do not: the answer decides.
+    /// A peer takes this member for dead, and we do not: the answer decides.
     disputed: Option<Id>,
 }
 
 const ROUNDS_MAX: u8 = 5;
-/// Disputes that are settled at once; the others are left to the failure detector.
+/// Disputes that are settled concurrently; the others are left to the failure detector.
 const DISPUTES_MAX: usize = 8;
 
 impl Node {
@@ -61,17 +61,20 @@ impl Node {
         self.request(to, kind, PendingExchange { number: 0, at: now, session, cookie: 0, rounds: 0, disputed });
     }
 
-    fn request(&mut self, to: SocketAddr, kind: Kind, asked: PendingExchange) {
+    fn request(&mut self, to: SocketAddr, kind: Kind, requested: PendingExchange) {
         let body = match kind {
             Kind::Compare => self.digest().to_le_bytes().to_vec(),
-            Kind::Push => [&asked.cookie.to_le_bytes()[..], &self.digest().to_le_bytes(), &self.full_state()].concat(),
+            Kind::Push => {
+                [&requested.cookie.to_le_bytes()[..], &self.digest().to_le_bytes(), &self.full_state()].concat()
+            }
             _ => Vec::new(),
         };
-        let session = if kind == Kind::Hello { 0 } else { asked.session };
+        let session = if kind == Kind::Hello { 0 } else { requested.session };
         let request = self.close(kind, Recipient { session, request: 0 }, &body);
         self.counters.exchanges_out += 1;
         self.counters.exchange_bytes_out += request.len() as u64;
-        self.pending_exchanges.insert(to, PendingExchange { number: self.number, rounds: asked.rounds + 1, ..asked });
+        self.pending_exchanges
+            .insert(to, PendingExchange { number: self.number, rounds: requested.rounds + 1, ..requested });
         self.todo.push_back(Effect::Exchange { to, request });
     }
 
@@ -140,12 +143,12 @@ impl Node {
         Ok(self.handle_compare(theirs))
     }
 
-    /// Judges the answer to `asked`, and asks on if there is more to say.
+    /// Checks the answer to `requested`, and continues the exchange if necessary.
     pub(super) fn take_answer(
         &mut self,
         now: Duration,
         with: SocketAddr,
-        asked: &PendingExchange,
+        requested: &PendingExchange,
         bytes: &[u8],
     ) -> Result<(), Refused> {
         if self.left {
@@ -155,12 +158,12 @@ impl Node {
             return Err(Refused::Length);
         }
         let head = self.seal.head(bytes, self.me.session)?;
-        if asked.session != 0 && head.from != asked.session {
-            return Err(Refused::Stranger);
+        if requested.session != 0 && head.from != requested.session {
+            return Err(Refused::Foreign);
         }
-        let body = self.open(head, Recipient { session: self.me.session, request: asked.number }, bytes)?;
+        let body = self.open(head, Recipient { session: self.me.session, request: requested.number }, bytes)?;
         if head.from == self.me.session || self.peers.get(&head.from).is_some_and(|peer| peer.id.addr != with) {
-            // A seed can be a second address of somebody we know, or of ourselves: no need to look there again.
+            // A seed can be a second address of a known member, or of ourselves: no need to look there again.
             self.seeds.retain(|seed| *seed != with);
             if head.from == self.me.session {
                 return Ok(());
@@ -170,16 +173,16 @@ impl Node {
         let again = match head.kind {
             Kind::Challenge => {
                 let cookie = r.u64().ok_or(Refused::Malformed)?;
-                let asked = PendingExchange { session: head.from, cookie, ..asked.clone() };
-                if asked.rounds < ROUNDS_MAX {
-                    self.request(with, Kind::Push, asked);
+                let requested = PendingExchange { session: head.from, cookie, ..requested.clone() };
+                if requested.rounds < ROUNDS_MAX {
+                    self.request(with, Kind::Push, requested);
                 }
                 return Ok(());
             }
             Kind::Same => {
                 let incarnation = r.u16().ok_or(Refused::Malformed)?;
                 if let Some(peer) = self.peers.get(&head.from) {
-                    self.apply(vec![Told::new(peer.id, incarnation, foca::State::Alive)]);
+                    self.apply(vec![Notified::new(peer.id, incarnation, foca::State::Alive)]);
                 }
                 self.store_same_view(now, head.from);
                 false
@@ -196,24 +199,24 @@ impl Node {
             _ => return Err(Refused::Format),
         };
         self.mark_alive(now, head.from);
-        if let Some(id) = asked.disputed.filter(|id| id.session == head.from) {
-            // Somebody has buried it alive. It comes back under a new identity once it knows.
+        if let Some(id) = requested.disputed.filter(|id| id.session == head.from) {
+            // A peer has wrongly declared it dead. It comes back under a new identity once it knows.
             self.send_message(id, Message::TurnUndead, Vec::new());
         }
-        if again && asked.rounds < ROUNDS_MAX {
-            self.request(with, Kind::Push, PendingExchange { session: head.from, disputed: None, ..asked.clone() });
+        if again && requested.rounds < ROUNDS_MAX {
+            self.request(with, Kind::Push, PendingExchange { session: head.from, disputed: None, ..requested.clone() });
         }
         Ok(())
     }
 
-    pub(super) fn not_answered(&mut self, now: Duration, with: SocketAddr, asked: &PendingExchange) {
-        if asked.session != 0 && asked.rounds == 1 {
-            // It may have restarted: then it cannot read what was meant for its former life.
-            return self.request(with, Kind::Hello, PendingExchange { at: now, session: 0, ..asked.clone() });
+    pub(super) fn not_answered(&mut self, now: Duration, with: SocketAddr, requested: &PendingExchange) {
+        if requested.session != 0 && requested.rounds == 1 {
+            // It may have restarted: then it cannot read what was meant for its former incarnation.
+            return self.request(with, Kind::Hello, PendingExchange { at: now, session: 0, ..requested.clone() });
         }
         self.counters.exchanges_failed += 1;
-        if let Some(id) = asked.disputed {
-            self.apply(vec![Told::down(id)]);
+        if let Some(id) = requested.disputed {
+            self.apply(vec![Notified::down(id)]);
         }
     }
 
@@ -225,9 +228,9 @@ impl Node {
     }
 
     fn tick_off(&mut self, now: Duration, head: MessageHeader) -> Result<(), Refused> {
-        let peer = self.peers.get_mut(&head.from).ok_or(Refused::Stranger)?;
+        let peer = self.peers.get_mut(&head.from).ok_or(Refused::Foreign)?;
         let window = peer.window.get_or_insert_with(|| ReplayWindow::around(head.number));
-        peer.heard = now;
+        peer.received_at = now;
         window.accept(head.number).then_some(()).ok_or(Refused::Replay)
     }
 
@@ -235,26 +238,26 @@ impl Node {
     pub(super) fn merge(&mut self, now: Duration, entries: Vec<Entry>) {
         self.counters.states_merged += 1;
         let (mut news, mut newcomers) = (Vec::new(), 0);
-        for told in entries.iter().map(|entry| &entry.member) {
-            if told.state() == foca::State::Down && self.is_living(told.id()) {
-                // After a split both sides hold each other for dead. Word of mouth must not kill whom we can ask.
+        for notified in entries.iter().map(|entry| &entry.member) {
+            if notified.state() == foca::State::Down && self.is_living(notified.id()) {
+                // After a split both sides hold each other for dead. Gossip alone must not remove a member that can be probed directly.
                 if self.pending_exchanges.values().filter(|a| a.disputed.is_some()).count() < DISPUTES_MAX {
-                    self.refute_dispute(now, told.id().addr, Kind::Push, Some(*told.id()));
+                    self.refute_dispute(now, notified.id().addr, Kind::Push, Some(*notified.id()));
                 }
-            } else if self.accepts_update(now, told, &mut newcomers) {
-                news.push(told.clone());
+            } else if self.accepts_update(now, notified, &mut newcomers) {
+                news.push(notified.clone());
             }
         }
         self.apply(news);
         self.run_detector(now);
         for entry in entries {
-            if let Some(card) = entry.card {
-                self.update_info(entry.member.id().session, card);
+            if let Some(info) = entry.info {
+                self.update_info(entry.member.id().session, info);
             }
         }
     }
 
-    /// Self first, then everybody known, the dead too.
+    /// Self first, then all known members, the dead too.
     fn full_state(&self) -> Vec<u8> {
         let mut out = Vec::new();
         self.my_entry().write(&mut out);

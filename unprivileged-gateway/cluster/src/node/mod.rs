@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{AccumulatingRuntime, Foca, Member as Told, NoCustomBroadcast};
+use foca::{AccumulatingRuntime, Foca, Member as Notified, NoCustomBroadcast};
 
 use crate::counters::{Counters, Refused};
 use crate::entry::MemberRecord;
@@ -53,27 +53,27 @@ pub struct Node {
     /// Of the last message that was closed.
     number: u64,
     me: Id,
-    card: MemberRecord,
+    info: MemberRecord,
     since: Duration,
-    /// How often this node has objected to being suspected, as far as told.
+    /// How often this node has objected to being suspected, as far as announced.
     incarnation: u16,
     foca: Foca<Id, Codec, Prng, NoCustomBroadcast>,
     out: AccumulatingRuntime<Id>,
-    dice: Prng,
+    rng: Prng,
     probe: Option<Probe>,
-    /// By session. Everybody in `foca`'s list has been met, and for half a minute those who asked to join.
+    /// By session. Has all members in `foca`'s list, and for half a minute the nodes that requested to join.
     peers: BTreeMap<u64, Peer>,
     /// Requests under way.
     pending_exchanges: BTreeMap<SocketAddr, PendingExchange>,
     seeds: Vec<SocketAddr>,
     /// Who should be here and is not: since when, and when to look again.
     missing: BTreeMap<SocketAddr, (Duration, Duration)>,
-    /// Sessions whose cards have changed, and how often they are still to be told.
+    /// Sessions whose records have changed, and how often they are still to be gossiped.
     pending_gossip: BTreeMap<u64, u8>,
     gossip_planned: bool,
     gossiped: Duration,
     newcomers: JoinLimiter,
-    agenda: TimerQueue<Task>,
+    timers: TimerQueue<Task>,
     todo: VecDeque<Effect>,
     changed: bool,
     /// What the last [`Effect::Changed`] was about.
@@ -83,16 +83,16 @@ pub struct Node {
     counters: Counters,
 }
 
-/// News of a member rides on this many messages of each node that hears it.
-const TOLD_TIMES: NonZeroU8 = NonZeroU8::new(9).unwrap();
-/// How many members hear one round of gossip, or help with a probe.
+/// News of a member rides on this many messages of each node that receives it.
+const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(9).unwrap();
+/// How many members receive one round of gossip, or help with a probe.
 const FAN_OUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 
 /// Far enough, and small enough to be added to any clock.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Node {
-    /// A member that knows nobody yet.
+    /// A member that knows no peer yet.
     ///
     /// `random` must come from the operating system: freshness and the seal depend on it. It is used in here only.
     pub fn new(
@@ -109,12 +109,12 @@ impl Node {
             probe_period: settings.probe_every,
             probe_rtt: settings.probe_rtt,
             num_indirect_probes: FAN_OUT,
-            max_transmissions: TOLD_TIMES,
+            max_transmissions: TRANSMISSIONS,
             suspect_to_down_after: settings.suspect_for,
             remove_down_after: None,
             max_packet_size: NonZeroUsize::new(PACKET_BYTES_MAX - OVERHEAD).expect("a packet is larger than its seal"),
             notify_down_members: true,
-            // Done by `chores`, which is silent when there is nothing to tell.
+            // Done by `chores`, which is silent when there is nothing to gossip.
             periodic_announce: None,
             periodic_announce_to_down_members: None,
             periodic_gossip: None,
@@ -125,12 +125,12 @@ impl Node {
             seal,
             number: 0,
             me: id,
-            card: MemberRecord::new(&me),
+            info: MemberRecord::new(&me),
             since: now,
             incarnation: 0,
             foca: Foca::new(id, config, Prng(random()), Codec),
             out: AccumulatingRuntime::new(),
-            dice: Prng(random()),
+            rng: Prng(random()),
             probe: None,
             peers: BTreeMap::new(),
             pending_exchanges: BTreeMap::new(),
@@ -140,7 +140,7 @@ impl Node {
             gossip_planned: false,
             gossiped: now,
             newcomers: JoinLimiter::full(now),
-            agenda: TimerQueue::new(),
+            timers: TimerQueue::new(),
             todo: VecDeque::new(),
             changed: false,
             shown: vec![me],
@@ -155,7 +155,7 @@ impl Node {
 
     /// A datagram came.
     pub fn packet(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) -> Result<(), Refused> {
-        self.agenda.resumed(now);
+        self.timers.resumed(now);
         self.counters.packets_in += 1;
         self.counters.packet_bytes_in += bytes.len() as u64;
         let outcome = self.take_packet(now, from, bytes);
@@ -165,7 +165,7 @@ impl Node {
 
     /// A request came over a stream. The answer goes back the same way; if there is none, close the stream.
     pub fn exchange(&mut self, now: Duration, _from: SocketAddr, request: &[u8]) -> Result<Vec<u8>, Refused> {
-        self.agenda.resumed(now);
+        self.timers.resumed(now);
         self.counters.exchanges_in += 1;
         self.counters.exchange_bytes_in += request.len() as u64;
         let answer = self.answer(now, request);
@@ -177,17 +177,17 @@ impl Node {
 
     /// A [`Effect::Exchange`] was answered, or failed.
     pub fn exchanged(&mut self, now: Duration, with: SocketAddr, answer: Result<&[u8], String>) {
-        self.agenda.resumed(now);
-        if let Some(asked) = self.pending_exchanges.remove(&with) {
+        self.timers.resumed(now);
+        if let Some(requested) = self.pending_exchanges.remove(&with) {
             match answer {
                 Ok(bytes) => {
                     self.counters.exchange_bytes_in += bytes.len() as u64;
-                    if let Err(why) = self.take_answer(now, with, &asked, bytes) {
+                    if let Err(why) = self.take_answer(now, with, &requested, bytes) {
                         self.counters.refuse(why);
-                        self.not_answered(now, with, &asked);
+                        self.not_answered(now, with, &requested);
                     }
                 }
-                Err(_) => self.not_answered(now, with, &asked),
+                Err(_) => self.not_answered(now, with, &requested),
             }
         }
         self.run_detector(now);
@@ -195,8 +195,8 @@ impl Node {
 
     /// Does what is due. Call it at [`Node::next_deadline`]; earlier does no harm.
     pub fn tick(&mut self, now: Duration) {
-        self.agenda.resumed(now);
-        while let Some(task) = self.agenda.due(now) {
+        self.timers.resumed(now);
+        while let Some(task) = self.timers.due(now) {
             self.run_task(now, task);
             self.run_detector(now);
         }
@@ -204,7 +204,7 @@ impl Node {
 
     /// When [`Node::tick`] is due next.
     pub fn next_deadline(&self) -> Duration {
-        self.agenda.next().unwrap_or(NEVER)
+        self.timers.next().unwrap_or(NEVER)
     }
 
     /// What to do now; `None`: nothing more.
@@ -212,12 +212,12 @@ impl Node {
         self.todo.pop_front()
     }
 
-    /// Tells everybody what this node does from now on.
+    /// Announces this node's new state to all members.
     pub fn set_state(&mut self, now: Duration, state: MemberState) {
-        if !self.left && self.card.state != state {
-            self.card.state = state;
-            self.rewrite_card();
-            self.tell_everybody();
+        if !self.left && self.info.state != state {
+            self.info.state = state;
+            self.update_own_record();
+            self.broadcast_to_all();
             self.run_detector(now);
         }
     }
@@ -235,7 +235,7 @@ impl Node {
         self.run_detector(now);
     }
 
-    /// Says goodbye to everybody. Go on calling [`Node::tick`] for [`Node::LEAVE_DURATION`]: it is said five times.
+    /// Announces the departure to all members. Continue calling [`Node::tick`] for [`Node::LEAVE_DURATION`]: it is reported five times.
     pub fn leave(&mut self, now: Duration) {
         if !self.left {
             self.announce_leave(now);
@@ -257,7 +257,7 @@ impl Node {
             + self.seeds.len()
             + self.missing.len()
             + self.pending_gossip.len()
-            + self.agenda.len()
+            + self.timers.len()
             + self.todo.len()
             + self.foca.iter_membership_state().len()
             + self.foca.updates_backlog()
@@ -270,7 +270,7 @@ impl Node {
     }
 
     /// Hands news of members to the failure detector.
-    fn apply(&mut self, news: Vec<Told<Id>>) {
+    fn apply(&mut self, news: Vec<Notified<Id>>) {
         if self.foca.apply_many(news.into_iter(), true, &mut self.out).is_err() {
             self.counters.faults += 1;
         }

@@ -1,11 +1,11 @@
-//! Datagrams: opened, judged, handed to the failure detector; and what it wants sent.
+//! Datagrams: opened, checked, handed to the failure detector; and what it wants sent.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Header, Member as Told, Message, OwnedNotification as Note, Timer};
+use foca::{Header, Member as Notified, Message, OwnedNotification as Note, Timer};
 
-use super::periodic::{APPEALS, Task};
+use super::periodic::{RECHECKS, Task};
 use super::{Effect, Node};
 use crate::bytes::Reader;
 use crate::counters::Refused;
@@ -15,7 +15,7 @@ use crate::seal::{Kind, Recipient, ReplayWindow};
 use crate::settings::PACKET_BYTES_MAX;
 use crate::swim::Swim;
 
-/// The last member that was asked for a sign of life.
+/// The member that was probed last.
 pub(super) struct Probe {
     to: Id,
     number: u8,
@@ -33,7 +33,7 @@ impl Node {
         let head = self.seal.head(bytes, self.me.session)?;
         let to = Recipient { session: self.me.session, request: 0 };
         let Some(peer) = self.peers.get_mut(&head.from) else {
-            // A member that we have not heard of, or a copy of an old letter of one: only an exchange can tell.
+            // An unknown member, or a replayed packet: only an exchange can distinguish them.
             self.seal.open(&self.seal.session(head.from), head, to, bytes)?;
             if self.newcomers.take(now) {
                 // Over HTTP `from` is no listener's address: then a known member is queried.
@@ -41,13 +41,13 @@ impl Node {
                 let whom = if known { Some(from) } else { self.random_alive_peer() };
                 whom.into_iter().for_each(|to| self.start_exchange(now, to, Kind::Push));
             }
-            return Err(Refused::Stranger);
+            return Err(Refused::Foreign);
         };
         let body = self.seal.open(&peer.key, head, to, bytes)?;
         if !peer.window.get_or_insert_with(|| ReplayWindow::around(head.number)).accept(head.number) {
             return Err(Refused::Replay);
         }
-        peer.heard = now;
+        peer.received_at = now;
         let id = peer.id;
         match head.kind {
             Kind::Swim => self.take_swim(now, id, &body),
@@ -66,12 +66,13 @@ impl Node {
         if let Message::Ack(number) = swim.header.message {
             self.take_ack(now, from, number);
         }
-        let last_words = |told: &Told<Id>| told.id().session == from.session && told.state() == foca::State::Down;
+        let last_words =
+            |notified: &Notified<Id>| notified.id().session == from.session && notified.state() == foca::State::Down;
         if swim.updates.iter().any(last_words) {
             self.peers.entry(from.session).and_modify(|peer| peer.left = true);
         }
         let mut newcomers = 0;
-        swim.updates.retain(|told| self.accepts_update(now, told, &mut newcomers));
+        swim.updates.retain(|notified| self.accepts_update(now, notified, &mut newcomers));
         self.foca.handle_data(&swim.to_foca(), &mut self.out).map_err(|_| Refused::Malformed)
     }
 
@@ -91,7 +92,7 @@ impl Node {
 
     /// A stream has shown that this member lives: that answers a probe as well as a datagram would.
     pub(super) fn mark_alive(&mut self, now: Duration, session: u64) {
-        self.peers.entry(session).and_modify(|peer| peer.heard = now);
+        self.peers.entry(session).and_modify(|peer| peer.received_at = now);
         if let Some(probe) = self.probe.take_if(|probe| probe.to.session == session) {
             let message = Message::Ack(probe.number);
             let header = Header { src: probe.to, src_incarnation: 0, dst: self.me, message };
@@ -103,8 +104,8 @@ impl Node {
     }
 
     /// May this news go to the failure detector? `newcomers`: how many that it does not know yet go there together with it.
-    pub(super) fn accepts_update(&mut self, now: Duration, told: &Told<Id>, newcomers: &mut usize) -> bool {
-        let id = told.id();
+    pub(super) fn accepts_update(&mut self, now: Duration, notified: &Notified<Id>, newcomers: &mut usize) -> bool {
+        let id = notified.id();
         if id.addr == self.me.addr {
             if id.session != self.me.session && foca::Identity::win_addr_conflict(id, &self.me) {
                 // We have restarted, and the clock went backwards in between: others take us for the older one.
@@ -112,9 +113,9 @@ impl Node {
             }
             return *id == self.me;
         }
-        let known = self.foca.iter_membership_state().find(|known| known.id().addr == id.addr).map(Told::state);
-        // Somebody who was buried and comes back takes a place again.
-        let returns = known == Some(foca::State::Down) && told.state() != foca::State::Down;
+        let known = self.foca.iter_membership_state().find(|known| known.id().addr == id.addr).map(Notified::state);
+        // A member that was declared dead and returns counts towards the limit again.
+        let returns = known == Some(foca::State::Down) && notified.state() != foca::State::Down;
         if known.is_some() && !returns {
             return true;
         }
@@ -122,7 +123,7 @@ impl Node {
         if !room {
             self.counters.refuse(Refused::Full);
         }
-        let comes = room && told.state() != foca::State::Down;
+        let comes = room && notified.state() != foca::State::Down;
         *newcomers += usize::from(comes);
         comes
     }
@@ -138,12 +139,12 @@ impl Node {
         }
     }
 
-    /// This node goes on under a new identity.
+    /// This node continues under a new identity.
     fn renewed(&mut self, id: Id) {
         self.me = id;
         self.incarnation = 0;
-        self.rewrite_card();
-        // The detector takes up its work again once it is told anything.
+        self.update_own_record();
+        // The detector takes up its work again once it has any input.
         self.apply(Vec::new());
     }
 
@@ -154,11 +155,11 @@ impl Node {
                 self.handle_notification(now, note);
             } else if let Some((after, timer)) = self.out.to_schedule() {
                 if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
-                    for part in 1..=APPEALS {
-                        self.agenda.add(now + after * part / (APPEALS + 1), Task::ProbeOverStream(member_id.addr));
+                    for part in 1..=RECHECKS {
+                        self.timers.add(now + after * part / (RECHECKS + 1), Task::ProbeOverStream(member_id.addr));
                     }
                 }
-                self.agenda.add(now + after, Task::Detect(timer));
+                self.timers.add(now + after, Task::Detect(timer));
             } else if let Some((to, data)) = self.out.to_send() {
                 self.send_swim(now, to, &data);
             } else {
@@ -178,11 +179,11 @@ impl Node {
             }
             Note::Rename(before, id) => {
                 self.counters.updated += 1;
-                // A restarted node is what it was until it says otherwise.
-                let card = self.peers.get(&before.session).and_then(|peer| peer.card.clone());
+                // A restarted node is what it was until it announces otherwise.
+                let info = self.peers.get(&before.session).and_then(|peer| peer.info.clone());
                 let peer = self.add_peer(now, id);
-                if peer.card.is_none() {
-                    peer.card = card.map(|card| MemberRecord { time: 0, ..card });
+                if peer.info.is_none() {
+                    peer.info = info.map(|info| MemberRecord { time: 0, ..info });
                 }
             }
             Note::MemberDown(id) => {
@@ -203,15 +204,17 @@ impl Node {
         if let Message::Ping(number) = swim.header.message {
             self.probe = Some(Probe { to, number, at: now });
         }
-        // A node that has changed its identity declares the old one dead. Told like that, others would drop us for a moment.
-        let mine = Told::new(self.me, self.incarnation, foca::State::Alive);
-        for told in swim.updates.iter_mut().filter(|told| told.id().session == self.me.session && !self.left) {
-            *told = mine.clone();
+        // A node that has changed its identity declares the old one dead. Announced like that, others would drop us for a moment.
+        let mine = Notified::new(self.me, self.incarnation, foca::State::Alive);
+        for notified in
+            swim.updates.iter_mut().filter(|notified| notified.id().session == self.me.session && !self.left)
+        {
+            *notified = mine.clone();
         }
         self.send(to, Kind::Swim, &swim.pack());
     }
 
-    pub(super) fn send_message(&mut self, to: Id, message: Message<Id>, updates: Vec<Told<Id>>) {
+    pub(super) fn send_message(&mut self, to: Id, message: Message<Id>, updates: Vec<Notified<Id>>) {
         let header = Header { src: self.me, src_incarnation: self.incarnation, dst: to, message };
         self.send(to, Kind::Swim, &Swim { header, updates }.pack());
     }

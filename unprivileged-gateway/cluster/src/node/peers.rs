@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::Member as Told;
+use foca::Member as Notified;
 use xxhash_rust::xxh64::xxh64;
 
-use super::{Effect, Node, TOLD_TIMES};
+use super::{Effect, Node, TRANSMISSIONS};
 use crate::bytes::Put;
 use crate::entry::{Entry, MemberRecord};
 use crate::id::Id;
@@ -21,49 +21,49 @@ pub(super) struct Peer {
     pub(super) key: SessionKey,
     /// `None`: other members have named it, and nothing came from itself yet.
     pub(super) window: Option<ReplayWindow>,
-    pub(super) card: Option<MemberRecord>,
+    pub(super) info: Option<MemberRecord>,
     pub(super) rtt: Option<Duration>,
     pub(super) since: Duration,
     /// When anything came from it that was sealed for this node.
-    pub(super) heard: Duration,
+    pub(super) received_at: Duration,
     pub(super) down_since: Option<Duration>,
-    /// It has said goodbye: nobody looks for it.
+    /// It has announced its departure and is not contacted again.
     pub(super) left: bool,
     view: Option<PeerView>,
 }
 
-/// News goes to everybody at once in a cluster up to this size; in a larger one it is passed on.
+/// News goes to all members directly in a cluster up to this size; in a larger one it is passed on.
 const STRAIGHT_MAX: usize = 32;
 
 impl Node {
     /// Members as this node sees them, itself included, sorted by name. Who has not introduced itself yet is left out.
     pub fn members(&self) -> Vec<Member> {
-        let card = self.card.card(self.me);
-        let mut all = vec![Member { card, is_self: true, rtt: None, since: self.since }];
+        let info = self.info.info(self.me);
+        let mut all = vec![Member { info, is_self: true, rtt: None, since: self.since }];
         all.extend(self.living().filter_map(|id| {
             let peer = self.peers.get(&id.session)?;
-            let card = peer.card.as_ref()?.card(id);
-            Some(Member { card, is_self: false, rtt: peer.rtt, since: peer.since })
+            let info = peer.info.as_ref()?.info(id);
+            Some(Member { info, is_self: false, rtt: peer.rtt, since: peer.since })
         }));
-        all.sort_by(|a, b| (&a.card.name, a.card.addr).cmp(&(&b.card.name, b.card.addr)));
+        all.sort_by(|a, b| (&a.info.name, a.info.addr).cmp(&(&b.info.name, b.info.addr)));
         all
     }
 
-    /// Asks every member at once what it sees; [`Node::views`] has the answers as they come.
+    /// Queries the views of all members concurrently; [`Node::views`] has the responses.
     pub fn request_views(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
         all.into_iter().for_each(|id| self.start_exchange(now, id.addr, Kind::Compare));
         self.run_detector(now);
     }
 
-    /// What each peer said that it sees, the last time it was in an exchange with this node.
+    /// Each peer's view at its last exchange with this node.
     pub fn views(&self) -> Vec<PeerView> {
         self.living().filter_map(|id| self.peers.get(&id.session)?.view.clone()).collect()
     }
 
     /// The address of an older member that bears this node's name. While there is one, this node owns nothing.
     pub fn conflict(&self) -> Option<SocketAddr> {
-        let namesakes = self.living().filter(|id| self.card_of(id).is_some_and(|card| card.name == self.card.name));
+        let namesakes = self.living().filter(|id| self.record_of(id).is_some_and(|info| info.name == self.info.name));
         namesakes
             .map(|id| (id.start, id.addr))
             .min()
@@ -71,7 +71,7 @@ impl Node {
             .map(|o| o.1)
     }
 
-    /// Everybody else who is not known to be dead.
+    /// All other members that are not known to be dead.
     pub(super) fn living(&self) -> impl Iterator<Item = Id> {
         self.foca.iter_members().map(|member| *member.id()).filter(|_| !self.left)
     }
@@ -83,15 +83,15 @@ impl Node {
     /// A random living member.
     pub(super) fn random_alive_peer(&mut self) -> Option<SocketAddr> {
         let all: Vec<Id> = self.living().collect();
-        self.dice.sample(all, 1).first().map(|id| id.addr)
+        self.rng.sample(all, 1).first().map(|id| id.addr)
     }
 
     pub(super) fn knows(&self, addr: SocketAddr) -> bool {
         self.foca.iter_membership_state().any(|member| member.id().addr == addr)
     }
 
-    fn card_of(&self, id: &Id) -> Option<&MemberRecord> {
-        self.peers.get(&id.session)?.card.as_ref()
+    fn record_of(&self, id: &Id) -> Option<&MemberRecord> {
+        self.peers.get(&id.session)?.info.as_ref()
     }
 
     /// From now on this node reads what `id` sends.
@@ -101,10 +101,10 @@ impl Node {
             id,
             key: key(),
             window: None,
-            card: None,
+            info: None,
             rtt: None,
             since: now,
-            heard: Duration::ZERO,
+            received_at: Duration::ZERO,
             down_since: None,
             left: false,
             view: None,
@@ -117,36 +117,36 @@ impl Node {
         peer
     }
 
-    /// A card has come, from its owner or by others.
-    pub(super) fn update_info(&mut self, session: u64, card: MemberRecord) {
-        self.counters.lamport = self.counters.lamport.max(card.time);
+    /// A member record has come, from its owner or by others.
+    pub(super) fn update_info(&mut self, session: u64, info: MemberRecord) {
+        self.counters.lamport = self.counters.lamport.max(info.time);
         let Some(peer) = self.peers.get_mut(&session) else { return };
-        if peer.card.as_ref().is_some_and(|known| known.time >= card.time) {
+        if peer.info.as_ref().is_some_and(|known| known.time >= info.time) {
             return;
         }
-        let (id, newcomer) = (peer.id, peer.card.is_none());
+        let (id, newcomer) = (peer.id, peer.info.is_none());
         let namesake =
-            |other: &Id| other.session != session && self.card_of(other).is_some_and(|c| c.name == card.name);
+            |other: &Id| other.session != session && self.record_of(other).is_some_and(|c| c.name == info.name);
         if newcomer
-            && (self.card.name == card.name || self.living().any(|other| namesake(&other)))
+            && (self.info.name == info.name || self.living().any(|other| namesake(&other)))
             && self.is_living(&id)
         {
             self.counters.conflicts += 1;
         }
-        self.peers.entry(session).and_modify(|peer| peer.card = Some(card));
-        self.pending_gossip.insert(session, TOLD_TIMES.get());
+        self.peers.entry(session).and_modify(|peer| peer.info = Some(info));
+        self.pending_gossip.insert(session, TRANSMISSIONS.get());
         self.changed = true;
     }
 
-    /// Own card: later than anything heard, and to be told.
-    pub(super) fn rewrite_card(&mut self) {
-        self.counters.lamport = self.counters.lamport.max(self.card.time).saturating_add(1);
-        self.card.time = self.counters.lamport;
-        self.pending_gossip.insert(self.me.session, TOLD_TIMES.get());
+    /// Own record: later than anything received, and to be gossiped.
+    pub(super) fn update_own_record(&mut self) {
+        self.counters.lamport = self.counters.lamport.max(self.info.time).saturating_add(1);
+        self.info.time = self.counters.lamport;
+        self.pending_gossip.insert(self.me.session, TRANSMISSIONS.get());
         self.changed = true;
     }
 
-    pub(super) fn tell_everybody(&mut self) {
+    pub(super) fn broadcast_to_all(&mut self) {
         if self.foca.num_members() <= STRAIGHT_MAX {
             let mut body = Vec::new();
             self.my_entry().write(&mut body);
@@ -157,20 +157,19 @@ impl Node {
     }
 
     pub(super) fn my_entry(&self) -> Entry {
-        let member = Told::new(self.me, self.incarnation, foca::State::Alive);
-        Entry { member, card: Some(self.card.clone()) }
+        let member = Notified::new(self.me, self.incarnation, foca::State::Alive);
+        Entry { member, info: Some(self.info.clone()) }
     }
 
-    pub(super) fn entry(&self, member: &Told<Id>) -> Entry {
-        let card = self.card_of(member.id()).filter(|_| member.state() != foca::State::Down);
-        Entry { member: member.clone(), card: card.cloned() }
+    pub(super) fn entry(&self, member: &Notified<Id>) -> Entry {
+        let info = self.record_of(member.id()).filter(|_| member.state() != foca::State::Down);
+        Entry { member: member.clone(), info: info.cloned() }
     }
 
-    /// Equal on two members exactly when they see the same members with the same cards. Who is dead does not count: some
-    /// forget sooner.
+    /// Equal on two members exactly when they see the same members with the same records. Who is dead does not count: some forget sooner.
     pub(super) fn digest(&self) -> u64 {
-        let mut all: Vec<(Id, u64)> = self.living().map(|id| (id, self.card_of(&id).map_or(0, |c| c.time))).collect();
-        all.push((self.me, self.card.time));
+        let mut all: Vec<(Id, u64)> = self.living().map(|id| (id, self.record_of(&id).map_or(0, |c| c.time))).collect();
+        all.push((self.me, self.info.time));
         all.sort_unstable();
         let mut bytes = Vec::with_capacity(all.len() * 32);
         for (id, time) in all {
@@ -180,10 +179,10 @@ impl Node {
         xxh64(&bytes, 0)
     }
 
-    /// Says so if what [`Node::members`] gives has changed.
+    /// Reports it if what [`Node::members`] gives has changed.
     pub(super) fn publish_changes(&mut self) {
         if std::mem::take(&mut self.changed) {
-            let shown: Vec<MemberInfo> = self.members().into_iter().map(|member| member.card).collect();
+            let shown: Vec<MemberInfo> = self.members().into_iter().map(|member| member.info).collect();
             if shown != self.shown {
                 self.shown = shown;
                 self.todo.push_back(Effect::Changed);
@@ -191,30 +190,30 @@ impl Node {
         }
     }
 
-    /// Keeps what another member has said that it sees.
+    /// Stores another member's view.
     pub(super) fn store_view(&mut self, now: Duration, session: u64, entries: &[Entry]) {
         let seen = entries.iter().filter(|entry| entry.member.state() != foca::State::Down);
-        let members = seen.filter_map(|entry| entry.card.as_ref()).map(|card| (card.name.clone(), card.state));
+        let members = seen.filter_map(|entry| entry.info.as_ref()).map(|info| (info.name.clone(), info.state));
         self.keep_view(now, session, members.collect());
     }
 
     /// The other member sees what this one sees.
     pub(super) fn store_same_view(&mut self, now: Duration, session: u64) {
-        let members = self.members().into_iter().map(|member| (member.card.name, member.card.state));
+        let members = self.members().into_iter().map(|member| (member.info.name, member.info.state));
         self.keep_view(now, session, members.collect());
     }
 
     fn keep_view(&mut self, at: Duration, session: u64, mut members: Vec<(Name, MemberState)>) {
         members.sort_unstable();
         if let Some(peer) = self.peers.get_mut(&session)
-            && let Some(card) = &peer.card
+            && let Some(info) = &peer.info
         {
-            peer.view = Some(PeerView { of: card.name.clone(), at, members });
+            peer.view = Some(PeerView { of: info.name.clone(), at, members });
         }
     }
 
-    /// Drops who is in nobody's list any more. Those who asked to join and were not taken stay long enough for their cookie to go
-    /// stale, so that a copy of their request finds its tick.
+    /// Removes nodes that are in no list any more. Nodes that tried to join and were not taken stay long enough for their cookie to go stale, so that
+    /// a copy of their request finds its tick.
     pub(super) fn remove_unlisted_peers(&mut self, now: Duration) {
         let listed: BTreeMap<u64, ()> = self.foca.iter_membership_state().map(|m| (m.id().session, ())).collect();
         let fresh = |peer: &Peer| now < peer.since + Duration::from_secs(30);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use foca::{Member as Told, Message, Timer};
+use foca::{Member as Notified, Message, Timer};
 
 use super::{Effect, FAN_OUT, Node};
 use crate::id::Id;
@@ -15,7 +15,7 @@ use crate::settings::PACKET_BYTES_MAX;
 pub(super) enum Task {
     /// Something that the failure detector wanted to be reminded of.
     Detect(Timer<Id>),
-    /// A suspect is asked over a stream, before it is declared dead.
+    /// A suspect is probed over a stream, before it is declared dead.
     ProbeOverStream(SocketAddr),
     /// News goes to a few members.
     Gossip,
@@ -27,18 +27,18 @@ pub(super) enum Task {
     AnnounceLeave(Vec<Id>),
 }
 
-/// Streams that a suspect is asked over, spread evenly over the time it has.
-pub(super) const APPEALS: u32 = 2;
+/// Streams that a suspect is probed over, spread evenly over the time it has.
+pub(super) const RECHECKS: u32 = 2;
 
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 /// The dead are looked for this long.
 const LOOK_FOR: Duration = Duration::from_secs(3600);
-/// Addresses that `join` tries at once; the others follow one a second.
+/// Addresses that `join` tries concurrently; the others follow one a second.
 const SEEDS_AT_ONCE: usize = 5;
 /// The runtime should have reported long before.
-const ASKING_MAX: Duration = Duration::from_secs(10);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many newcomers may be taken in: 32 at once, 4 a second.
+/// How many newcomers may be taken in: 32 in a burst, 4 a second.
 pub(super) struct JoinLimiter {
     left: u32,
     filled: Duration,
@@ -68,8 +68,8 @@ impl JoinLimiter {
 
 impl Node {
     pub(super) fn schedule_tasks(&mut self, now: Duration) {
-        self.agenda.add(now + TIDY_EVERY, Task::Cleanup);
-        self.agenda.add(now + self.settings.sync_every, Task::Sync);
+        self.timers.add(now + TIDY_EVERY, Task::Cleanup);
+        self.timers.add(now + self.settings.sync_every, Task::Sync);
     }
 
     pub(super) fn run_task(&mut self, now: Duration, task: Task) {
@@ -78,7 +78,7 @@ impl Node {
             _ if self.left => {}
             Task::Detect(timer) => self.detect(now, timer),
             Task::ProbeOverStream(addr) => {
-                let suspected = |m: &&Told<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
+                let suspected = |m: &&Notified<Id>| m.id().addr == addr && m.state() == foca::State::Suspect;
                 let suspect = self.foca.iter_members().find(suspected).cloned();
                 if let Some(suspect) = suspect {
                     self.send_message(*suspect.id(), Message::Gossip, vec![suspect]);
@@ -91,13 +91,13 @@ impl Node {
                 self.gossip();
             }
             Task::Sync => {
-                self.agenda.add(now + self.settings.sync_every, Task::Sync);
+                self.timers.add(now + self.settings.sync_every, Task::Sync);
                 if let Some(one) = self.random_alive_peer() {
                     self.start_exchange(now, one, Kind::Compare);
                 }
             }
             Task::Cleanup => {
-                self.agenda.add(now + TIDY_EVERY, Task::Cleanup);
+                self.timers.add(now + TIDY_EVERY, Task::Cleanup);
                 self.forget(now);
                 self.retry_missing(now);
             }
@@ -112,9 +112,9 @@ impl Node {
             self.start_exchange(now, probed_id.addr, Kind::Push);
         }
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
-            // It has restarted, or was heard after all: a letter of its own counts for more than a missed one.
-            let heard = self.peers.get(&member_id.session).map_or(Duration::ZERO, |peer| peer.heard);
-            if !self.is_living(member_id) || heard + self.settings.suspect_for > now {
+            // It has restarted, or was received after all: a packet of its own counts for more than a missed one.
+            let received_at = self.peers.get(&member_id.session).map_or(Duration::ZERO, |peer| peer.received_at);
+            if !self.is_living(member_id) || received_at + self.settings.suspect_for > now {
                 return;
             }
         }
@@ -127,9 +127,9 @@ impl Node {
         let some = self.foca.updates_backlog() > 0 || !self.pending_gossip.is_empty();
         if some && !self.gossip_planned && !self.left && self.foca.num_members() > 0 {
             self.gossip_planned = true;
-            // The first word goes out soon, but not alone: what comes in together is told together.
+            // The first update is delayed briefly, so that updates that arrive together share a packet.
             let soon = now + Duration::from_millis(10);
-            self.agenda.add(soon.max(self.gossiped + self.settings.gossip_every), Task::Gossip);
+            self.timers.add(soon.max(self.gossiped + self.settings.gossip_every), Task::Gossip);
         }
     }
 
@@ -138,7 +138,7 @@ impl Node {
             self.counters.faults += 1;
         }
         let all = self.living().collect();
-        for to in self.dice.sample(all, FAN_OUT.get()) {
+        for to in self.rng.sample(all, FAN_OUT.get()) {
             let body = self.some_news();
             if !body.is_empty() {
                 self.counters.broadcasts += 1;
@@ -147,7 +147,7 @@ impl Node {
         }
     }
 
-    /// What fits one packet, what was told least first.
+    /// What fits one packet, what was sent least first.
     fn some_news(&mut self) -> Vec<u8> {
         let mut sessions: Vec<(u8, u64)> =
             self.pending_gossip.iter().map(|(session, left)| (*left, *session)).collect();
@@ -175,7 +175,7 @@ impl Node {
 
     pub(super) fn look_for_seeds(&mut self, now: Duration) {
         let missing = self.seeds.iter().copied().filter(|seed| !self.living().any(|id| id.addr == *seed)).collect();
-        for seed in self.dice.sample(missing, SEEDS_AT_ONCE) {
+        for seed in self.rng.sample(missing, SEEDS_AT_ONCE) {
             self.start_exchange(now, seed, Kind::Push);
         }
     }
@@ -188,7 +188,7 @@ impl Node {
             peer.is_none_or(|p| {
                 p.left
                     || p.down_since.is_some_and(|down| down + LOOK_FOR < now)
-                    || p.card.as_ref().is_some_and(|card| card.state == MemberState::Terminating)
+                    || p.info.as_ref().is_some_and(|info| info.state == MemberState::Terminating)
             })
         };
         let dead = self.foca.iter_membership_state().filter(|m| m.state() == foca::State::Down && !gone(m.id()));
@@ -202,9 +202,9 @@ impl Node {
             self.missing.iter().filter(|(_, (_, next))| *next <= now).map(|(a, _)| *a).collect();
         // Who lives but has not introduced itself yet.
         due.extend(
-            self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.card.is_none())).map(|id| id.addr),
+            self.living().filter(|id| self.peers.get(&id.session).is_none_or(|p| p.info.is_none())).map(|id| id.addr),
         );
-        for (place, addr) in self.dice.sample(due, FAN_OUT.get()).into_iter().enumerate() {
+        for (place, addr) in self.rng.sample(due, FAN_OUT.get()).into_iter().enumerate() {
             if let Some((since, next)) = self.missing.get_mut(&addr) {
                 let pause = (now - *since) / 60;
                 *next = now + pause.clamp(TIDY_EVERY / 2, Duration::from_secs(15));
@@ -212,7 +212,7 @@ impl Node {
             let dead =
                 self.foca.iter_membership_state().find(|m| m.id().addr == addr && m.state() == foca::State::Down);
             if let Some(id) = dead.map(|member| *member.id()) {
-                // If it lives, it is told so by the answer: that is quicker than a stream that waits for its timeout.
+                // If it is running, it learns of the suspicion from the answer: that is quicker than a stream that waits for its timeout.
                 self.send_message(id, Message::Gossip, Vec::new());
             }
             if place == 0 {
@@ -234,30 +234,30 @@ impl Node {
             self.detect(now, Timer::RemoveDown(id));
         }
         self.remove_unlisted_peers(now);
-        self.pending_exchanges.retain(|_, asked| now < asked.at + ASKING_MAX);
+        self.pending_exchanges.retain(|_, requested| now < requested.at + EXCHANGE_TIMEOUT);
     }
 
     pub(super) fn announce_leave(&mut self, now: Duration) {
         let all: Vec<Id> = self.living().collect();
-        self.card.state = MemberState::Terminating;
-        self.rewrite_card();
+        self.info.state = MemberState::Terminating;
+        self.update_own_record();
         self.left = true;
         self.pending_exchanges.clear();
         self.seeds.clear();
         self.missing.clear();
         self.pending_gossip.clear();
-        // What was still to be asked or told is no longer ours to do.
+        // Pending requests and updates are discarded.
         self.todo.retain(|todo| !matches!(todo, Effect::Exchange { .. }));
         self.goodbye(&all);
-        // The last of two has nobody who passes it on: at 5 % loss, one goodbye in three million gets lost five times.
+        // The last of two has no peer that passes it on: at 5 % loss, one goodbye in three million gets lost five times.
         for part in 1..=4 {
-            self.agenda.add(now + Node::LEAVE_DURATION * part / 4, Task::AnnounceLeave(all.clone()));
+            self.timers.add(now + Node::LEAVE_DURATION * part / 4, Task::AnnounceLeave(all.clone()));
         }
     }
 
     fn goodbye(&mut self, all: &[Id]) {
         for to in all {
-            let last_words = Told::new(self.me, self.incarnation, foca::State::Down);
+            let last_words = Notified::new(self.me, self.incarnation, foca::State::Down);
             self.send_message(*to, Message::Gossip, vec![last_words]);
         }
         self.counters.broadcasts += 1;

@@ -1,4 +1,4 @@
-//! What a member may say that makes no sense: it holds the key, so the seal lets it pass.
+//! Invalid messages from a member that has the cluster key.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ const NOW: Duration = Duration::from_secs(100);
 
 fn node(n: u8) -> Node {
     let addr = SocketAddr::from(([10, 0, 0, n], 7946));
-    let card = MemberInfo {
+    let info = MemberInfo {
         name: format!("node-{n}").into(),
         addr,
         http: addr,
@@ -21,12 +21,12 @@ fn node(n: u8) -> Node {
         incarnation: 1000,
         config_hash: 0,
     };
-    let mut dice = Prng(u64::from(n));
+    let mut rng = Prng(u64::from(n));
     let settings = Settings { members_max: 10, ..Settings::default() };
-    Node::new(settings, card, move || dice.next_u64(), NOW)
+    Node::new(settings, info, move || rng.next_u64(), NOW)
 }
 
-/// Carries exchanges until nobody asks any more.
+/// Carries exchanges until none is pending.
 fn join(a: &mut Node, b: &mut Node) {
     a.join(NOW, &[b.me.addr]);
     while let Some(todo) = a.poll() {
@@ -55,7 +55,7 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
         foca::Message::Broadcast,
         foca::Message::TurnUndead,
     ];
-    let updates = vec![Told::new(third, 0, foca::State::Alive), Told::new(b.me, 0, foca::State::Suspect)];
+    let updates = vec![Notified::new(third, 0, foca::State::Alive), Notified::new(b.me, 0, foca::State::Suspect)];
     let swim = |message| {
         let header = foca::Header { src: a.me, src_incarnation: 0, dst: b.me, message };
         (Kind::Swim, Swim { header, updates: updates.clone() }.pack())
@@ -63,7 +63,7 @@ fn bodies(a: &Node, b: &Node) -> Vec<(Kind, Vec<u8>)> {
     let mut all: Vec<_> = messages.into_iter().map(swim).collect();
     let mut state = Vec::new();
     a.my_entry().write(&mut state);
-    Entry { member: updates[0].clone(), card: Some(a.card.clone()) }.write(&mut state);
+    Entry { member: updates[0].clone(), info: Some(a.info.clone()) }.write(&mut state);
     all.push((Kind::News, state.clone()));
     all.push((Kind::Push, [vec![0; 16], state].concat()));
     all.push((Kind::Compare, vec![0; 8]));
@@ -75,17 +75,17 @@ fn a_member_that_talks_invalid_data_breaks_nothing() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     let real = bodies(&a, &b);
-    let mut dice = Prng(9);
+    let mut rng = Prng(9);
     let mut seen = BTreeSet::new();
     let mut now = NOW;
     for _ in 0..100_000 {
-        let (kind, mut body) = real[dice.next_u64() as usize % real.len()].clone();
-        for _ in 0..dice.next_u64() % 4 {
-            let at = dice.next_u64() as usize % (body.len() + 1);
-            match dice.next_u64() % 8 {
+        let (kind, mut body) = real[rng.next_u64() as usize % real.len()].clone();
+        for _ in 0..rng.next_u64() % 4 {
+            let at = rng.next_u64() as usize % (body.len() + 1);
+            match rng.next_u64() % 8 {
                 0 => body.truncate(at),
                 1 => body.extend_from_within(at..),
-                _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = dice.next_u64() as u8),
+                _ => body.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.next_u64() as u8),
             }
         }
         let bytes = a.close(kind, Recipient { session: b.me.session, request: 0 }, &body);
@@ -96,7 +96,7 @@ fn a_member_that_talks_invalid_data_breaks_nothing() {
         seen.insert(outcome.map(Refused::reason));
         while let Some(todo) = b.poll() {
             if let Effect::Exchange { to, .. } = todo {
-                b.exchanged(now, to, Err("nobody there".into()));
+                b.exchanged(now, to, Err("no member there".into()));
             }
         }
         now += Duration::from_millis(1);
@@ -143,9 +143,9 @@ fn what_was_meant_for_an_earlier_life_does_not_end_this_one() {
 fn a_clock_that_went_backwards_does_not_keep_a_node_out() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
-    let mut dice = Prng(44);
-    let card = MemberInfo { incarnation: 3, ..b.card.card(b.me) };
-    let mut again = Node::new(b.settings.clone(), card, move || dice.next_u64(), NOW);
+    let mut rng = Prng(44);
+    let info = MemberInfo { incarnation: 3, ..b.info.info(b.me) };
+    let mut again = Node::new(b.settings.clone(), info, move || rng.next_u64(), NOW);
     join(&mut again, &mut a);
     assert!(again.me.start > b.me.start);
 }
@@ -165,7 +165,7 @@ fn run_on_streams(a: &mut Node, b: &mut Node, end: Duration) {
 }
 
 #[test]
-fn a_stream_answers_for_a_lost_datagram_before_anybody_is_suspected() {
+fn a_stream_answers_for_a_lost_datagram_before_a_member_is_suspected() {
     let (mut a, mut b) = (node(1), node(2));
     join(&mut a, &mut b);
     for second in 1..20 {
@@ -175,7 +175,7 @@ fn a_stream_answers_for_a_lost_datagram_before_anybody_is_suspected() {
 }
 
 #[test]
-fn a_death_by_word_of_mouth_is_checked_by_asking() {
+fn a_gossiped_death_is_checked_by_a_probe() {
     let (mut a, mut b, mut c) = (node(1), node(2), node(3));
     join(&mut a, &mut b);
     c.join(NOW, &[a.me.addr]);
@@ -190,13 +190,13 @@ fn a_death_by_word_of_mouth_is_checked_by_asking() {
 
     let mut rumour = [0; 16].to_vec();
     c.my_entry().write(&mut rumour);
-    Entry { member: Told::down(b.me), card: None }.write(&mut rumour);
+    Entry { member: Notified::down(b.me), info: None }.write(&mut rumour);
     let rumour = c.close(Kind::Push, Recipient { session: a.me.session, request: 0 }, &rumour);
     a.exchange(NOW, c.me.addr, &rumour).expect("an answer");
     assert_eq!(a.members().len(), 3, "b lives until it was asked");
-    let asked =
+    let requested =
         std::iter::from_fn(|| a.poll()).find(|todo| matches!(todo, Effect::Exchange { to, .. } if *to == b.me.addr));
-    assert!(asked.is_some());
+    assert!(requested.is_some());
     // Neither the sealed request nor the greeting that follows is answered: it is dead indeed.
     a.exchanged(NOW, b.me.addr, Err("refused".into()));
     a.exchanged(NOW, b.me.addr, Err("refused".into()));

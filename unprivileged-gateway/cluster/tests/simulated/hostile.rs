@@ -1,4 +1,5 @@
-//! What strangers can send, and what comes of it: a counter rises, nothing else changes.
+//! Scenario: unauthenticated peers send and replay messages.
+//! Guarantee: a counter rises and the membership is unchanged.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +13,7 @@ fn addr(n: u32) -> SocketAddr {
     SocketAddr::from(((0x0a00_0000 + n).to_be_bytes(), 7946))
 }
 
-fn card(n: u32) -> MemberInfo {
+fn info(n: u32) -> MemberInfo {
     MemberInfo {
         name: format!("node-{n}").into(),
         addr: addr(n),
@@ -29,8 +30,8 @@ fn settings(name: &str, key: Option<&[u8]>) -> Settings {
 }
 
 fn node(n: u32, settings: Settings) -> Node {
-    let mut dice = Prng(u64::from(n));
-    Node::new(settings, card(n), move || dice.roll(), NOW)
+    let mut rng = Prng(u64::from(n));
+    Node::new(settings, info(n), move || rng.roll(), NOW)
 }
 
 const KEY: Option<&[u8]> = Some(b"sixteen bytes and more");
@@ -64,7 +65,7 @@ fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> 
                     let answer = other.exchange(now, from, &bytes).map_err(|why| why.to_string());
                     me.exchanged(now, to, answer.as_deref().map_err(String::clone));
                 } else {
-                    // A node may have been renamed in between: then it says so.
+                    // A node may have been renamed in between: then it reports it.
                     let _ = other.packet(now, from, &bytes);
                 }
                 if mine {
@@ -76,7 +77,7 @@ fn introduce(a: &mut Node, b: &mut Node, now: Duration) -> Vec<(bool, Vec<u8>)> 
 }
 
 fn own(node: &Node) -> SocketAddr {
-    node.members().into_iter().find(|member| member.is_self).expect("a node sees itself").card.addr
+    node.members().into_iter().find(|member| member.is_self).expect("a node sees itself").info.addr
 }
 
 fn refused(node: &Node, why: Refused) -> u64 {
@@ -107,20 +108,20 @@ fn another_key_another_name_and_no_key_are_refused_with_their_reason() {
     }
 }
 
-/// T-GOS-2: everything that a cluster has ever said is said again, to everybody, and then to a node that has restarted.
+/// T-GOS-2: every message of a cluster is replayed to all members, and then to a node that has restarted.
 #[test]
 fn nothing_that_was_recorded_works_a_second_time() {
     let mut world = SimNetwork::new(11, 3);
-    world.tape = Some(Vec::new());
+    world.recording = Some(Vec::new());
     (0..3).for_each(|at| world.start(at));
     assert!(world.run_until(10 * SECOND, SimNetwork::agrees).is_some());
     world.run_for(20 * SECOND);
-    let tape = world.tape.take().expect("it was recorded");
-    assert!(tape.len() > 100, "{}", tape.len());
+    let recording = world.recording.take().expect("it was recorded");
+    assert!(recording.len() > 100, "{}", recording.len());
 
     let again = |world: &mut SimNetwork, at: usize| {
         let before = world.with(at, |node, _| node.members());
-        for (_, from, bytes) in tape.iter().filter(|(to, ..)| *to == at) {
+        for (_, from, bytes) in recording.iter().filter(|(to, ..)| *to == at) {
             let outcome = world.with(at, |node, now| node.packet(now, *from, bytes));
             assert!(matches!(outcome, Err(Refused::Replay | Refused::Stale | Refused::Seal)), "{outcome:?}");
         }
@@ -135,17 +136,17 @@ fn nothing_that_was_recorded_works_a_second_time() {
 #[test]
 fn a_recorded_join_does_not_work_a_second_time() {
     let (mut a, mut b) = (node(1, settings("c", KEY)), node(2, settings("c", KEY)));
-    let said = introduce(&mut a, &mut b, NOW);
-    let requests: Vec<_> = said.into_iter().filter(|(stream, _)| *stream).map(|(_, bytes)| bytes).collect();
+    let reported = introduce(&mut a, &mut b, NOW);
+    let requests: Vec<_> = reported.into_iter().filter(|(stream, _)| *stream).map(|(_, bytes)| bytes).collect();
     assert!(requests.len() >= 2, "a greeting and a push");
-    // To the same node: the greeting gets a challenge, which says nothing to who cannot read it; the push is a copy.
+    // To the same node: the greeting gets a challenge, which is useless without the key; the push is a copy.
     let before = b.members();
     let outcomes: Vec<_> = requests.iter().map(|request| b.exchange(NOW, addr(9), request).map(|_| ())).collect();
     assert_eq!(outcomes[..2], [Ok(()), Err(Refused::Replay)]);
     assert_eq!(b.members(), before);
     // To the same address after a restart.
-    let mut dice = Prng(77);
-    let mut b = Node::new(settings("c", KEY), card(2), move || dice.roll(), NOW);
+    let mut rng = Prng(77);
+    let mut b = Node::new(settings("c", KEY), info(2), move || rng.roll(), NOW);
     for request in &requests {
         let _ = b.exchange(NOW, addr(9), request);
     }
@@ -219,10 +220,10 @@ fn a_node_that_meets_itself_takes_no_notice() {
 
 #[test]
 fn the_older_of_two_namesakes_keeps_the_name() {
-    let named = |n: u32| MemberInfo { name: "same".into(), ..card(n) };
+    let named = |n: u32| MemberInfo { name: "same".into(), ..info(n) };
     let new = |n: u32| {
-        let mut dice = Prng(u64::from(n));
-        Node::new(settings("c", KEY), named(n), move || dice.roll(), NOW)
+        let mut rng = Prng(u64::from(n));
+        Node::new(settings("c", KEY), named(n), move || rng.roll(), NOW)
     };
     let (mut older, mut newer) = (new(1), new(2));
     introduce(&mut newer, &mut older, NOW);
@@ -239,7 +240,7 @@ fn the_older_of_two_namesakes_keeps_the_name() {
 /// inside the crate (`node/tests.rs`).
 #[test]
 fn no_bytes_bring_a_node_down() {
-    let mut dice = Prng(5);
+    let mut rng = Prng(5);
     for key in [KEY, None] {
         let (mut a, mut b) = (node(1, settings("c", key)), node(2, settings("c", key)));
         let mut real = introduce(&mut a, &mut b, NOW);
@@ -253,15 +254,15 @@ fn no_bytes_bring_a_node_down() {
         let members = b.members().len();
         for round in 0..60_000 {
             let mut bytes = match round % 4 {
-                0 => (0..dice.below(200)).map(|_| dice.roll() as u8).collect(),
-                _ => real[dice.below(real.len() as u64) as usize].1.clone(),
+                0 => (0..rng.below(200)).map(|_| rng.roll() as u8).collect(),
+                _ => real[rng.below(real.len() as u64) as usize].1.clone(),
             };
-            for _ in 0..dice.below(4) {
-                let at = dice.below(bytes.len().max(1) as u64) as usize;
-                match dice.below(3) {
+            for _ in 0..rng.below(4) {
+                let at = rng.below(bytes.len().max(1) as u64) as usize;
+                match rng.below(3) {
                     0 => bytes.truncate(at),
                     1 => bytes.extend_from_within(at.min(bytes.len())..),
-                    _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte = dice.roll() as u8),
+                    _ => bytes.iter_mut().skip(at).take(1).for_each(|byte| *byte = rng.roll() as u8),
                 }
             }
             let _ = b.packet(now, addr(1), &bytes);

@@ -1,5 +1,4 @@
-//! Whole clusters in one process: what networks do to them (`story`), what becomes of what they hold (`estate`), and what strangers try
-//! (`hostile`).
+//! Whole clusters in one process: network faults (`scenarios`), hand-over (`hand_over`), and unauthenticated peers (`hostile`).
 
 mod hand_over;
 mod hostile;
@@ -32,16 +31,12 @@ fn a_target_is_neglected_or_shared_only_for_a_moment() {
     let moment = std::time::Duration::from_millis(250);
     for seed in 0..20 {
         let moved = |what| scenarios::moved(seed, what).unwrap_or_else(|broken| panic!("{broken}"));
-        for (neglected, shared) in
-            [moved(scenarios::MembershipChange::Joins), moved(scenarios::MembershipChange::Leaves)]
+        for (unowned, shared) in [moved(scenarios::MembershipChange::Joins), moved(scenarios::MembershipChange::Leaves)]
         {
-            assert!(neglected < moment && shared < moment, "{neglected:?}, {shared:?} with seed {seed}");
+            assert!(unowned < moment && shared < moment, "{unowned:?}, {shared:?} with seed {seed}");
         }
-        let (neglected, shared) = moved(scenarios::MembershipChange::Crashes);
-        assert!(
-            neglected > moment && neglected < scenarios::CRASH_KNOWN && shared < moment,
-            "{neglected:?}, {shared:?}"
-        );
+        let (unowned, shared) = moved(scenarios::MembershipChange::Crashes);
+        assert!(unowned > moment && unowned < scenarios::CRASH_KNOWN && shared < moment, "{unowned:?}, {shared:?}");
     }
 }
 
@@ -53,7 +48,7 @@ fn an_idle_node_is_quiet() {
     }
 }
 
-/// More seeds: `cargo run --profile ci -p cluster --example simulate -- --estates 10000`.
+/// More seeds: `cargo run --profile ci -p cluster --example simulate -- --hand-overs 10000`.
 #[test]
 fn what_members_hold_survives_their_leaving() {
     let mut sum = hand_over::Report::default();
@@ -66,10 +61,10 @@ fn what_members_hold_survives_their_leaving() {
 }
 
 #[test]
-fn whoever_breaks_a_rule_of_leaving_is_noticed() {
+fn a_broken_hand_over_rule_is_detected() {
     for rule in hand_over::InjectedBug::ALL {
         let noticed = (0..1000).find_map(|seed| hand_over::run(seed, rule, false).err());
-        let said = noticed.unwrap_or_else(|| panic!("nobody notices that rule {rule:?} is broken"));
-        println!("{rule:?}: {said}");
+        let reported = noticed.unwrap_or_else(|| panic!("no check notices that rule {rule:?} is broken"));
+        println!("{rule:?}: {reported}");
     }
 }

@@ -95,10 +95,10 @@ pub(crate) struct SimNetwork {
     pub(crate) now: Duration,
     pub(crate) hosts: Vec<Host>,
     pub(crate) net: NetworkConditions,
-    pub(crate) dice: Prng,
+    pub(crate) rng: Prng,
     pub(crate) settings: Settings,
     /// Everything that was sent, for tests that send it again.
-    pub(crate) tape: Option<Vec<(usize, SocketAddr, Vec<u8>)>>,
+    pub(crate) recording: Option<Vec<(usize, SocketAddr, Vec<u8>)>>,
     pub(crate) trace: bool,
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
     count: u64,
@@ -108,13 +108,13 @@ pub(crate) struct SimNetwork {
 
 impl SimNetwork {
     pub(crate) fn new(seed: u64, size: usize) -> SimNetwork {
-        let mut dice = Prng(seed);
+        let mut rng = Prng(seed);
         let hosts = (0..size).map(|at| Host {
             addr: SocketAddr::from((Ipv4Addr::new(10, 0, (at / 250) as u8, (at % 250 + 1) as u8), 7946)),
             node: None,
             life: 0,
-            offset: Duration::from_secs(dice.below(1_000_000)),
-            drift: dice.below(500),
+            offset: Duration::from_secs(rng.below(1_000_000)),
+            drift: rng.below(500),
             frozen_until: Duration::ZERO,
             waiting: Vec::new(),
             tick_at: Duration::MAX,
@@ -126,25 +126,25 @@ impl SimNetwork {
             now: Duration::ZERO,
             net: NetworkConditions::default(),
             settings: Settings { name: "sim".into(), key, ..Settings::default() },
-            tape: None,
+            recording: None,
             trace: false,
             events: BinaryHeap::new(),
             count: 0,
             changes: 0,
-            dice,
+            rng,
         }
     }
 
     /// Starts a node that looks for all hosts, and takes part a moment later. Its clock may have gone backwards.
     pub(crate) fn start(&mut self, at: usize) {
-        let mut random = Prng(self.dice.roll());
-        let clock = 1_700_000_000_000 + self.now.as_millis() as u64 - self.dice.below(600_000);
+        let mut random = Prng(self.rng.roll());
+        let clock = 1_700_000_000_000 + self.now.as_millis() as u64 - self.rng.below(600_000);
         let all: Vec<SocketAddr> = self.hosts.iter().map(|host| host.addr).collect();
         let host = &mut self.hosts[at];
         host.life += 1;
         host.tick_at = Duration::MAX;
         host.waiting.clear();
-        let card = MemberInfo {
+        let info = MemberInfo {
             name: format!("node-{at}").into(),
             addr: host.addr,
             http: SocketAddr::new(host.addr.ip(), 12345),
@@ -155,26 +155,26 @@ impl SimNetwork {
         };
         let life = host.life;
         let now = self.clock(at);
-        let mut node = Node::new(self.settings.clone(), card, move || random.roll(), now);
+        let mut node = Node::new(self.settings.clone(), info, move || random.roll(), now);
         node.join(now, &all);
         self.hosts[at].node = Some(node);
         self.changes += 1;
-        self.say(at, "starts");
-        let soon = self.dice.between(MS, SECOND);
+        self.emit(at, "starts");
+        let soon = self.rng.between(MS, SECOND);
         self.after(soon, Event::Participate { at, life });
         self.drain(at);
     }
 
     /// The process ends without a word.
     pub(crate) fn crash(&mut self, at: usize) {
-        self.say(at, "crashes");
+        self.emit(at, "crashes");
         self.hosts[at].node = None;
         self.changes += 1;
     }
 
-    /// Says goodbye; the process ends when it has said it.
+    /// Announces the departure; the process ends afterwards.
     pub(crate) fn leave(&mut self, at: usize) {
-        self.say(at, "leaves");
+        self.emit(at, "leaves");
         self.with(at, |node, now| node.leave(now));
         let life = self.hosts[at].life;
         self.after(Node::LEAVE_DURATION + MS, Event::End { at, life });
@@ -182,7 +182,7 @@ impl SimNetwork {
 
     /// The process does nothing for a while; what comes in waits.
     pub(crate) fn freeze(&mut self, at: usize, length: Duration) {
-        self.say(at, "freezes");
+        self.emit(at, "freezes");
         self.hosts[at].frozen_until = self.now + length;
         self.after(length, Event::Thaw { at });
     }
@@ -232,22 +232,22 @@ impl SimNetwork {
             let members = self.hosts[*at].node.as_ref().expect("it lives").members();
             members.len() == living.len()
                 && members.iter().all(|member| {
-                    member.card.state == MemberState::Participant
-                        && living.iter().any(|other| self.hosts[*other].addr == member.card.addr)
+                    member.info.state == MemberState::Participant
+                        && living.iter().any(|other| self.hosts[*other].addr == member.info.addr)
                 })
         })
     }
 
-    /// Is there a target that nobody asks now, and one that several ask?
-    pub(crate) fn neglected_and_shared(&self) -> (bool, bool) {
+    /// Whether a target has no owner, and whether one has several.
+    pub(crate) fn unowned_and_shared(&self) -> (bool, bool) {
         let mut claims = [0; 64];
         let mut rings: BTreeMap<Vec<Name>, Ring> = BTreeMap::new();
         for node in self.hosts.iter().filter_map(|host| host.node.as_ref()) {
             let members = node.members();
-            let at_work = members.iter().filter(|member| member.card.state == MemberState::Participant);
-            let names: Vec<Name> = at_work.map(|member| member.card.name.clone()).collect();
+            let at_work = members.iter().filter(|member| member.info.state == MemberState::Participant);
+            let names: Vec<Name> = at_work.map(|member| member.info.name.clone()).collect();
             let ring = rings.entry(names.clone()).or_insert_with(|| Ring::new(names));
-            let myself = members.iter().find(|member| member.is_self).map(|member| &*member.card.name);
+            let myself = members.iter().find(|member| member.is_self).map(|member| &*member.info.name);
             for (target, claims) in (0..).zip(&mut claims) {
                 *claims += u32::from(ring.owner(Prng(target).roll()) == myself);
             }
@@ -264,14 +264,14 @@ impl SimNetwork {
     /// Does host `a` not see host `b`?
     pub(crate) fn misses(&self, a: usize, b: usize) -> bool {
         let node = self.hosts[a].node.as_ref();
-        node.is_none_or(|node| node.members().iter().all(|member| member.card.addr != self.hosts[b].addr))
+        node.is_none_or(|node| node.members().iter().all(|member| member.info.addr != self.hosts[b].addr))
     }
 
-    /// Does nobody see this host any more?
+    /// Whether all members have removed this host.
     pub(crate) fn all_miss(&self, gone: usize) -> bool {
         let addr = self.hosts[gone].addr;
         let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-        nodes.flat_map(Node::members).all(|member| member.card.addr != addr || member.is_self)
+        nodes.flat_map(Node::members).all(|member| member.info.addr != addr || member.is_self)
     }
 
     pub(crate) fn with<T>(&mut self, at: usize, call: impl FnOnce(&mut Node, Duration) -> T) -> T {
@@ -311,7 +311,7 @@ impl SimNetwork {
         }
         let lives = |life: &u32| self.hosts[at].life == *life && self.hosts[at].node.is_some();
         match event {
-            // An alarm that was set again since says nothing.
+            // An alarm that was set again since is ignored.
             Event::Tick { life, .. } if lives(&life) && self.hosts[at].tick_at <= self.now => {
                 self.hosts[at].tick_at = Duration::MAX;
                 self.with(at, |node, now| node.tick(now));
@@ -331,10 +331,10 @@ impl SimNetwork {
                 self.with(at, |node, now| node.exchanged(now, with, answer.as_deref().map_err(String::clone)));
             }
             Event::Thaw { .. } => {
-                // The order in which a woken process looks at its sockets and its clock is anybody's guess.
+                // The order in which a woken process looks at its sockets and its clock is undefined.
                 let mut waiting = std::mem::take(&mut self.hosts[at].waiting);
                 while !waiting.is_empty() {
-                    let next = self.dice.below(waiting.len() as u64) as usize;
+                    let next = self.rng.below(waiting.len() as u64) as usize;
                     self.happen(waiting.remove(next));
                 }
             }
@@ -364,8 +364,8 @@ impl SimNetwork {
     /// One way of a stream: a lost segment costs a retransmission.
     fn stream_delay(&mut self) -> Duration {
         let (least, most) = self.net.delay;
-        let mut way = self.dice.between(least, most);
-        while self.dice.chance(self.net.loss) {
+        let mut way = self.rng.between(least, most);
+        while self.rng.chance(self.net.loss) {
             way += 200 * MS;
         }
         way
@@ -411,16 +411,16 @@ impl SimNetwork {
         self.hosts[at].sent += DATAGRAM_HEADERS + bytes.len() as u64;
         let from = self.hosts[at].addr;
         let Some(other) = self.hosts.iter().position(|host| host.addr == to) else { return };
-        if let Some(tape) = &mut self.tape {
-            tape.push((other, from, bytes.clone()));
+        if let Some(recording) = &mut self.recording {
+            recording.push((other, from, bytes.clone()));
         }
         if self.net.streams_only || self.net.cut.contains(&(at, other)) {
             return;
         }
-        for _ in 0..1 + u64::from(self.dice.chance(self.net.doubles)) {
-            if !self.dice.chance(self.net.loss) {
+        for _ in 0..1 + u64::from(self.rng.chance(self.net.doubles)) {
+            if !self.rng.chance(self.net.loss) {
                 let (least, most) = self.net.delay;
-                let way = self.dice.between(least, most);
+                let way = self.rng.between(least, most);
                 self.after(way, Event::Packet { to: other, from, bytes: bytes.clone() });
             }
         }
@@ -431,12 +431,12 @@ impl SimNetwork {
             let members = node.members();
             let words = members
                 .iter()
-                .map(|m| format!("{}:{}", m.card.name.trim_start_matches("node-"), &m.card.state.as_str()[..1]));
+                .map(|m| format!("{}:{}", m.info.name.trim_start_matches("node-"), &m.info.state.as_str()[..1]));
             println!("{:>10.3?} node-{at} sees {}", self.now, words.collect::<Vec<_>>().join(" "));
         }
     }
 
-    fn say(&self, at: usize, what: &str) {
+    fn emit(&self, at: usize, what: &str) {
         if self.trace {
             println!("{:>10.3?} node-{at} {what}", self.now);
         }

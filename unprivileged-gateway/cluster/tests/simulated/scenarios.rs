@@ -1,4 +1,5 @@
-//! What is made to happen, and what must hold.
+//! Scenario: seeded packet loss, partitions, pauses and crashes.
+//! Guarantee: all members converge on one view, and every target has one owner.
 
 use std::time::Duration;
 
@@ -43,29 +44,29 @@ pub(crate) const SETTLED: Duration = Duration::from_secs(20);
 /// One story: a cluster forms, suffers, and must be whole again each time it is left in peace.
 pub(crate) fn run(seed: u64, trace: bool) -> Result<Report, InvariantViolation> {
     let mut world = SimNetwork::new(seed, 0);
-    let size = 2 + world.dice.below(7) as usize;
+    let size = 2 + world.rng.below(7) as usize;
     world = SimNetwork::new(seed, size);
     world.trace = trace;
     let mut report = Report::default();
-    tell(&mut world, &mut report).map_err(|what| InvariantViolation { seed, at: world.now, what })?;
+    notify(&mut world, &mut report).map_err(|what| InvariantViolation { seed, at: world.now, what })?;
     report.time = world.now;
     Ok(report)
 }
 
-fn tell(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
-    world.net.loss = [0, 0, 10, 50][world.dice.below(4) as usize];
+fn notify(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
+    world.net.loss = [0, 0, 10, 50][world.rng.below(4) as usize];
     for at in 0..world.hosts.len() {
-        let pause = world.dice.between(Duration::ZERO, 300 * MS);
+        let pause = world.rng.between(Duration::ZERO, 300 * MS);
         world.run_for(pause);
         world.start(at);
     }
     must_agree(world, JOINED, "joining")?;
     for _ in 0..3 {
-        let quiet = world.dice.between(SECOND, 20 * SECOND);
+        let quiet = world.rng.between(SECOND, 20 * SECOND);
         if world.run_until(quiet, |world| !world.agrees()).is_some() {
             return Err("members disagree although nothing has happened".to_owned());
         }
-        match world.dice.below(8) {
+        match world.rng.below(8) {
             0 => report.crash = Some(crash(world)?),
             1 => report.leave = Some(leave(world)?),
             2 => report.heal = split(world)?,
@@ -81,7 +82,7 @@ fn tell(world: &mut SimNetwork, report: &mut Report) -> Result<(), String> {
                 world.start(at);
             }
         }
-        must_agree(world, SETTLED, "everybody's return")?;
+        must_agree(world, SETTLED, "the return of all members")?;
         // A suspicion that the fault has raised may still end in a death by mistake; who was buried alive must come back.
         world.run_for(5 * SECOND);
         must_agree(world, JOINED, "late suspicions")?;
@@ -109,33 +110,33 @@ fn sound(world: &SimNetwork) -> Result<(), String> {
     Ok(())
 }
 
-fn anybody(world: &mut SimNetwork) -> usize {
-    world.dice.below(world.hosts.len() as u64) as usize
+fn any_member(world: &mut SimNetwork) -> usize {
+    world.rng.below(world.hosts.len() as u64) as usize
 }
 
 fn crash(world: &mut SimNetwork) -> Result<Duration, String> {
-    let at = anybody(world);
+    let at = any_member(world);
     world.crash(at);
     world
         .run_until(CRASH_KNOWN, |world| world.all_miss(at))
-        .ok_or_else(|| format!("somebody still sees node-{at} {CRASH_KNOWN:?} after its crash"))
+        .ok_or_else(|| format!("a member still sees node-{at} {CRASH_KNOWN:?} after its crash"))
 }
 
 fn leave(world: &mut SimNetwork) -> Result<Duration, String> {
-    let at = anybody(world);
+    let at = any_member(world);
     world.leave(at);
     let known = world
         .run_until(LEAVE_KNOWN, |world| world.all_miss(at))
-        .ok_or_else(|| format!("somebody still sees node-{at} {LEAVE_KNOWN:?} after its goodbye"))?;
+        .ok_or_else(|| format!("a member still sees node-{at} {LEAVE_KNOWN:?} after its goodbye"))?;
     world.run_for(SECOND);
     Ok(known)
 }
 
-/// Only a split that both halves have noticed tells how soon a cluster grows together.
+/// Only a split that both halves have noticed shows how soon a cluster grows together.
 fn split(world: &mut SimNetwork) -> Result<Option<Duration>, String> {
-    let half: Vec<usize> = (0..world.hosts.len()).filter(|_| world.dice.chance(500)).collect();
+    let half: Vec<usize> = (0..world.hosts.len()).filter(|_| world.rng.chance(500)).collect();
     world.split(&half);
-    let length = world.dice.between(SECOND, 60 * SECOND);
+    let length = world.rng.between(SECOND, 60 * SECOND);
     world.run_for(length);
     let noticed = half
         .iter()
@@ -146,16 +147,16 @@ fn split(world: &mut SimNetwork) -> Result<Option<Duration>, String> {
 }
 
 fn restart(world: &mut SimNetwork) {
-    let at = anybody(world);
+    let at = any_member(world);
     world.crash(at);
-    let pause = world.dice.between(Duration::ZERO, 12 * SECOND);
+    let pause = world.rng.between(Duration::ZERO, 12 * SECOND);
     world.run_for(pause);
     world.start(at);
 }
 
 fn freeze(world: &mut SimNetwork) {
-    let at = anybody(world);
-    let length = world.dice.between(100 * MS, 20 * SECOND);
+    let at = any_member(world);
+    let length = world.rng.between(100 * MS, 20 * SECOND);
     world.freeze(at, length);
     world.run_for(length + MS);
 }
@@ -163,20 +164,20 @@ fn freeze(world: &mut SimNetwork) {
 fn storm(world: &mut SimNetwork) {
     let calm = world.net.clone();
     world.net = NetworkConditions { loss: 300, doubles: 200, delay: (MS, 400 * MS), ..NetworkConditions::default() };
-    let length = world.dice.between(SECOND, 30 * SECOND);
+    let length = world.rng.between(SECOND, 30 * SECOND);
     world.run_for(length);
     world.net = calm;
 }
 
 /// One node's words do not arrive at another, but the other way they do.
 fn one_way(world: &mut SimNetwork) {
-    let pair = (anybody(world), anybody(world));
+    let pair = (any_member(world), any_member(world));
     world.net.cut.insert(pair);
     world.run_for(15 * SECOND);
     world.net.cut.clear();
 }
 
-/// A policy that forgets UDP: nobody may be lost.
+/// A policy that forgets UDP: no member may be lost.
 fn streams_only(world: &mut SimNetwork) -> Result<(), String> {
     world.net.streams_only = true;
     world.run_for(30 * SECOND);
@@ -191,12 +192,12 @@ pub(crate) fn crash_in(seed: u64, size: usize, loss: u64) -> Result<Duration, In
     world.net.loss = loss;
     (0..size).for_each(|at| world.start(at));
     let known = must_agree(&mut world, SETTLED, "joining").and_then(|_| {
-        let quiet = world.dice.between(5 * SECOND, 15 * SECOND);
+        let quiet = world.rng.between(5 * SECOND, 15 * SECOND);
         world.run_for(quiet);
-        let at = anybody(&mut world);
+        let at = any_member(&mut world);
         world.crash(at);
         let known = world.run_until(60 * SECOND, |world| world.all_miss(at));
-        known.ok_or_else(|| format!("somebody still sees node-{at} a minute after its crash"))
+        known.ok_or_else(|| format!("a member still sees node-{at} a minute after its crash"))
     });
     known.map_err(|what| InvariantViolation { seed, at: world.now, what })
 }
@@ -209,7 +210,7 @@ pub(crate) enum MembershipChange {
     Crashes,
 }
 
-/// How long some target was asked by nobody, and some by several, after such a move.
+/// How long some target had no owner, and some had several, after such a move.
 pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Duration), InvariantViolation> {
     let mut world = SimNetwork::new(seed, 7);
     (0..6).for_each(|at| world.start(at));
@@ -224,14 +225,14 @@ pub(crate) fn moved(seed: u64, what: MembershipChange) -> Result<(Duration, Dura
         }
         MembershipChange::Crashes => world.crash(0),
     }
-    let (end, mut neglected, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
+    let (end, mut unowned, mut shared) = (world.now + 15 * SECOND, Duration::ZERO, Duration::ZERO);
     while world.now < end {
-        let (before, now) = (world.now, world.neglected_and_shared());
+        let (before, now) = (world.now, world.unowned_and_shared());
         world.run_until_news(end - before);
-        neglected += if now.0 { world.now - before } else { Duration::ZERO };
+        unowned += if now.0 { world.now - before } else { Duration::ZERO };
         shared += if now.1 { world.now - before } else { Duration::ZERO };
     }
-    Ok((neglected, shared))
+    Ok((unowned, shared))
 }
 
 /// Bytes that an idle node sends in a second, headers included, once the cluster has settled.

@@ -30,10 +30,10 @@ pub(super) type Place = [String; 3];
 /// For every part the destinations that its endpoints become; none for other parts. OTLP exporters have one endpoint, the part itself.
 pub(super) fn places(graph: &Graph) -> Vec<Vec<Place>> {
     let mut taken = BTreeSet::new();
-    let mut free = |kind: &str, wishes: &[String]| {
-        let stem = wishes.last().cloned().unwrap_or_default().chars().take(56).collect::<String>();
+    let mut free = |kind: &str, requests: &[String]| {
+        let stem = requests.last().cloned().unwrap_or_default().chars().take(56).collect::<String>();
         let more = (2..10).chain(taken.len() + 1..).map(|n| format!("{stem}-{n}"));
-        let name = wishes.iter().cloned().chain(more).find(|name| taken.insert((kind.to_owned(), name.clone())));
+        let name = requests.iter().cloned().chain(more).find(|name| taken.insert((kind.to_owned(), name.clone())));
         ["send".to_owned(), kind.to_owned(), name.unwrap_or(stem)]
     };
     let one = |part: &Component| {
@@ -146,7 +146,7 @@ fn remote_write(conversion: &mut Conversion, part: SourceSection<'_>, out: &mut 
     {
         out.put("protocol", Yaml::word(2));
     }
-    // Alloy sends none unless told to.
+    // Alloy sends none by default.
     let native = conversion.flag(part, "send_native_histograms").unwrap_or(false);
     out.put("native_histograms", Yaml::word(native));
     access::put_destination(conversion, part, out);

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_numbers_signs_and_comments_are_told_apart() {
+    fn strings_numbers_signs_and_comments_are_distinguished() {
         let text = "a.b = \"x\\t\\u00e9\\x41\\101\\\"\" // c\n/* d\n */ `r\"\n\\` 1.5e3 0x10 <= !";
         let name = |name: &str| Word::Name(name.to_owned());
         let text_word = |text: &str| Word::Text(text.to_owned());

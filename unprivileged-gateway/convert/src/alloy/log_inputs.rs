@@ -1,4 +1,4 @@
-//! What comes in by itself or from this machine: OTLP, logs of pods, files and the journal.
+//! Inputs of logs: OTLP, logs of pods, files and the journal.
 
 use super::AlloyConversion;
 use super::targets::Origin;
@@ -52,13 +52,13 @@ pub(super) fn files(moving: &mut AlloyConversion<'_>, at: usize) {
     if conversion.flag(part, "tail_from_end") == Some(true) {
         conversion.changed(part, "files that are there at the first start are read from their beginning", "");
     }
-    let moot = [
-        ("legacy_positions_file", "is not read: files begin anew"),
+    let irrelevant = [
+        ("legacy_positions_file", "is not read: files are read again"),
         ("file_watch", "needs no setting"),
         ("file_match", "needs no setting"),
         ("on_positions_file_error", "needs no setting"),
     ];
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
 }
 
 pub(super) fn api_logs(moving: &mut AlloyConversion<'_>, at: usize) {

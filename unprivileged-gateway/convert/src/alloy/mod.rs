@@ -177,7 +177,7 @@ impl<'a> AlloyConversion<'a> {
         slug(&self.graph.parts[at].label)
     }
 
-    /// Says where data went to fewer destinations than it will.
+    /// Reports where data went to fewer destinations than it will.
     fn routes(&mut self) {
         for signal in Signal::ALL {
             let sources = self.graph.sources().filter(|at| self.done.contains(at));
@@ -213,13 +213,13 @@ impl<'a> AlloyConversion<'a> {
         }
     }
 
-    /// Parts that nobody spoke of: not connected, or not known.
+    /// Parts that were not converted: not connected, or not known.
     fn rest(&mut self) {
         for at in 0..self.graph.parts.len() {
             let part = self.part(at);
             let kind = self.graph.parts[at].kind.as_str();
             if self.tracker.used.contains(&at) {
-                self.conversion.not_needed(part, "stands in what used it");
+                self.conversion.not_needed(part, "is part of what used it");
             }
             if self.done.contains(&at) || self.tracker.used.contains(&at) || self.conversion.kept.contains_key(part.id)
             {

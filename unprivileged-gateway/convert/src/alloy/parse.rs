@@ -44,7 +44,7 @@ impl Parser<'_> {
         matches!(self.word, Word::Sign(found) if found == sign)
     }
 
-    /// Goes on if this sign stands here.
+    /// Continues if this sign is here.
     fn eat(&mut self, sign: &str) -> Parsed<bool> {
         let found = self.is(sign);
         if found {
@@ -76,7 +76,7 @@ impl Parser<'_> {
             Word::Text(_) => "a string".to_owned(),
             Word::Number(_) => "a number".to_owned(),
         };
-        SyntaxError::new(self.at, format!("here stands {found} instead of {wanted}"), help)
+        SyntaxError::new(self.at, format!("found {found} instead of {wanted}"), help)
     }
 
     /// Runs `inner` one level deeper.

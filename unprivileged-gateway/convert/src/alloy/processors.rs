@@ -1,8 +1,8 @@
-//! What stands between sources and destinations.
+//! What is between sources and destinations.
 //!
 //! A step is carried to a place where it means the same: to the destinations, if all they get has passed it; to the job, if nothing else does; or to
-//! `process`, which everything passes that comes in, with a condition if only a part of it took that way. Where no condition tells the parts apart, the
-//! step has no place, and is reported.
+//! `process`, which everything passes that comes in, with a condition if only a part of it took that way. Where no condition distinguishes the parts,
+//! the step has no place, and is reported.
 
 use super::AlloyConversion;
 use super::graph::Signal;
@@ -16,7 +16,7 @@ use crate::yaml_output::{Map, Yaml};
 /// Most rules that are copied to several ends.
 const COPIES_MAX: usize = 10_000;
 
-/// Where a step's effect can be written down.
+/// Where a step's effect can be recorded.
 enum Place {
     /// Every one of these gets nothing that has not passed the step.
     Destinations(Vec<Vec<String>>),
@@ -43,13 +43,13 @@ pub(crate) fn advice(kind: &str) -> &'static str {
         "loki.secretfilter" | "otelcol.processor.redaction" => crate::process::UNHIDDEN,
         _ if kind.starts_with("otelcol.connector.") => "let Tempo's metrics generator make these metrics",
         _ if kind.starts_with("prometheus.exporter.") => {
-            "run that exporter by itself, and list it below `scrape.static`"
+            "run that exporter separately, and list it below `scrape.static`"
         }
         _ if kind.starts_with("mimir.") || kind.starts_with("loki.rules.") => {
             "sync rules from a pipeline, with mimirtool or lokitool"
         }
         _ if kind.ends_with("tail_sampling") => {
-            "keep a share of all traces (`sample` in `process`), or let a collector that waits for whole traces stand behind the gateway"
+            "keep a share of all traces (`sample` in `process`), or let a collector that waits for whole traces run behind the gateway"
         }
         _ if kind.starts_with("otelcol.processor.") => "do it where the data is made",
         _ if kind.starts_with("loki.source.") => "send these logs as OTLP, or write them to files that the probe reads",
@@ -96,7 +96,7 @@ pub(super) fn convert(moving: &mut AlloyConversion<'_>) {
             "otelcol.exporter.loki" => as_loki(moving, at),
             "otelcol.exporter.prometheus" => as_series(moving, at),
             "otelcol.receiver.loki" | "otelcol.receiver.prometheus" => {
-                moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself")
+                moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically")
             }
             _ => processor(moving, at),
         }
@@ -232,7 +232,7 @@ fn as_series(moving: &mut AlloyConversion<'_>, step: usize) {
         }
     }
     moving.conversion.finish(part, &[("gc_frequency", "needs no setting"), ("honor_metadata", "needs no setting")]);
-    moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself");
+    moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
 }
 
 fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
@@ -247,8 +247,8 @@ fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
             part.body.tick_all();
             conversion.changed(
                 part,
-                "memory does not grow with what waits, which lies on the disk",
-                "`memory.budget` limits what is held at once",
+                "memory does not grow with what waits, which is on the disk",
+                "`memory.budget` limits what is held at a time",
             );
         }
         "otelcol.processor.k8sattributes" => {
@@ -269,7 +269,7 @@ fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
                 }
                 conversion.finish(extract, &[("otel_annotations", "has no counterpart")]);
             }
-            let moot = [
+            let irrelevant = [
                 ("pod_association", "is by pod, container or address, whichever is known"),
                 ("filter", "is not needed"),
                 ("auth_type", "is the service account"),
@@ -281,10 +281,10 @@ fn processor(moving: &mut AlloyConversion<'_>, step: usize) {
             part.body
                 .0
                 .iter()
-                .filter(|entry| moot.iter().any(|(name, _)| *name == entry.name))
+                .filter(|entry| irrelevant.iter().any(|(name, _)| *name == entry.name))
                 .filter_map(|entry| entry.body())
                 .for_each(crate::value::Body::tick_all);
-            conversion.finish(part, &moot);
+            conversion.finish(part, &irrelevant);
             conversion.kept(part, "kubernetes");
         }
         kind if kind.strip_prefix("otelcol.processor.").is_some_and(otel::is_known) => in_process(moving, step),

@@ -7,7 +7,7 @@ use crate::pods::{Purpose, pick};
 use crate::value::Value;
 use crate::yaml_output::{Map, Yaml};
 
-/// Alloy's blocks, our words, and whether Alloy fetches it unless told otherwise.
+/// Alloy's blocks, our names, and whether Alloy fetches it by default.
 const TYPES: [(&str, &str, bool); 6] = [
     ("profile.process_cpu", "cpu", true),
     ("profile.memory", "memory", true),
@@ -67,14 +67,14 @@ pub(super) fn pull(moving: &mut AlloyConversion<'_>, at: usize) {
         }
     }
     let _name = part.body.take("job_name");
-    let moot = [
+    let irrelevant = [
         ("scrape_timeout", "follows from the interval"),
         ("delta_profiling_duration", "is a second less than the interval"),
         ("enable_http2", "is not needed"),
         ("follow_redirects", "is not done"),
         ("job_name", "is the type's own"),
     ];
-    moving.conversion.finish(part, &moot);
+    moving.conversion.finish(part, &irrelevant);
     moving.conversion.out.at(&["profiles"]).note("pull", part.id);
     moving.conversion.kept(part, "profiles.pull");
 }
@@ -91,7 +91,7 @@ fn types(conversion: &mut Conversion, part: SourceSection<'_>) -> Vec<&'static s
                 conversion.changed(
                     part,
                     format!("`{name}` is fetched from the path of Go's `net/http/pprof`"),
-                    "where it is another, say so by the annotation `.path`",
+                    "where it is another, set it by the annotation `.path`",
                 );
             }
             conversion.finish(block, &[]);
@@ -222,7 +222,7 @@ pub(super) fn ebpf(moving: &mut AlloyConversion<'_>, at: usize) {
             "pull mutex and block profiles of programs that offer them",
         );
     }
-    let moot = [
+    let irrelevant = [
         ("targets_only", "is as if it were false"),
         ("demangle", "is done"),
         ("go_enabled", "is done"),
@@ -239,7 +239,7 @@ pub(super) fn ebpf(moving: &mut AlloyConversion<'_>, at: usize) {
         ("verbose_mode", "needs no setting"),
         ("debug_info", "needs no setting: names are found on the node"),
     ];
-    conversion.finish(part, &moot);
+    conversion.finish(part, &irrelevant);
     let profiles = conversion.out.at(&["profiles"]);
     profiles.put("cpu", out);
     profiles.note("cpu", part.id);

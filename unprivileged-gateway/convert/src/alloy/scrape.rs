@@ -72,7 +72,7 @@ pub(super) fn scrape(moving: &mut AlloyConversion<'_>, at: usize) {
             }
         }
     }
-    moving.conversion.finish(part, &scrape_job::MOOT);
+    moving.conversion.finish(part, &scrape_job::IRRELEVANT);
     let stem = moving.name(at);
     for group in groups.into_values() {
         let mut out = Map::default();
@@ -240,7 +240,7 @@ pub(super) fn monitors(moving: &mut AlloyConversion<'_>, at: usize) {
                 moving.conversion.put_flag(scrape, name, &mut out, "native_histograms");
             }
         }
-        moving.conversion.finish(scrape, &scrape_job::MOOT);
+        moving.conversion.finish(scrape, &scrape_job::IRRELEVANT);
     }
     let clustered = moving.note_clustering(part);
     out.put("clustered", Yaml::word(clustered));
@@ -262,18 +262,18 @@ pub(super) fn monitors(moving: &mut AlloyConversion<'_>, at: usize) {
             "write it into `relabelings` of the monitors",
         );
     }
-    let moot = [
+    let irrelevant = [
         ("informer_sync_timeout", "needs no setting"),
         ("kubernetes_role", "needs no setting: endpoint slices are read"),
     ];
-    moving.conversion.finish(part, &moot);
+    moving.conversion.finish(part, &irrelevant);
     let both = "ServiceMonitors and PodMonitors are served together";
     let other = if part.id.contains("podmonitors") { "servicemonitors" } else { "podmonitors" };
     if !moving.graph.parts.iter().any(|part| part.kind.ends_with(other)) {
         moving.conversion.changed(
             part,
             both,
-            "remove monitors of the other kind that nobody served before and that are not wanted",
+            "remove monitors of the other kind that nothing served before and that are not wanted",
         );
     }
     section(&mut moving.conversion, part, "servicemonitors", out);

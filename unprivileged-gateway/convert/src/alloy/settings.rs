@@ -1,4 +1,4 @@
-//! What stands beside the parts: settings of the whole, secrets that parts export, and sections that follow from the others.
+//! What is beside the parts: settings of the whole, secrets that parts export, and sections that follow from the others.
 
 use super::graph::Graph;
 use crate::access;
@@ -67,7 +67,7 @@ fn http(conversion: &mut Conversion, part: SourceSection<'_>) {
             conversion.put_secret(basic, "password", out.at(&["auth", "basic"]), "password");
         }
         if auth.body.take("filter").is_some() {
-            conversion.changed(part, "health and `/metrics` are open, everything else asks for the password", "");
+            conversion.changed(part, "health and `/metrics` are open, everything else requires the password", "");
             auth.below("filter").iter().for_each(|filter| filter.body.tick_all());
         }
     }
@@ -146,10 +146,10 @@ pub(super) fn handler(conversion: &mut Conversion, graph: &Graph, at: usize, out
         }
     }
     conversion.finish(part, &[]);
-    conversion.not_needed(part, "stands in the destination that used it");
+    conversion.not_needed(part, "is part of the destination that used it");
 }
 
-/// Targets that were shared out, and by whom this must be said from now on.
+/// Targets that were shared out, and by whom this must be reported from now on.
 pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
     let key = "/etc/bulkhead/secrets/cluster-key";
     conversion.report.add(
@@ -160,10 +160,12 @@ pub(super) fn cluster(conversion: &mut Conversion, part: SourceSection<'_>) {
         "write one secret there on every member: `openssl rand -hex 32`",
     );
     let fix = "write the names of `--cluster.join-addresses` below `cluster.join`, and `enabled: true`; or keep Alloy's flags, which `gateway run` takes";
-    conversion.changed(part, "Alloy was told on its command line who belongs to the cluster; until it is said here, every gateway asks every target", fix);
+    conversion.changed(part, "Alloy had the cluster's members on its command line; until they are named here, every gateway scrapes every target", fix);
     let cluster = conversion.out.at(&["cluster"]);
     cluster.put("enabled", Yaml::word(false));
     cluster.put("join", Yaml::List(Vec::new()));
     cluster.put("key_file", Yaml::text(key));
-    conversion.out.note("cluster", "until it is enabled and `join` names the others, every gateway asks every target");
+    conversion
+        .out
+        .note("cluster", "until it is enabled and `join` names the others, every gateway scrapes every target");
 }

@@ -14,7 +14,8 @@ use crate::value::{Body, Value};
 use crate::yaml_output::Yaml;
 use std::collections::BTreeSet;
 
-/// Whom a step means, as conditions of a stage; none: all records of a signal. Errors: they cannot be told from the others, or it would be too early.
+/// Whom a step means, as conditions of a stage; none: all records of a signal. Errors: they cannot be distinguished from the others, or it would be
+/// too early.
 pub(super) fn scope(moving: &AlloyConversion<'_>, step: usize, signal: Signal) -> Result<Tests, String> {
     let graph = moving.graph;
     if moving.late.iter().any(|late| graph.reached(&[*late], Some(signal)).contains(&step)) {
@@ -139,10 +140,10 @@ pub(super) fn processed(moving: &mut AlloyConversion<'_>, step: usize) {
     finish(moving, part, before);
 }
 
-/// Says where a step went that left no stage.
+/// Reports where a step went that left no stage.
 fn finish(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>, before: usize) {
     if moving.conversion.stage_count() == before {
-        moving.conversion.not_needed(part, "needs no counterpart: its data finds the way by itself");
+        moving.conversion.not_needed(part, "needs no counterpart: its data is routed automatically");
     }
 }
 
@@ -230,7 +231,7 @@ fn for_each_signal(moving: &mut AlloyConversion<'_>, step: usize, part: SourceSe
                     part,
                     part.at,
                     what,
-                    "write a stage of `process` with a `where` that tells them apart",
+                    "write a stage of `process` with a `where` that distinguishes them",
                 );
             }
         }
@@ -238,7 +239,7 @@ fn for_each_signal(moving: &mut AlloyConversion<'_>, step: usize, part: SourceSe
     part.body.tick_all();
 }
 
-/// Attributes by which Alloy was told what becomes a label of streams. Gives the part's settings without them, if there are any.
+/// Attributes that select Alloy's stream labels. Gives the part's settings without them, if there are any.
 fn hints(moving: &mut AlloyConversion<'_>, part: SourceSection<'_>) -> Option<Body> {
     let (mut rest, mut found) = (Vec::new(), false);
     for entry in &part.body.0 {

@@ -58,7 +58,7 @@ pub(crate) fn stages(part: SourceSection<'_>) -> Vec<(&str, &Setting)> {
     found
 }
 
-/// Writes one stage down, or says why it cannot be. `part`: whose stage it is.
+/// Writes one stage down, or gives the reason it cannot be. `part`: whose stage it is.
 pub(crate) fn stage(
     conversion: &mut Conversion,
     part: SourceSection<'_>,
@@ -155,7 +155,7 @@ fn has_label(files: &Yaml, label: &str) -> bool {
     })
 }
 
-/// Says where a line is not what the old stage saw.
+/// Reports where a line is not what the old stage saw.
 fn about_lines(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &StageContext) {
     if pipeline.wrapped {
         let fix = "look whether the expression means a part of the JSON around the text";
@@ -175,7 +175,7 @@ fn write(
 ) -> Result<(), String> {
     match put(conversion, part, &pipeline.stem, "logs", &pipeline.chosen, action) {
         true => Ok(()),
-        false => Err("it has more conditions on one label than can be said here".to_owned()),
+        false => Err("it has more conditions on one label than can be expressed here".to_owned()),
     }
 }
 
@@ -348,7 +348,7 @@ fn sample(conversion: &mut Conversion, part: SourceSection<'_>, pipeline: &Stage
     let rate: f64 = conversion.plain(part, "rate").and_then(|rate| rate.parse().ok()).ok_or("it names no rate")?;
     let share = percent(rate * 100.0).ok_or("its rate is no share")?;
     write(conversion, part, pipeline, &Action::Sample(share))?;
-    conversion.changed(part, "which lines stay follows from what they say, not from chance", "");
+    conversion.changed(part, "which lines stay follows from what they contain, not from chance", "");
     Ok(())
 }
 

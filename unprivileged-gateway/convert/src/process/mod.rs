@@ -1,7 +1,7 @@
 //! `process`: what other collectors do to records on their way, as stages of ours.
 //!
-//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`all_except`]); a step
-//! without an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be said of a line.
+//! The order is kept. Our expressions match whole labels and have no negation, so theirs are rewritten ([`within`], [`all_except`]); a step without
+//! an exact equivalent is reported. Limitation: there are no lookarounds, so "does not contain" cannot be reported of a line.
 
 pub(crate) mod lines;
 pub(crate) mod otel;
@@ -50,7 +50,7 @@ pub(crate) fn put(
     let (mut here, mut inner) = (Map::default(), Map::default());
     let own: &[(String, String)] = if let Action::Drop(tests) = action { tests } else { &[] };
     for (is_own, (field, regex)) in chosen.iter().map(|test| (false, test)).chain(own.iter().map(|test| (true, test))) {
-        // A drop has two places for conditions, and any of them may stand in either.
+        // A drop has two places for conditions, and any of them may be in either.
         let places = if is_own { [&mut inner, &mut here] } else { [&mut here, &mut inner] };
         let is_drop = matches!(action, Action::Drop(_));
         let mut free = places.into_iter().take(if is_drop { 2 } else { 1 }).filter(|place| !place.has(field));
@@ -133,7 +133,7 @@ pub(crate) fn within(regex: &str) -> String {
     format!("{before}{core}{after}")
 }
 
-/// Whether a `|` stands outside of every bracket.
+/// Whether a `|` is outside of every bracket.
 fn has_choice(regex: &str) -> bool {
     let (mut depth, mut class, mut chars) = (0_usize, false, regex.chars());
     while let Some(c) = chars.next() {
@@ -172,7 +172,7 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
 /// Most letters of words that [`all_except`] takes; the expression grows with them.
 const BUT_MAX: usize = 200;
 
-/// An expression that matches every text but these; RE2 cannot say "not". None: too many letters.
+/// An expression that matches every text but these; RE2 cannot express "not". None: too many letters.
 pub(crate) fn all_except(words: &[String]) -> Option<String> {
     if words == [""] {
         return Some(".+".to_owned());

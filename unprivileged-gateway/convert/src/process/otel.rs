@@ -76,7 +76,7 @@ pub(crate) fn processor(
     part.body.tick_all();
 }
 
-/// A setting's text, without ticking it off.
+/// A setting's text, without marking it as read.
 fn word<'a>(part: SourceSection<'a>, name: &str) -> Option<&'a str> {
     if let Value::Text(text) = &part.body.peek(name)?.value { text.plain() } else { None }
 }
@@ -110,13 +110,17 @@ impl Order<'_> {
             return conversion.lost(
                 part,
                 part.at,
-                "it has more conditions on one attribute than can be said here",
+                "it has more conditions on one attribute than can be expressed here",
                 fix,
             );
         }
         if writes {
             let what = "attributes are written on the resource, and records that have one of the same name lose it";
-            conversion.changed(SourceSection { at: self.at, ..part }, what, "look whether a query tells the two apart");
+            conversion.changed(
+                SourceSection { at: self.at, ..part },
+                what,
+                "look whether a query distinguishes the two",
+            );
         }
     }
 
@@ -189,7 +193,7 @@ impl Order<'_> {
                 conversion.lost(
                     here,
                     here.at,
-                    format!("{failed} conditions of `{}` say more than can be said here", entry.name),
+                    format!("{failed} conditions of `{}` contain more than can be expressed here", entry.name),
                     fix,
                 );
             }

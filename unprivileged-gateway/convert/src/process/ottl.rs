@@ -53,7 +53,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     Some(found)
 }
 
-/// Conditions any of which suffices, each with tests that must all match. None: it says more than that.
+/// Conditions any of which suffices, each with tests that must all match. None: it contains more than that.
 pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     let tokens = tokens(text)?;
     let one = |part: &[Token]| {
@@ -62,7 +62,7 @@ pub(super) fn conditions(text: &str) -> Option<Vec<Tests>> {
     tokens.split(|token| *token == Token::Word("or".to_owned())).map(one).collect()
 }
 
-/// A statement and what it is for. None: it says more than that.
+/// A statement and what it is for. None: it contains more than that.
 pub(super) fn statement(text: &str) -> Option<(Statement, Tests)> {
     use Token::{Sign, Text, Word};
     let all = tokens(text)?;

@@ -19,8 +19,8 @@ pub(super) fn read(selector: &str) -> Result<Tests, String> {
         let regex = match operator {
             "=" => exactly(&value),
             "=~" => value,
-            "!=" => all_except(&[value]).ok_or("says \"not\" to a long text")?,
-            _ => words(&value).and_then(|words| all_except(&words)).ok_or("says \"not\" to an expression")?,
+            "!=" => all_except(&[value]).ok_or("negates a long text")?,
+            _ => words(&value).and_then(|words| all_except(&words)).ok_or("negates an expression")?,
         };
         tests.push((name, regex));
         rest.take(",");
@@ -30,7 +30,7 @@ pub(super) fn read(selector: &str) -> Result<Tests, String> {
         let regex = match operator {
             Some("|=") => exactly(&rest.text().ok_or("holds a text that cannot be read")?),
             Some("|~") => rest.text().ok_or("holds a text that cannot be read")?,
-            Some("!=" | "!~") => return Err("says what a line must not contain".to_owned()),
+            Some("!=" | "!~") => return Err("specifies what a line must not contain".to_owned()),
             _ => return Err("does more than to select".to_owned()),
         };
         tests.push(("line".to_owned(), regex));
@@ -88,8 +88,8 @@ mod tests {
             (r#"{app="a.b", pod=~"web-.*"} |= "GET /x" |~ `\d`"#, r"app=a\.b pod=web-.* line=GET /x line=\d"),
             (r#"{ app != "" }"#, "app=.+"),
             (r#"{app!~"a|b"}"#, "app=(?:|[^ab].*|a.+|b.+)"),
-            (r#"{app!~"a.*"}"#, "says \"not\" to an expression"),
-            (r#"{app="a"} != "x""#, "says what a line must not contain"),
+            (r#"{app!~"a.*"}"#, "negates an expression"),
+            (r#"{app="a"} != "x""#, "specifies what a line must not contain"),
             (r#"{app="a"} | json"#, "does more than to select"),
             (r#"{app="a"#, "holds a value that cannot be read"),
             (r#"{app}"#, "is no selector"),

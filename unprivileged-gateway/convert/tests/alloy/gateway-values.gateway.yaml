@@ -18,7 +18,7 @@ gateway:
       otlp:
         grpc: "0.0.0.0:4317"
         http: "0.0.0.0:4318"
-        # as before: everybody who reaches these ports may send
+        # as before: every client that reaches these ports may send
         auth: none
     scrape:
       # prometheus.operator.servicemonitors.default

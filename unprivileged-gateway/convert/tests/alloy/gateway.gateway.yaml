@@ -1,6 +1,6 @@
 # Converted from gateway.alloy
 
-# as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token
+# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
 http:
   auth: none
 
@@ -12,7 +12,7 @@ receive:
   otlp:
     grpc: "0.0.0.0:4317"
     http: "0.0.0.0:4318"
-    # as before: everybody who reaches these ports may send
+    # as before: every client that reaches these ports may send
     auth: none
 
 scrape:
@@ -78,7 +78,7 @@ send:
     default:
       url: "http://pyroscope.monitoring.svc:4040"
 
-# until it is enabled and `join` names the others, every gateway asks every target
+# until it is enabled and `join` names the others, every gateway scrapes every target
 cluster:
   enabled: false
   join: []

@@ -1,6 +1,6 @@
 # Converted from stages.alloy
 
-# as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token
+# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
 http:
   auth: none
 
@@ -14,7 +14,7 @@ receive:
   # otelcol.receiver.otlp.default
   otlp:
     grpc: "0.0.0.0:4317"
-    # as before: everybody who reaches these ports may send
+    # as before: every client that reaches these ports may send
     auth: none
 
 logs:

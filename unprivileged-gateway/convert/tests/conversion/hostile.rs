@@ -1,4 +1,4 @@
-//! Texts that nobody in their right mind writes, and secrets in every place that one could stand in.
+//! Pathological inputs, and secrets in every possible position.
 
 use super::{alloy, folder};
 use convert::{Input, SourceFormat, convert};
@@ -121,8 +121,8 @@ fn copies_within_copies_have_an_end() {
         bomb.push_str(&format!("a{at}: &a{at} [ {} ]\n", format!("*a{}, ", at - 1).repeat(10)));
     }
     for (from, _) in OTHERS {
-        let said = convert(from, vec![Input { name: "a.yml".into(), text: bomb.clone() }]);
-        assert!(said.is_err_and(|unreadable| unreadable.to_string().contains("there are more than")));
+        let reported = convert(from, vec![Input { name: "a.yml".into(), text: bomb.clone() }]);
+        assert!(reported.is_err_and(|unreadable| unreadable.to_string().contains("there are more than")));
     }
 }
 

@@ -1,7 +1,7 @@
 #![forbid(unsafe_code)]
 //! What the translation promises: known files give known results, secrets stay where they are, and no text does harm.
 //!
-//! Results lie beside the files they come from; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
+//! Results are beside the files they come from; run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
 
 mod hostile;
 mod meaning;
@@ -19,7 +19,7 @@ fn alloy(text: &str) -> Converted {
     convert(SourceFormat::Alloy, vec![input]).unwrap_or_else(|unreadable| panic!("{unreadable}"))
 }
 
-/// Compares with what lies in the file, or writes it.
+/// Compares with what is in the file, or writes it.
 fn assert_same(path: &Path, text: &str) {
     if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
         std::fs::write(path, text).expect("a file of ours");
@@ -29,7 +29,7 @@ fn assert_same(path: &Path, text: &str) {
 }
 
 #[test]
-fn whole_deployments_become_what_lies_beside_them() {
+fn whole_deployments_become_what_is_beside_them() {
     let all = [
         (SourceFormat::Alloy, "alloy/gateway.alloy", 0),
         (SourceFormat::Alloy, "alloy/collector.alloy", 1),
@@ -51,7 +51,7 @@ fn whole_deployments_become_what_lies_beside_them() {
     }
 }
 
-/// The block of `docs/moving-from-alloy.md` that begins with this fence, and where its text lies.
+/// The block of `docs/moving-from-alloy.md` that begins with this fence, and where its text is.
 fn block<'a>(page: &'a str, fence: &str) -> (&'a str, std::ops::Range<usize>) {
     let from = page.find(fence).expect("a block of this kind") + fence.len();
     let to = from + page[from..].find("```").expect("its end");

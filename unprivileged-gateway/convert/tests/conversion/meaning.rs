@@ -1,4 +1,4 @@
-//! Nothing is opened and no meaning changes in silence: each setting is carried over, or is a loss that says what follows.
+//! Nothing is opened and no meaning changes in silence: each setting is carried over, or is a loss that explains what follows.
 
 use super::parts::assert_in;
 use convert::{Input, SourceFormat, convert_in};
@@ -45,7 +45,7 @@ fn a_guarded_port_is_never_opened() {
         &["auth: bearer_file: /t"],
         &[],
     );
-    check(&guarded("auth: { authenticator: oidc }", "oidc: {}"), &["auth: bearer_file:"], &["nobody may send"]);
+    check(&guarded("auth: { authenticator: oidc }", "oidc: {}"), &["auth: bearer_file:"], &["no client may send"]);
     check(&guarded("tls: { cert_file: /c, key_file: /k, client_ca_file: /a }", ""), &["auth: mtls"], &[]);
     check(
         &guarded("tls: { cert_file: /c, key_pem: x }", ""),
@@ -79,7 +79,7 @@ fn tenants_credentials_and_addresses_of_exporters_are_carried_over() {
 }
 
 #[test]
-fn a_rule_that_hides_secrets_is_carried_over_or_said_to_let_them_through() {
+fn a_rule_that_hides_secrets_is_carried_over_or_reported_to_let_them_through() {
     let transform =
         |statement: &str| collector(OTLP, &format!("transform: {{ log_statements: [ '{statement}' ] }}"), OUT, "");
     check(&transform(r#"replace_pattern(body, "t=[a-z]+", "t=*")"#), &["redact: line: t=[a-z]+ with: t=*"], &[]);

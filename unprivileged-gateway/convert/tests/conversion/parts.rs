@@ -1,4 +1,4 @@
-//! One part at a time: what it becomes, and what is said when it cannot.
+//! One part at a time: what it becomes, and what is reported when it cannot.
 
 use super::alloy;
 
@@ -87,7 +87,7 @@ fn rules_go_to_the_end_where_they_mean_the_same() {
         send.find("all_") < send.find("own") && send.contains("all_"),
         "rules of the way come before the destination's own:\n{send}"
     );
-    // Two jobs of three: neither end means the same, but their series can be told by the job.
+    // Two jobs of three: neither end means the same, but their series can be distinguished by the job.
     let part = alloy(&(text.clone() + &scrape("c", "prometheus.remote_write.p.receiver")));
     assert_eq!(part.losses, [""; 0]);
     assert_in(
@@ -158,7 +158,7 @@ fn stages_of_one_way_leave_the_records_of_others_alone() {
 }
 
 #[test]
-fn data_that_went_elsewhere_is_said_to_stray() {
+fn data_that_went_elsewhere_is_reported_to_stray() {
     let write =
         |id: &str| format!("loki.write \"{id}\" {{\nendpoint {{\nurl = \"http://{id}/loki/api/v1/push\"\n}}\n}}\n");
     let file = |id: &str, to: &str| {
@@ -258,7 +258,7 @@ fn promtails_stages_are_those_of_alloy_in_other_words() {
     assert!(!done.yaml.contains("drop:") && !done.yaml.contains("stream: \"stdout"), "{}", done.yaml);
     assert_in(&done.report, &["what passes two of them keeps the smaller share"]);
     assert_eq!(done.losses.len(), 2, "{:#?}", done.losses);
-    assert_in(&done.losses[0], &["its selector says what a line must not contain"]);
+    assert_in(&done.losses[0], &["its selector specifies what a line must not contain"]);
     assert_in(&done.losses[1], &["lines are not chosen by their length"]);
 }
 

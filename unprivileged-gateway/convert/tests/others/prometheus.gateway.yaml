@@ -1,6 +1,6 @@
 # Converted from prometheus.yml
 
-# as before: whoever reaches the port sees the page; `auth: { bearer_file: PATH }` asks for a token
+# as before: any client that reaches the port sees the page; `auth: { bearer_file: PATH }` requires a token
 http:
   auth: none
 

@@ -1,11 +1,11 @@
 //! Which push is sent next to a destination, and what becomes of one that fails.
 //!
-//! While all is well, pushes go out in order, several at once, and never two with the same stream. When one fails and nothing else was
-//! accepted meanwhile, the destination may be down: then one small push at a time is tried, with growing pauses, until one is accepted. The
-//! trials also take a failing push apart, so that its good records prove that the destination works. [`Failures`] decides when a push is
-//! divided and a single record rejected. Sizes that a destination refuses are remembered, and larger pushes are divided before they are sent.
+//! While all is well, pushes go out in order, several at a time, and never two with the same stream. When one fails and nothing else was accepted
+//! meanwhile, the destination may be down: then one small push at a time is tried, with growing pauses, until one is accepted. The trials also take a
+//! failing push apart, so that its good records prove that the destination works. [`Failures`] decides when a push is divided and a single record
+//! rejected. Sizes that a destination refuses are remembered, and larger pushes are divided before they are sent.
 //!
-//! Pure: time and chance are arguments. Limit: what waits here is in memory; the caller stops adding when [`Dispatcher::has_room`] says so.
+//! Pure: time and chance are arguments. Limit: what waits here is in memory; the caller stops adding when [`Dispatcher::has_room`] reports it.
 
 use crate::evidence::{Failure, Failures, Step};
 use std::collections::{BTreeMap, HashSet};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// Size of a push that tries whether a destination works. Unit: bytes before compression.
 const TRIAL_BYTES: usize = 64 << 10;
-/// Trials before pauses grow: enough to find a good record in any push, while the destination fails without a reason or says that it is down.
+/// Trials before pauses grow: enough to find a good record in any push, while the destination fails without a reason or reports that it is down.
 const QUICK_TRIALS: u32 = 24;
 const QUICK_TRIALS_DOWN: u32 = 4;
 const FIRST_TRIALS: u32 = 10;
@@ -21,7 +21,7 @@ const QUICK_PAUSE: Duration = Duration::from_millis(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// Longest pause: a destination that returns is noticed within it.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause that a destination may ask for.
+/// The longest pause that a destination may request.
 const HINT_MAX: Duration = Duration::from_secs(300);
 /// Waiting bytes and pushes beyond which no more are added.
 const WAITING_BYTES: usize = 8 << 20;
@@ -30,7 +30,7 @@ const WAITING_MAX: usize = 1_024;
 const LARGEST_MIN: usize = 64 << 10;
 /// Accepted pushes after which a learnt limit is raised by a quarter: the destination may have been given more room.
 const RAISE_AFTER: u64 = 256;
-/// A destination that accepted a push so lately is taken to work: what fails without a reason is divided at once, into so many parts at most.
+/// A destination that accepted a push so lately is taken to work: what fails without a reason is divided immediately, into so many parts at most.
 const ALIVE_FOR: Duration = Duration::from_millis(250);
 const PARTS_MAX: usize = 256;
 /// Rejected records after which the same answer needs less proof.
@@ -55,7 +55,7 @@ pub(super) trait Load: Sized {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Accepted,
-    /// For good, whoever asks.
+    /// Permanently rejected.
     Rejected,
     TooLarge,
     /// `text`: hash of the answer without its numbers.
@@ -118,14 +118,14 @@ impl<L: Load> Piece<L> {
     }
 
     fn ready_at(&self, accepted: u64) -> Option<Instant> {
-        if self.failures.can_tell(accepted) { self.soon } else { self.due }
+        if self.failures.can_decide(accepted) { self.soon } else { self.due }
     }
 
     fn untried_bytes(&self) -> usize {
         if self.failures.tries() == 0 { self.load.bytes() } else { 0 }
     }
 
-    /// A record that stands alone and fails holds up nobody.
+    /// A record that stands alone and fails holds up no other.
     fn can_be_overtaken(&self) -> bool {
         self.is_single() && self.failures.tries() >= 2
     }
@@ -162,7 +162,7 @@ pub(super) struct Dispatcher<L> {
 }
 
 impl<L: Load> Dispatcher<L> {
-    /// `width`: most pushes at once.
+    /// `width`: most pushes at a time.
     pub(super) fn new(width: usize) -> Dispatcher<L> {
         Dispatcher {
             waiting: BTreeMap::new(),
@@ -396,14 +396,14 @@ impl<L: Load> Dispatcher<L> {
         let is_trial = piece.is_trial;
         self.wait(piece);
         let failures = match &self.pause {
-            // Sent before the pause began: it says nothing new.
+            // Sent before the pause began: it shows nothing new.
             Some(_) if !is_trial => return Settled::Waits,
             Some(pause) => pause.failures + 1,
             None if others_accepted => return Settled::Waits,
             None => 1,
         };
         let pause = match (after, failure) {
-            // A little later than asked for, so that all who were told the same do not come at once.
+            // A little later than requested, so that senders do not all retry at the same moment.
             (Some(after), _) => after.min(HINT_MAX) + FIRST_PAUSE.mul_f64(5.0 * random),
             (None, Failure::Unclear) if failures <= QUICK_TRIALS => QUICK_PAUSE,
             (None, Failure::Unavailable) if failures <= QUICK_TRIALS_DOWN => QUICK_PAUSE,
@@ -456,7 +456,7 @@ impl<L: Load> Dispatcher<L> {
     }
 }
 
-/// A pause that doubles with each try up to [`LONGEST_PAUSE`], and lies between a half and the whole of that by chance.
+/// A pause that doubles with each try up to [`LONGEST_PAUSE`], and is between a half and the whole of that by chance.
 fn drawn(first: Duration, tries: u32, random: f64) -> Duration {
     let ceiling = first.saturating_mul(1 << tries.saturating_sub(1).min(16)).min(LONGEST_PAUSE);
     ceiling.mul_f64(0.5 + random.clamp(0.0, 1.0) / 2.0)

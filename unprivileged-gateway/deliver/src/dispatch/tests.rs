@@ -1,4 +1,4 @@
-//! The dispatcher against a model of a destination that hates some records, is down at times, has limits and lies about codes.
+//! The dispatcher against a model of a destination that fails on some records, is down at times, has limits and returns misleading codes.
 
 use super::*;
 use proptest::prelude::*;
@@ -39,13 +39,13 @@ impl Load for Records {
 #[derive(Clone, Debug)]
 struct Destination {
     /// One record in so many is hated; 0: none.
-    hates_one_in: u32,
-    /// What it says of those, and what while it is down.
-    of_hated: Reply,
+    fails_one_in: u32,
+    /// Its response to those, and its response while it is down.
+    on_failure: Reply,
     while_down: Failure,
     /// Seconds at which it goes down and comes back.
     outages: Vec<(u64, u64)>,
-    /// Most records in a push, and what it says of more.
+    /// Most records in a push, and its response to more.
     most: usize,
     of_more: Reply,
 }
@@ -55,9 +55,9 @@ const fn failed(failure: Failure, text: u64) -> Reply {
 }
 
 impl Destination {
-    fn hates(&self, number: u32) -> bool {
-        // Scattered, so that the hated ones do not all lie in one half.
-        self.hates_one_in > 0 && number.wrapping_mul(2_654_435_761) >> 8 < (1 << 24) / self.hates_one_in
+    fn fails_on(&self, number: u32) -> bool {
+        // Scattered, so that the hated ones do not all are in one half.
+        self.fails_one_in > 0 && number.wrapping_mul(2_654_435_761) >> 8 < (1 << 24) / self.fails_one_in
     }
 
     fn is_up(&self, at: Duration) -> bool {
@@ -71,7 +71,7 @@ impl Destination {
         if push.numbers.len() > self.most {
             return self.of_more;
         }
-        if push.numbers.iter().any(|n| self.hates(*n)) { self.of_hated } else { Reply::Accepted }
+        if push.numbers.iter().any(|n| self.fails_on(*n)) { self.on_failure } else { Reply::Accepted }
     }
 }
 
@@ -89,8 +89,8 @@ struct Seen {
 
 const LATENCY: Duration = Duration::from_millis(4);
 
-/// Adds `first` records at once and then ten a second, for `seconds`.
-fn play(destination: &Destination, first: u32, seconds: u64) -> Seen {
+/// Adds `first` records immediately and then ten a second, for `seconds`.
+fn run_case(destination: &Destination, first: u32, seconds: u64) -> Seen {
     let (start, mut seen) = (Instant::now(), Seen::default());
     let mut dispatcher = Dispatcher::new(4);
     let mut on_the_way: Vec<(Duration, Piece<Records>)> = Vec::new();
@@ -154,21 +154,21 @@ fn reply() -> impl Strategy<Value = Reply> {
 fn destination() -> impl Strategy<Value = Destination> {
     let down = prop_oneof![Just(Failure::Unclear), Just(Failure::Unavailable), Just(Failure::Limited)];
     let more = prop_oneof![Just(Reply::TooLarge), Just(failed(Failure::Unclear, 3)), Just(failed(Failure::Limited, 4))];
-    let hates = prop_oneof![Just(0), Just(2_000), Just(100), Just(20)];
+    let fails_on = prop_oneof![Just(0), Just(2_000), Just(100), Just(20)];
     (
-        hates,
+        fails_on,
         reply(),
         down,
         prop::collection::vec((0u64..60, 1u64..30), 0..3),
         prop_oneof![Just(usize::MAX), 100usize..900],
         more,
     )
-        .prop_map(|(hates, of_hated, while_down, outages, most, of_more)| {
+        .prop_map(|(fails_on, on_failure, while_down, outages, most, of_more)| {
             // Each of these takes a minute to prove.
-            let is_slow = matches!(of_hated, Reply::Failed { failure: Failure::Unavailable, .. });
-            let hates_one_in = if is_slow && hates > 0 { 2_000 } else { hates };
+            let is_slow = matches!(on_failure, Reply::Failed { failure: Failure::Unavailable, .. });
+            let fails_one_in = if is_slow && fails_on > 0 { 2_000 } else { fails_on };
             let outages = outages.into_iter().map(|(from, length)| (from, from + length)).collect();
-            Destination { hates_one_in, of_hated, while_down, outages, most, of_more }
+            Destination { fails_one_in, on_failure, while_down, outages, most, of_more }
         })
 }
 
@@ -178,13 +178,13 @@ proptest! {
     #[test]
     fn good_records_arrive_and_only_hated_ones_are_rejected(destination in destination()) {
         const SECONDS: u64 = 260;
-        let seen = play(&destination, 3_000, SECONDS);
+        let seen = run_case(&destination, 3_000, SECONDS);
         let mut accepted = seen.accepted.clone();
         accepted.sort_unstable();
         let once = accepted.len();
         accepted.dedup();
         prop_assert_eq!(once, accepted.len(), "nothing is accepted twice");
-        prop_assert!(!seen.rejected.iter().any(|n| !destination.hates(*n)), "a good record was rejected");
+        prop_assert!(!seen.rejected.iter().any(|n| !destination.fails_on(*n)), "a good record was rejected");
         // All but those of the last seconds, some of which still prove their guilt.
         let old = 3_000 + (SECONDS as u32 - 100) * 10;
         let all: BTreeSet<u32> = accepted.iter().chain(&seen.rejected).copied().collect();
@@ -195,21 +195,21 @@ proptest! {
 }
 
 fn well() -> Destination {
-    let of_hated = failed(Failure::Unclear, 2);
+    let on_failure = failed(Failure::Unclear, 2);
     Destination {
-        hates_one_in: 0,
-        of_hated,
+        fails_one_in: 0,
+        on_failure,
         while_down: Failure::Unavailable,
         outages: vec![],
         most: usize::MAX,
-        of_more: of_hated,
+        of_more: on_failure,
     }
 }
 
 #[test]
 fn a_destination_that_returns_after_an_hour_is_noticed_within_five_seconds_by_single_small_pushes() {
     for while_down in [Failure::Unavailable, Failure::Unclear, Failure::Limited] {
-        let seen = play(&Destination { while_down, outages: vec![(5, 3_605)], ..well() }, 100, 3_620);
+        let seen = run_case(&Destination { while_down, outages: vec![(5, 3_605)], ..well() }, 100, 3_620);
         assert!(seen.noticed <= LONGEST_PAUSE + 2 * LATENCY, "{while_down:?}: {:?}", seen.noticed);
         assert!(seen.requests_while_down < 1_500, "{while_down:?}: {} requests in an hour", seen.requests_while_down);
         assert!(seen.most_at_once_while_down <= 2, "{while_down:?}: {}", seen.most_at_once_while_down);
@@ -219,13 +219,13 @@ fn a_destination_that_returns_after_an_hour_is_noticed_within_five_seconds_by_si
 
 #[test]
 fn one_hated_record_in_ten_thousand_holds_up_the_others_for_a_moment() {
-    for (of_hated, most) in
+    for (on_failure, most) in
         [(failed(Failure::Unclear, 2), 700), (Reply::Rejected, 700), (failed(Failure::Unavailable, 1), 4_000)]
     {
-        let seen = play(&Destination { hates_one_in: 10_000, of_hated, ..well() }, 30_000, 100);
-        assert!(!seen.rejected.is_empty(), "{of_hated:?}");
+        let seen = run_case(&Destination { fails_one_in: 10_000, on_failure, ..well() }, 30_000, 100);
+        assert!(!seen.rejected.is_empty(), "{on_failure:?}");
         // It took a part of that to send the records at all.
-        assert!(seen.longest_wait < Duration::from_millis(most), "{of_hated:?}: {:?}", seen.longest_wait);
+        assert!(seen.longest_wait < Duration::from_millis(most), "{on_failure:?}: {:?}", seen.longest_wait);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Circuit breaker of one receiver.
 //!
-//! After a failure one trial request at a time is sent, by the requests that wait in turn, with random pauses that grow to [`PAUSE_MAX`] and
-//! stay there: a receiver is found within seconds of its return, however long it was away. Once it has answered, requests follow one
-//! at a time, and with each accepted one more at once, so that many gateways do not fall upon it together.
+//! After a failure one trial request at a time is sent, by the requests that wait in turn, with random pauses that grow to [`PAUSE_MAX`] and stay
+//! there: a receiver is found within seconds of its return, however long it was away. Once it has answered, requests follow one at a time, and with
+//! each accepted one more concurrently, so that many gateways do not overload it together.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 /// How often a waiting request looks whether it is still wanted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Requests at once from which on the breaker sets no limit.
+/// Concurrency from which on the breaker sets no limit.
 const TOGETHER_MAX: usize = 256;
 
 pub(super) struct CircuitBreaker {
@@ -51,7 +51,7 @@ impl Default for CircuitBreaker {
     }
 }
 
-/// The right to send one request. Dropped without a report, it says nothing about the receiver.
+/// The right to send one request. Dropped without a report, it proves nothing about the receiver.
 pub(super) struct Permit<'a> {
     breaker: &'a CircuitBreaker,
     /// The receiver was not available: this request is to find out whether it is, so it should be small.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// Requests that may stand in the receiver's queue before we go slower, and below which we go faster.
+/// Requests that may wait in the receiver's queue before we go slower, and below which we go faster.
 const QUEUE: std::ops::Range<f64> = 1.5..4.0;
 /// What one answer changes.
 const STEP: f64 = 0.25;
@@ -30,7 +30,7 @@ impl ConcurrencyLimit {
         ConcurrencyLimit { wanted: max.min(2.0), max, best: [f64::INFINITY; SIZES], answers: 0 }
     }
 
-    /// Requests at once, at least one.
+    /// Concurrent requests, at least one.
     pub(super) fn limit(&self) -> usize {
         self.wanted as usize
     }

@@ -1,8 +1,8 @@
 //! Running sums of metrics that come as deltas, kept over restarts.
 //!
 //! [`DeltaToCumulative`] holds the translator of one destination. Invariants: each record once and in order, a checkpoint on the disk before the
-//! cursor enters a segment, and after a start everything from the newest checkpoint to the cursor once more, without sending it.
-//! Limitation: a checkpoint is written by the destination's own thread, which sends nothing meanwhile; it is some MiB at most.
+//! cursor enters a segment, and after a start everything from the newest checkpoint to the cursor again, without sending it. Limitation: a checkpoint
+//! is written by the destination's own thread, which sends nothing meanwhile; it is some MiB at most.
 
 use model::Malformed;
 use model::envelope::IntakeMetadata;
@@ -69,7 +69,7 @@ impl DeltaToCumulative {
         (sums, from)
     }
 
-    /// Record `seq` comes next: if it begins a segment, the sums so far are written down.
+    /// Record `seq` comes next: if it begins a segment, the sums so far are recorded.
     pub(super) fn begin_segment(&mut self, log: &Log, seq: u64) {
         let page = log.segment_of(seq);
         if page <= self.segment {
@@ -88,12 +88,12 @@ impl DeltaToCumulative {
                 }
             }
             Err(e) => {
-                tracing::error!(folder = %self.folder.display(), error = %e, "running sums cannot be written; after a crash counters that come as deltas begin anew")
+                tracing::error!(folder = %self.folder.display(), error = %e, "running sums cannot be written; after a crash counters that come as deltas restart")
             }
         }
     }
 
-    /// Checkpoints that no start will ask for any more go.
+    /// Checkpoints that no start can need are deleted.
     pub(super) fn remove_old_checkpoints(&mut self, cursor: u64) {
         if self.written.len() < 2 {
             return;

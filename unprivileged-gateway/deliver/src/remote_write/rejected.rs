@@ -74,7 +74,7 @@ impl RejectedSeries {
         }
     }
 
-    /// Forgets series of which nothing was heard for long.
+    /// Forgets series of which nothing was received for long.
     pub(super) fn tidy(&self) {
         let now = Instant::now();
         self.lock().retain(|_, entry| now.duration_since(entry.rejected_at) < KEEP_EVERY * 2);

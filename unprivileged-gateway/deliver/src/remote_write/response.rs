@@ -23,11 +23,11 @@ pub(super) enum Response {
 pub(super) struct Rejection {
     pub(super) reason: &'static str,
     pub(super) text: String,
-    /// The receiver says that it has kept no sample of the request.
+    /// The receiver reports that it has kept no sample of the request.
     pub(super) is_whole: bool,
 }
 
-/// Nothing is said about the data.
+/// Nothing is reported about the data.
 #[derive(Clone, Debug)]
 pub(super) struct Failed {
     pub(super) failure: Failure,
@@ -66,7 +66,7 @@ pub(super) fn classify(reply: Result<Reply, String>, protocol: Protocol, tally: 
     }
 }
 
-/// Samples and histograms that a receiver of protocol 2 says it has stored. None: it says nothing.
+/// Samples and histograms that a receiver of protocol 2 reports it has stored. None: it reports nothing.
 fn written(headers: &HeaderMap) -> Option<u64> {
     let number = |what: &str| {
         let name = format!("x-prometheus-remote-write-{what}-written");
@@ -91,13 +91,13 @@ fn reason_of_sample(text: &str) -> Option<&'static str> {
     KNOWN.into_iter().find(|(_, phrases)| phrases.iter().any(|phrase| text.contains(phrase))).map(|(reason, _)| reason)
 }
 
-/// A reason for any other text with a status that says that the data is wrong.
+/// A reason for any other text with a status that means that the data is wrong.
 fn reason(text: &str) -> &'static str {
     let text = text.to_ascii_lowercase();
-    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     match () {
-        () if says(&["out of order", "out-of-order", "too old", "too-old"]) => "out_of_order",
-        () if says(&["duplicate-timestamp", "duplicate timestamp"]) => "duplicate_timestamp",
+        () if mentions(&["out of order", "out-of-order", "too old", "too-old"]) => "out_of_order",
+        () if mentions(&["duplicate-timestamp", "duplicate timestamp"]) => "duplicate_timestamp",
         () => "refused",
     }
 }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn what_receivers_say_about_a_sample_is_a_rejection_whatever_the_status() {
-        // As Prometheus 2.42 and 3.14 and Mimir say it.
+        // As Prometheus 2.42 and 3.14 and Mimir word it.
         let texts = [
             ("out of order sample\n", "out_of_order"),
             ("too old sample\n", "out_of_order"),

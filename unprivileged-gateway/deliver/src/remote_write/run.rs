@@ -31,9 +31,9 @@ use wal::{DestinationId, Frame, Log, Reader};
 pub(super) const AHEAD_BYTES: usize = 4 << 20;
 /// Bytes of the log that may have been sent behind an unfinished record: what a start after a crash sends again at most.
 const SENT_AHEAD_BYTES: usize = 64 << 20;
-/// Stored bytes that are read at once.
+/// Stored bytes that are read at a time.
 const READ_BYTES: usize = 256 << 10;
-/// How long a small load waits for company.
+/// How long a small load waits for more samples.
 const LINGER: Duration = Duration::from_millis(250);
 /// Requests that have failed and are in flight beside the others.
 const FAILING_MAX: usize = 16;
@@ -51,17 +51,17 @@ pub struct Setup {
     id: DestinationId,
     log: Log,
     rounds: watch::Receiver<u64>,
-    sorter: RecordSplitter,
+    splitter: RecordSplitter,
     client: HttpClient,
     ledger: Arc<Ledger>,
     quarantine: QuarantineLog,
     stop: watch::Receiver<bool>,
     limits: config::RemoteWriteLimits,
-    /// Where running sums stand: records from here to the cursor are read for them once more.
+    /// The checkpoint of running sums: records from here to the cursor are read for them again.
     sums_from: u64,
 }
 
-/// Where the records are, and who is told what.
+/// The WAL, the ledger and the channels of a destination.
 pub struct SenderContext {
     pub log: Log,
     pub rounds: watch::Receiver<u64>,
@@ -74,14 +74,14 @@ pub struct SenderContext {
 
 impl Setup {
     /// Errors: certificates, headers or rules that cannot be used.
-    pub fn new(name: &str, to: &config::RemoteWrite, office: SenderContext) -> Result<Setup, SetupError> {
-        let SenderContext { log, rounds, ledger, quarantine, stop, sums } = office;
+    pub fn new(name: &str, to: &config::RemoteWrite, context: SenderContext) -> Result<Setup, SetupError> {
+        let SenderContext { log, rounds, ledger, quarantine, stop, sums } = context;
         let id = ledger.id.clone();
         let (sums, sums_from) = DeltaToCumulative::open(sums, &log, log.cursor(&id).unwrap_or_default().seq);
-        let sorter = RecordSplitter::new(name, to, sums)?;
-        let client = HttpClient::new(id.as_str(), &to.url, headers(&id, to, sorter.protocol())?, &to.common)?;
+        let splitter = RecordSplitter::new(name, to, sums)?;
+        let client = HttpClient::new(id.as_str(), &to.url, headers(&id, to, splitter.protocol())?, &to.common)?;
         ledger.account().remote.limits(to.limits.samples, to.limits.requests);
-        Ok(Setup { id, log, rounds, sorter, client, ledger, quarantine, stop, limits: to.limits, sums_from })
+        Ok(Setup { id, log, rounds, splitter, client, ledger, quarantine, stop, limits: to.limits, sums_from })
     }
 }
 
@@ -112,7 +112,7 @@ struct Runner {
     id: DestinationId,
     log: Log,
     ledger: Arc<Ledger>,
-    sorter: RecordSplitter,
+    splitter: RecordSplitter,
     limits: config::RemoteWriteLimits,
     reader: Reader,
     tracker: CursorTracker,
@@ -139,15 +139,15 @@ struct Runner {
     described_at: Option<Instant>,
 }
 
-/// Runs until `stop` turns true. Whatever was not finished is read again by the next start.
-pub async fn run(setup: Setup) {
-    let Setup { id, log, mut rounds, mut sorter, client, ledger, quarantine, mut stop, limits, sums_from } = setup;
+/// Restores the state at the cursor.
+fn resume(setup: Setup) -> (Sender, Runner) {
+    let Setup { id, log, mut splitter, client, ledger, quarantine, stop, limits, sums_from, .. } = setup;
     let cursor = log.cursor(&id).unwrap_or_default();
-    rebuild_sums(&mut sorter, &log, sums_from..cursor.seq, &stop);
-    let rejected = sorter.rejected();
+    rebuild_sums(&mut splitter, &log, sums_from..cursor.seq, &stop);
+    let rejected = splitter.rejected();
     let sender = Sender {
         client,
-        protocol: sorter.protocol(),
+        protocol: splitter.protocol(),
         ledger: ledger.clone(),
         quarantine,
         stop: stop.clone(),
@@ -163,7 +163,7 @@ pub async fn run(setup: Setup) {
         outlasted: Cell::new(0),
         is_released: Notify::new(),
     };
-    let mut runner = Runner {
+    let runner = Runner {
         // What was appended since this start has never been sent, however far ahead the last note was written.
         again_below: cursor.sent_upto.min(log.stats().next_seq),
         reader: log.reader(cursor.seq),
@@ -184,9 +184,16 @@ pub async fn run(setup: Setup) {
         id,
         log,
         ledger,
-        sorter,
+        splitter,
         limits,
     };
+    (sender, runner)
+}
+
+/// Runs until `stop` turns true. Whatever was not finished is read again by the next start.
+pub async fn run(setup: Setup) {
+    let (mut rounds, mut stop) = (setup.rounds.clone(), setup.stop.clone());
+    let (sender, mut runner) = resume(setup);
     let mut in_flight: InFlight<'_> = FuturesUnordered::new();
     while !*stop.borrow() {
         let more = match runner.read() {
@@ -214,7 +221,7 @@ pub async fn run(setup: Setup) {
         // Once it has passed, something else is waited for.
         let now = Instant::now();
         let due = [runner.due, runner.describe_at].into_iter().flatten().filter(|at| *at > now).min();
-        let company = async {
+        let linger = async {
             match due {
                 Some(at) => tokio::time::sleep_until(at.into()).await,
                 None => std::future::pending().await,
@@ -226,7 +233,7 @@ pub async fn run(setup: Setup) {
             // New records, or a claim that is on the disk now.
             _ = rounds.changed() => {}
             () = sender.is_released.notified() => {}
-            () = company => {}
+            () = linger => {}
         }
     }
     // Each of them ends within its grace; its answer still moves the cursor.
@@ -237,14 +244,18 @@ pub async fn run(setup: Setup) {
 }
 
 /// Reads what was sent by earlier runs for its running sums.
-fn rebuild_sums(sorter: &mut RecordSplitter, log: &Log, seqs: Range<u64>, stop: &watch::Receiver<bool>) {
+fn rebuild_sums(splitter: &mut RecordSplitter, log: &Log, seqs: Range<u64>, stop: &watch::Receiver<bool>) {
     let mut reader = log.reader(seqs.start);
     while reader.position() < seqs.end && !*stop.borrow() {
         let Ok(batch) = reader.read(READ_BYTES) else { return };
         if batch.frames.is_empty() && batch.skipped.is_empty() {
             return;
         }
-        batch.frames.iter().filter(|frame| seqs.contains(&frame.seq)).for_each(|frame| sorter.update_sums(log, frame));
+        batch
+            .frames
+            .iter()
+            .filter(|frame| seqs.contains(&frame.seq))
+            .for_each(|frame| splitter.update_sums(log, frame));
     }
 }
 
@@ -292,11 +303,11 @@ impl Runner {
         self.held.push_back((frame.seq + 1, frame.payload.len()));
         self.held_bytes += frame.payload.len();
         if frame.seq < self.floor {
-            self.sorter.update_sums(&self.log, frame);
+            self.splitter.update_sums(&self.log, frame);
             return self.tracker.finish(batch, Counts::dropped(AT_MOST, frame.items.into()));
         }
         if frame.is_done(&self.id) {
-            self.sorter.update_sums(&self.log, frame);
+            self.splitter.update_sums(&self.log, frame);
             // What another gateway has sent before it left counts as sent.
             let left_out = if frame.was_delivered(&self.id) { 0 } else { frame.items.into() };
             return self.tracker.finish(batch, Counts::dropped("intake_off", left_out));
@@ -305,7 +316,7 @@ impl Runner {
         let aside = |reason, why: &str, format, payload, items| {
             QuarantineItem::new(id, signal, frame.seq, reason, why, format).with_payload(payload, items)
         };
-        match self.sorter.sort(&self.log, frame) {
+        match self.splitter.sort(&self.log, frame) {
             Ok(SplitResult { lane, received_at, cuts, unfit, restarted }) => {
                 self.ledger.account().remote.restarted(restarted);
                 // A large scrape is several frames with one time.
@@ -397,7 +408,7 @@ impl Runner {
 
     /// About once a minute: what the families are whose series were read since the last time.
     fn describe<'a>(&mut self, sender: &'a Sender, in_flight: &mut InFlight<'a>) {
-        if !self.sorter.has_families() {
+        if !self.splitter.has_families() {
             return;
         }
         let now = Instant::now();
@@ -407,7 +418,7 @@ impl Runner {
             return;
         }
         (self.describe_at, self.described_at) = (None, Some(now));
-        for part in self.sorter.families() {
+        for part in self.splitter.families() {
             self.ledger.account().remote.entered(part.tally);
             in_flight.push(Box::pin(sender.describe(part)));
         }
@@ -432,6 +443,6 @@ impl Runner {
             self.held_bytes -= bytes;
         }
         self.ledger.pass(&self.log, &step);
-        self.sorter.passed(self.log.cursor_synced(&self.id).unwrap_or_default().seq);
+        self.splitter.passed(self.log.cursor_synced(&self.id).unwrap_or_default().seq);
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: nothing at or beyond the cursor's `sent_upto` is sent before a higher one is synced. After a crash only the records
 //! between the cursor and `sent_upto` can be duplicates.
 //!
-//! The note is written well ahead, so that in ordinary times nobody waits for it. On a disk that takes no writes the rule is lifted: then
+//! The note is written well ahead, so that in ordinary times no request waits for it. On a disk that takes no writes the rule is lifted: then
 //! something may be sent twice, which is better than not at all.
 
 use wal::{DestinationId, Log};
@@ -29,8 +29,8 @@ impl SendIntent {
         self.bytes += bytes as u64;
     }
 
-    /// Writes a new note when the reader, which stands at `position`, has come near the end of the last one. Returns the number below which
-    /// records may be sent now.
+    /// Writes a new note when the reader, which is at `position`, has come near the end of the last one. Returns the number below which records may
+    /// be sent now.
     pub(super) fn extend(&mut self, log: &Log, id: &DestinationId, position: u64) -> u64 {
         let mean = (self.bytes / self.records.max(1)).max(1);
         let ahead = (AHEAD_BYTES / mean).clamp(*AHEAD_RECORDS.start(), *AHEAD_RECORDS.end());

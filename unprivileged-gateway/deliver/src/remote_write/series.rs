@@ -37,7 +37,7 @@ pub(super) struct SplitResult {
     pub(super) restarted: u32,
 }
 
-/// They lie in quarantine with their whole request.
+/// They are in quarantine with their whole request.
 pub(super) struct UnsupportedPoints {
     pub(super) why: &'static str,
     pub(super) points: u32,
@@ -95,10 +95,10 @@ impl RecordSplitter {
         self.encoder.protocol()
     }
 
-    /// Takes note of a frame that is not sent: running sums go on.
+    /// Takes note of a frame that is not sent: running sums continue.
     pub(super) fn update_sums(&mut self, log: &Log, frame: &Frame) {
         self.sums.begin_segment(log, frame.seq);
-        // Only series lie pressed, and they have no sums.
+        // Only series are compressed, and they have no sums.
         if frame.codec == Codec::Raw
             && let Ok(DecodedFrame { kind: Kind::OtlpMetrics, intake_meta, raw }) = frame_codec::open(frame)
         {

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_stays_in_order_and_holds_nobody_else() {
+    fn a_lane_stays_in_order_and_holds_up_no_other() {
         let mut lanes = TargetQueues::default();
         for (seq, lane) in [(1, 7), (2, 8), (3, 7), (4, 9)] {
             lanes.push(item(seq, lane, 10, &[]));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn old_records_are_taken_out_and_the_rest_goes_on_in_order() {
+    fn old_records_are_taken_out_and_the_rest_continues_in_order() {
         let mut lanes = TargetQueues::default();
         (1..=6).for_each(|seq| lanes.push(item(seq, seq % 2, 1, &[])));
         assert_eq!(seqs(lanes.next(2, 1, true)), [1]);

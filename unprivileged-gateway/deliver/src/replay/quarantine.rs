@@ -16,7 +16,7 @@ use store::{QuarantineLog, Store, log_json};
 use wal::inspect::LogView;
 use wal::{DestinationId, Frame};
 
-/// How long pieces may be sent and not be crossed off.
+/// How long pieces may be sent and not be marked as delivered.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 
 /// What an operator wants to be sent.
@@ -62,7 +62,7 @@ struct Round<'a> {
     rows: BTreeMap<String, Row>,
 }
 
-/// Tries every piece that is wished for once. Errors: pieces were sent and cannot be crossed off.
+/// Tries every selected entry once. Errors: pieces were sent and cannot be marked as delivered.
 pub async fn replay(
     store: &Store,
     config: &Config,
@@ -70,19 +70,19 @@ pub async fn replay(
     request: &ReplayFilter,
 ) -> Result<Vec<Row>, Refusal> {
     let mut round = Round { store, config, counters: BTreeMap::new(), rows: BTreeMap::new() };
-    let mut book =
+    let mut account =
         ResolvedItems { quarantine: store.quarantine(), is_first: true, sent: Vec::new(), since: Instant::now() };
     for frame in log_json::quarantined(view) {
         let Some((piece, bytes)) = quarantine::open(&frame.payload) else {
-            // Another version's: only that can say what it is.
-            book.is_first = false;
+            // Another version's: only that can decode it.
+            account.is_first = false;
             continue;
         };
         let is_taken = request.is_for(frame.seq, &piece) && round.take(&piece, &frame.payload.slice_ref(bytes)).await;
-        book.note(&frame, is_taken).await?;
+        account.note(&frame, is_taken).await?;
     }
-    book.close().await?;
-    if book.is_first {
+    account.close().await?;
+    if account.is_first {
         // Nothing stays of all that was there when this began.
         store.quarantine().release_up_to(view.next_seq, 0);
     }
@@ -138,7 +138,7 @@ fn open(config: &Config, store: &Store, piece: &Header) -> Result<ReplaySender, 
     ReplaySender::new(config, store, &id, signal).map_err(|e| e.to_string())
 }
 
-/// What is crossed off.
+/// What is marked as delivered.
 struct ResolvedItems<'a> {
     quarantine: &'a QuarantineLog,
     /// Everything up to here is dealt with: then the pieces themselves go, and need no note.
@@ -151,7 +151,7 @@ impl ResolvedItems<'_> {
     async fn note(&mut self, frame: &Frame, is_taken: bool) -> Result<(), Refusal> {
         match (self.is_first, is_taken) {
             (true, true) => self.quarantine.release_up_to(frame.seq + 1, frame.items.into()),
-            // It stays; what lay before it had been crossed off.
+            // It stays; what came before it had been marked as delivered.
             (true, false) => self.quarantine.release_up_to(frame.seq, 0),
             (false, true) => self.sent.push(frame.hash),
             (false, false) => {}

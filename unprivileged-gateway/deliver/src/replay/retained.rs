@@ -15,7 +15,7 @@ use wal::{DestinationId, Log};
 /// Log bytes that make a batch.
 const BATCH_BYTES: usize = 1 << 20;
 /// How long a destination may give no answer before the reading ends.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When records came in. Unit: unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub fn signals(config: &Config, id: &DestinationId) -> Result<Vec<Signal>, Strin
     let why = match id.kind() {
         "remote_write" => Some("receivers take samples in the order of their times, and refuse old ones"),
         store::destination_config::KIND => Some("a core knows what it has had, and would store nothing"),
-        _ if id.kind() == VIEW.0 => Some("the local view reads the log by itself"),
+        _ if id.kind() == VIEW.0 => Some("the local view reads the log directly"),
         _ => None,
     };
     if let Some(why) = why {
@@ -77,13 +77,13 @@ pub async fn replay(
     loop {
         let batch = reader.read(BATCH_BYTES).map_err(|e| format!("reading the log: {e}"))?;
         let is_end = batch.frames.is_empty() && batch.skipped.is_empty();
-        // They lie in the order in which they came in, but for a clock that was set back.
+        // They are in the order in which they came in, but for a clock that was set back.
         let is_past = batch.frames.iter().all(|frame| frame.appended_at >= span.to) && !batch.frames.is_empty();
         if is_end || is_past {
             return Ok(row);
         }
         let frames: Vec<_> = batch.frames.into_iter().filter(|frame| span.holds(frame.appended_at)).collect();
-        let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, PATIENCE).await;
+        let ReplayCounts { taken, refused, why, closed } = to.batch(&frames, TIMEOUT).await;
         row.sent += taken;
         row.refused += refused;
         row.why = row.why.or(why);
@@ -95,7 +95,7 @@ pub async fn replay(
     }
 }
 
-/// Number of the first frame of the segment in which `at` lies, and since when there are any. Unit: unix nanoseconds.
+/// Number of the first frame of the segment in which `at` falls, and since when there are any. Unit: unix nanoseconds.
 fn begins(view: &LogView, at: u64) -> (u64, u64) {
     let oldest = view.segments().next().map_or((0, 0), |segment| (segment.first_seq, segment.first_time));
     let segment = view.segments().take_while(|segment| segment.first_time <= at).last();

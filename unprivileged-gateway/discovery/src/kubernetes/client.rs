@@ -1,8 +1,8 @@
 //! Where the API server is, and how to talk to it.
 //!
-//! It uses the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the
-//! watches do that, and try again for ever. [`WatchRateLimit`] stands between them and a server that ends every watch at once: `kube`
-//! would open the next one without a pause, hundreds a second.
+//! It uses the service account of the pod we run in, a kubeconfig, or a plain URL on loopback for tests. Nothing is dialled here; the watches do
+//! that, and try again for ever. [`WatchRateLimit`] is between them and a server that ends every watch immediately: `kube` would open the next one
+//! without a pause, hundreds a second.
 
 use config::Api;
 use futures_util::future::BoxFuture;
@@ -22,14 +22,14 @@ use tower::{Layer, Service};
 const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
-/// What the configuration and the machine say about the API.
+/// The API's settings from the configuration and the environment.
 pub(super) enum ApiLocation {
-    /// There is none, or none is wanted; why, for people.
+    /// There is none, or none is wanted; why, for users.
     Off(String),
     At(Box<Config>),
 }
 
-/// Errors: there should be one, and its description cannot be read; for people.
+/// Errors: there should be one, and its description cannot be read; for users.
 pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation, String> {
     let api = kubernetes.api().map_err(|help| format!("`kubernetes.api`: {help}"))?;
     let mut config = match (api, &kubernetes.kubeconfig) {
@@ -52,10 +52,10 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation,
     Ok(ApiLocation::At(Box::new(config)))
 }
 
-/// Hears of every watch that was opened, by the plural name of its kind.
+/// Is notified of every watch that was opened, by the plural name of its kind.
 pub(super) type Opened = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Errors: certificates or credentials that cannot be used; for people.
+/// Errors: certificates or credentials that cannot be used; for users.
 pub(super) fn client(config: Config, between: Duration, opened: Opened) -> Result<Client, String> {
     let builder = ClientBuilder::try_from(config).map_err(|e| format!("no client for the Kubernetes API: {e}"))?;
     Ok(builder.with_layer(&PacedLayer { between, opened }).build())
@@ -73,8 +73,8 @@ impl<S> Layer<S> for PacedLayer {
     }
 }
 
-/// Holds back the answer to a watch that follows too closely on the one before, and tells of those that were opened: `kube` goes on
-/// with a broken watch without a word.
+/// Holds back the answer to a watch that follows too closely on the one before, and reports those that were opened: `kube` continues with a broken
+/// watch silently.
 struct WatchRateLimit<S> {
     inner: S,
     between: Duration,

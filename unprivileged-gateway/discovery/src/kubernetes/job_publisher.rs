@@ -44,7 +44,7 @@ pub(super) enum WatchChanges {
 }
 
 impl WatchReport {
-    /// `wrap` says which kind the changes are of.
+    /// `wrap` specifies which kind the changes are of.
     pub(super) fn new<O>(
         plural: &'static str,
         news: WatchEvent<O>,
@@ -65,13 +65,13 @@ struct JobInputs {
     monitors: Monitors,
     annotated: Option<AnnotatedPods>,
     profiled: Option<ProfiledPods>,
-    vault: SecretCache,
+    secret_cache: SecretCache,
 }
 
 pub(super) struct JobPublisher {
     material: Arc<Mutex<JobInputs>>,
     client: Client,
-    board: JobRegistry,
+    registry: JobRegistry,
     /// Of those who fetch profiles.
     profiles: JobRegistry,
     status: Status,
@@ -82,7 +82,7 @@ pub(super) struct JobPublisher {
     /// None: nothing yet; what hangs there is of an earlier configuration.
     printed: Option<Jobs>,
     rest_until: Instant,
-    /// Becomes true when a monitor asks for the labels of nodes.
+    /// Becomes true when a monitor requests the labels of nodes.
     nodes: watch::Sender<bool>,
 }
 
@@ -91,7 +91,7 @@ impl JobPublisher {
     pub(super) fn new(
         scrape: &config::Scrape,
         unlisted_kinds: BTreeSet<&'static str>,
-        (client, board, status, pace): (Client, JobRegistry, Status, RetryDelays),
+        (client, registry, status, pace): (Client, JobRegistry, Status, RetryDelays),
         nodes: watch::Sender<bool>,
     ) -> JobPublisher {
         let monitors = scrape.servicemonitors.unwrap_or_default();
@@ -107,12 +107,12 @@ impl JobPublisher {
             monitors: Monitors::new(usual),
             annotated: scrape.annotated_pods.as_ref().map(annotated),
             profiled: None,
-            vault: SecretCache::new(monitors.files),
+            secret_cache: SecretCache::new(monitors.files),
         };
         JobPublisher {
             material: Arc::new(Mutex::new(material)),
             client,
-            board,
+            registry,
             profiles: JobRegistry::default(),
             status,
             pace,
@@ -125,16 +125,16 @@ impl JobPublisher {
     }
 
     /// Pods that offer profiles get jobs on a board of their own.
-    pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, board: JobRegistry) -> JobPublisher {
+    pub(super) fn with_profiles(mut self, pull: Option<&config::Pull>, registry: JobRegistry) -> JobPublisher {
         let profiled = |pull| {
             ProfiledPods::new(crate::annotated_profiles::settings(pull), &crate::annotated_profiles::types(pull))
         };
         self.material().profiled = pull.map(profiled);
-        self.profiles = board;
+        self.profiles = registry;
         self
     }
 
-    /// Works until nobody reports any more.
+    /// Runs until all watches have ended.
     pub(super) async fn run(mut self, mut reports: mpsc::Receiver<WatchReport>) {
         let mut again = tokio::time::interval(self.pace.secrets);
         again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -193,7 +193,7 @@ impl JobPublisher {
         }
     }
 
-    /// Makes the jobs, reading the credentials that they ask for on the way, and pins them up.
+    /// Builds the jobs, reads the credentials that they refer to, and publishes them.
     async fn publish(&mut self) {
         self.changed = false;
         let begun = Instant::now();
@@ -204,12 +204,12 @@ impl JobPublisher {
                 tracing::error!("scrape jobs could not be made, because of a bug; those of before stay");
                 return;
             };
-            let missing = self.material().vault.missing();
+            let missing = self.material().secret_cache.missing();
             if missing.is_empty() {
                 break jobs;
             }
             let read = secrets::read(&self.client, missing).await;
-            self.material().vault.put(read);
+            self.material().secret_cache.put(read);
         };
         self.rest_until = Instant::now() + begun.elapsed().saturating_mul(9).min(Duration::from_secs(60));
         let rejected = jobs.values().filter_map(|job| {
@@ -222,7 +222,7 @@ impl JobPublisher {
         if !self.printed.as_ref().is_some_and(same) {
             let (profiles, others): (Jobs, Jobs) =
                 jobs.clone().into_iter().partition(|(id, _)| id.starts_with("profiles/"));
-            self.board.replace_jobs(PROVIDER, others);
+            self.registry.replace_jobs(PROVIDER, others);
             self.profiles.replace_jobs(PROVIDER, profiles);
             self.printed = Some(jobs);
         }
@@ -230,19 +230,19 @@ impl JobPublisher {
 
     /// Reads the credentials in use; new ones make new jobs.
     async fn read_again(&mut self) {
-        let held = self.material().vault.held();
+        let held = self.material().secret_cache.held();
         if !held.is_empty() {
             let read = secrets::read(&self.client, held).await;
-            let changed = self.material().vault.put(read);
+            let changed = self.material().secret_cache.put(read);
             for place in &changed {
-                tracing::info!("{place} has changed; the jobs that use it are made anew");
+                tracing::info!("{place} has changed; the jobs that use it are rebuilt");
             }
             self.changed |= !changed.is_empty();
         }
     }
 }
 
-/// What the configuration says of a section; the timeout is Prometheus' usual one.
+/// The settings of a section; the timeout is Prometheus' usual one.
 fn settings(interval: Duration, clustered: bool) -> Settings {
     let usual = Settings::default();
     Settings { interval, clustered, timeout: usual.timeout.min(interval), ..usual }
@@ -281,7 +281,7 @@ impl JobInputs {
     }
 
     fn jobs(&mut self) -> Jobs {
-        let mut jobs = self.monitors.jobs(&self.cluster, &self.vault);
+        let mut jobs = self.monitors.jobs(&self.cluster, &self.secret_cache);
         if let Some(annotated) = &mut self.annotated {
             let job = annotated.job(&self.cluster.pods);
             jobs.insert(job.id.clone(), job);
@@ -289,7 +289,7 @@ impl JobInputs {
         if let Some(profiled) = &mut self.profiled {
             jobs.extend(profiled.jobs(&self.cluster.pods));
         }
-        self.vault.keep_used();
+        self.secret_cache.keep_used();
         jobs
     }
 }

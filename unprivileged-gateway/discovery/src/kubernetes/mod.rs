@@ -41,7 +41,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 #[derive(Clone, Default)]
 pub struct WatchOutputs {
     pub pods: PodIndex,
-    pub board: JobRegistry,
+    pub registry: JobRegistry,
     /// Jobs of pods that offer profiles.
     pub profiles: JobRegistry,
     pub status: Status,
@@ -50,22 +50,22 @@ pub struct WatchOutputs {
 impl WatchOutputs {
     /// What follows from a watch that is open again.
     fn opened(&self) -> client::Opened {
-        let outlets = self.clone();
+        let outputs = self.clone();
         Arc::new(move |plural| {
-            outlets.status.opened(plural);
+            outputs.status.opened(plural);
             if plural == wire::Pods::PLURAL {
-                outlets.pods.watched(true);
+                outputs.pods.watched(true);
             }
         })
     }
 }
 
-/// Watches until it is dropped; returns at once if there is nothing to watch.
-pub async fn run(config: &Config, outlets: WatchOutputs, pace: RetryDelays) {
-    let Some(client) = connect(config, &outlets, pace).await else { return outlets.pods.watched(false) };
+/// Watches until it is dropped; returns immediately if there is nothing to watch.
+pub async fn run(config: &Config, outputs: WatchOutputs, pace: RetryDelays) {
+    let Some(client) = connect(config, &outputs, pace).await else { return outputs.pods.watched(false) };
     let node = config.kubernetes.as_ref().map(|kubernetes| kubernetes.node.as_str()).unwrap_or_default();
-    let watch = |fields: String| Watch { client: client.clone(), fields, pace, status: outlets.status.clone() };
-    let pods = outlets.pods.clone();
+    let watch = |fields: String| Watch { client: client.clone(), fields, pace, status: outputs.status.clone() };
+    let pods = outputs.pods.clone();
     let wanted = |scrape: &&Scrape| scrape.servicemonitors.is_some() || scrape.annotated_pods.is_some();
     let mut tasks = JoinSet::new();
     let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
@@ -101,8 +101,8 @@ pub async fn run(config: &Config, outlets: WatchOutputs, pace: RetryDelays) {
         tasks.spawn(after(nodes_wanted, follow::<wire::Nodes>(all(), to(), WatchChanges::Nodes, |_| ())));
     }
     drop(reports);
-    let publisher = JobPublisher::new(scrape, awaited, (client, outlets.board, outlets.status, pace), nodes)
-        .with_profiles(pull, outlets.profiles);
+    let publisher = JobPublisher::new(scrape, awaited, (client, outputs.registry, outputs.status, pace), nodes)
+        .with_profiles(pull, outputs.profiles);
     tasks.spawn(publisher.run(reported));
     while let Some(ended) = tasks.join_next().await {
         if let Err(e) = ended {
@@ -111,19 +111,19 @@ pub async fn run(config: &Config, outlets: WatchOutputs, pace: RetryDelays) {
     }
 }
 
-/// Shows what a watch tells to `see`, then reports it to the publisher.
+/// Passes a watch's events to `see`, then to the publisher.
 async fn follow<K: Kind>(
     watch: Watch,
     reports: mpsc::Sender<WatchReport>,
     what: fn(Vec<Change<K::Object>>) -> WatchChanges,
     see: impl Fn(&WatchEvent<K::Object>) + Send + Sync,
 ) {
-    let tell = |news| {
+    let notify = |news| {
         see(&news);
         let (report, reports) = (WatchReport::new(K::PLURAL, news, what), reports.clone());
         async move { drop(reports.send(report).await) }
     };
-    watch.run::<K, _>(tell).await;
+    watch.run::<K, _>(notify).await;
 }
 
 /// Does something once it is wanted.
@@ -134,30 +134,30 @@ async fn after(mut wanted: sync::watch::Receiver<bool>, work: impl Future<Output
 }
 
 /// A client, as soon as the description of the API can be read. None: there is no API, or none is wanted.
-async fn connect(config: &Config, outlets: &WatchOutputs, pace: RetryDelays) -> Option<Client> {
+async fn connect(config: &Config, outputs: &WatchOutputs, pace: RetryDelays) -> Option<Client> {
     let kubernetes = config.kubernetes.as_ref()?;
-    let mut said = String::new();
+    let mut reported = String::new();
     loop {
         let why = match client::find(kubernetes).await {
             Ok(ApiLocation::Off(why)) => {
                 tracing::info!("the Kubernetes API is not used: {why}");
-                outlets.status.unused();
+                outputs.status.unused();
                 return None;
             }
             Ok(ApiLocation::At(found)) => {
-                outlets.status.connecting(&found.cluster_url.to_string());
-                match client::client(*found, pace.watches, outlets.opened()) {
+                outputs.status.connecting(&found.cluster_url.to_string());
+                match client::client(*found, pace.watches, outputs.opened()) {
                     Ok(client) => return Some(client),
                     Err(why) => why,
                 }
             }
             Err(why) => why,
         };
-        outlets.status.unused();
-        if why != said {
-            tracing::warn!("the Kubernetes API is not used for now: {why}; everything else goes on");
-            said = why;
-            outlets.pods.watched(false);
+        outputs.status.unused();
+        if why != reported {
+            tracing::warn!("the Kubernetes API is not used for now: {why}; everything else continues");
+            reported = why;
+            outputs.pods.watched(false);
         }
         tokio::time::sleep(AGAIN).await;
     }

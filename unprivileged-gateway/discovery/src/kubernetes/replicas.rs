@@ -38,7 +38,7 @@ struct Ordinals {
     start: u32,
 }
 
-/// What the API takes for a StatefulSet that does not say.
+/// The API's default for a StatefulSet.
 fn one() -> u32 {
     1
 }

@@ -1,8 +1,7 @@
 //! Fetches the keys of Secrets and ConfigMaps that monitors name, and rebuilds their jobs.
 //!
-//! Only the named keys are kept. They are read again at an interval instead of being watched: a watch needs the right to list, which
-//! for Secrets is the right to read them all; `get` can be granted by name. Limitation: a rotated key is noticed after the interval,
-//! not at once.
+//! Only the named keys are kept. They are read again at an interval instead of being watched: a watch needs the right to list, which for Secrets is
+//! the right to read them all; `get` can be granted by name. Limitation: a rotated key is noticed after the interval, not immediately.
 
 use super::status::ListWatchError;
 use config::Secret;
@@ -40,7 +39,7 @@ impl std::fmt::Display for ObjectRef {
     }
 }
 
-/// What is known of one object: the keys that were asked for.
+/// What is known of one object: the keys that were requested.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct CachedObject {
     /// None: the object has no such key, or it is not text.
@@ -55,14 +54,14 @@ pub(super) struct SecretCache {
     /// `scrape.servicemonitors.files`.
     files: bool,
     held: BTreeMap<ObjectRef, CachedObject>,
-    asked: Mutex<RequestedKeys>,
+    requested: Mutex<RequestedKeys>,
 }
 
 #[derive(Default)]
 struct RequestedKeys {
     /// Not in the drawer.
     missing: BTreeMap<ObjectRef, BTreeSet<String>>,
-    /// Everything that was asked for since [`SecretCache::keep_used`].
+    /// Everything that was requested since [`SecretCache::keep_used`].
     used: BTreeSet<ObjectRef>,
 }
 
@@ -72,13 +71,13 @@ impl SecretCache {
         SecretCache { files, ..SecretCache::default() }
     }
 
-    fn asked(&self) -> MutexGuard<'_, RequestedKeys> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn requested(&self) -> MutexGuard<'_, RequestedKeys> {
+        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn key(&self, kind: Kind, namespace: &str, name: &str, key: &str) -> Result<Secret, String> {
         let place = ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() };
-        self.asked().used.insert(place.clone());
+        self.requested().used.insert(place.clone());
         let held = self.held.get(&place);
         match held.and_then(|held| held.keys.get(key)) {
             Some(Some(text)) => Ok(text.clone()),
@@ -90,7 +89,7 @@ impl SecretCache {
                 let why = format!("{place} is not read yet");
                 // The object is read once for all its keys.
                 let known = held.into_iter().flat_map(|held| held.keys.keys().cloned());
-                self.asked().missing.entry(place).or_default().extend(known.chain([key.to_owned()]));
+                self.requested().missing.entry(place).or_default().extend(known.chain([key.to_owned()]));
                 Err(why)
             }
         }
@@ -98,12 +97,12 @@ impl SecretCache {
 
     /// What has to be read before jobs can be made.
     pub(super) fn missing(&self) -> BTreeMap<ObjectRef, BTreeSet<String>> {
-        std::mem::take(&mut self.asked().missing)
+        std::mem::take(&mut self.requested().missing)
     }
 
-    /// Throws away what nobody has asked for since the last call.
+    /// Discards entries that were not used since the last call.
     pub(super) fn keep_used(&mut self) {
-        let used = std::mem::take(&mut self.asked().used);
+        let used = std::mem::take(&mut self.requested().used);
         self.held.retain(|place, _| used.contains(place));
     }
 
@@ -112,7 +111,7 @@ impl SecretCache {
         self.held.iter().map(|(place, held)| (place.clone(), held.keys.keys().cloned().collect())).collect()
     }
 
-    /// Lays what was read into the drawer; gives the objects that are not as they were.
+    /// Caches what was read; returns the objects that changed.
     pub(super) fn put(&mut self, read: Vec<(ObjectRef, BTreeSet<String>, Read)>) -> BTreeSet<ObjectRef> {
         let mut changed = BTreeSet::new();
         for (place, keys, read) in read {
@@ -199,7 +198,7 @@ mod tests {
     use crate::monitor::Secrets;
 
     #[test]
-    fn monitors_get_files_of_this_machine_only_if_the_configuration_says_so() {
+    fn monitors_get_files_of_this_machine_only_if_the_configuration_reports_it() {
         assert_eq!(SecretCache::new(true).file("/run/token"), Ok(PathBuf::from("/run/token")));
         assert!(
             SecretCache::new(false).file("/run/token").is_err_and(|why| why.contains("scrape.servicemonitors.files"))

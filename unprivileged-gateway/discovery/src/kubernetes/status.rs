@@ -17,7 +17,7 @@ pub enum ListWatchError {
     Absent,
     /// 403 and 401, in the server's words.
     Forbidden(String),
-    /// 410: what we knew is too old to go on from; a new list follows. Not a failure.
+    /// 410: what we knew is too old to continue from; a new list follows. Not a failure.
     Outdated,
     /// No answer at all.
     Unreachable(String),
@@ -55,7 +55,7 @@ impl ListWatchError {
         }
     }
 
-    /// `kube` would ask for the same watch again, for ever.
+    /// `kube` would request the same watch again, for ever.
     pub(super) fn needs_new_list(&self) -> bool {
         matches!(self, ListWatchError::Absent | ListWatchError::Outdated | ListWatchError::Forbidden(_))
     }
@@ -65,7 +65,7 @@ impl fmt::Display for ListWatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ListWatchError::Absent => f.write_str("not installed in this cluster"),
-            ListWatchError::Outdated => f.write_str("the list is read anew"),
+            ListWatchError::Outdated => f.write_str("the list is read again"),
             ListWatchError::Forbidden(why) | ListWatchError::Unreachable(why) | ListWatchError::Failed(why) => {
                 f.write_str(why)
             }
@@ -73,7 +73,7 @@ impl fmt::Display for ListWatchError {
     }
 }
 
-/// The innermost reason: "connection refused" says more than "service error".
+/// The innermost reason: "connection refused" explains more than "service error".
 fn root(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
@@ -171,7 +171,9 @@ impl Status {
             ListWatchError::Unreachable(why) => {
                 if !matches!(inner.look.reach, ApiState::Unreachable(_)) {
                     let server = &inner.look.server;
-                    tracing::warn!("the Kubernetes API at {server} cannot be reached: {why}; everything else goes on");
+                    tracing::warn!(
+                        "the Kubernetes API at {server} cannot be reached: {why}; everything else continues"
+                    );
                 }
                 inner.look.reach = ApiState::Unreachable(why.clone());
             }

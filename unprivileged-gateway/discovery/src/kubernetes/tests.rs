@@ -1,4 +1,4 @@
-//! Watches against the test API: what is told, what is kept, and what happens when the server misbehaves.
+//! Watches against the test API: what is reported, what is kept, and what happens when the server misbehaves.
 
 use super::*;
 use config::Kubernetes;
@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use telemetry::kubernetes::{ApiState, KubernetesSnapshot};
 
 /// Longer than anything here takes, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) fn hurried() -> RetryDelays {
+pub(super) fn short_delays() -> RetryDelays {
     let ms = Duration::from_millis;
     RetryDelays {
         error: ms(5),
@@ -29,7 +29,7 @@ pub(super) fn hurried() -> RetryDelays {
 /// A server, a gateway's watches, and what they feed. Dropping it ends both.
 struct WatchSetup {
     api: Api,
-    outlets: WatchOutputs,
+    outputs: WatchOutputs,
     _watches: tokio::task::JoinSet<()>,
 }
 
@@ -43,30 +43,30 @@ impl WatchSetup {
     fn on(api: Api, node: &str) -> WatchSetup {
         let kubernetes = Kubernetes { api: api.url(), node: node.to_owned(), ..Kubernetes::default() };
         let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
-        let outlets = WatchOutputs::default();
-        let (fed, mut watches) = (outlets.clone(), tokio::task::JoinSet::new());
-        watches.spawn(async move { run(&config, fed, hurried()).await });
-        WatchSetup { api, outlets, _watches: watches }
+        let outputs = WatchOutputs::default();
+        let (fed, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+        watches.spawn(async move { run(&config, fed, short_delays()).await });
+        WatchSetup { api, outputs, _watches: watches }
     }
 
     fn look(&self) -> KubernetesSnapshot {
-        self.outlets.status.look()
+        self.outputs.status.look()
     }
 
     fn pod(&self, name: &str) -> Option<Arc<Pod>> {
-        self.outlets.pods.by_name("default", name)
+        self.outputs.pods.by_name("default", name)
     }
 
     /// Waits for changes of the pods until `holds`.
     async fn until(&self, what: &str, holds: impl Fn(&WatchSetup) -> bool) {
-        let mut changes = self.outlets.pods.changes();
+        let mut changes = self.outputs.pods.changes();
         let waiting = async {
             while !holds(self) {
-                // The status has no bell of its own.
+                // The status has no change notification.
                 let _ = tokio::time::timeout(Duration::from_millis(20), changes.changed()).await;
             }
         };
-        let in_time = tokio::time::timeout(PATIENCE, waiting).await;
+        let in_time = tokio::time::timeout(TIMEOUT, waiting).await;
         assert!(in_time.is_ok(), "waited in vain until {what}; {:#?}", self.look());
     }
 
@@ -105,12 +105,12 @@ async fn pods_are_listed_in_pages_and_followed() {
     assert_eq!(scenario.lists(), 3, "600 pods are three pages of 250: {:?}", scenario.api.requests());
     scenario.api.apply(pod("late", "10.9.9.9")).unwrap();
     scenario
-        .until("the late one is known", |scenario| scenario.outlets.pods.by_ip("10.9.9.9".parse().unwrap()).is_some())
+        .until("the late one is known", |scenario| scenario.outputs.pods.by_ip("10.9.9.9".parse().unwrap()).is_some())
         .await;
     let known = generate::pod(7);
     let (namespace, name) =
         (known["metadata"]["namespace"].as_str().unwrap(), known["metadata"]["name"].as_str().unwrap());
-    assert!(scenario.outlets.pods.by_name(namespace, name).is_some());
+    assert!(scenario.outputs.pods.by_name(namespace, name).is_some());
     scenario.api.delete("pods", namespace, name).unwrap();
     scenario.until("it is gone", |scenario| scenario.look().kinds["pods"].objects == 600).await;
     assert_eq!(scenario.look().kinds["pods"].events, [601, 0, 1]);
@@ -118,7 +118,7 @@ async fn pods_are_listed_in_pages_and_followed() {
 }
 
 #[tokio::test]
-async fn a_watch_that_is_cut_goes_on_where_it_was() {
+async fn a_watch_that_is_cut_continues_where_it_was() {
     let scenario = WatchSetup::new(Options::default(), "", with_a).await;
     scenario.until("a is known", |scenario| scenario.pod("a").is_some()).await;
     for round in 0..30 {
@@ -164,7 +164,7 @@ async fn bookmarks_keep_a_quiet_watch_from_listing_again() {
     let options = Options { history: 5, bookmarks: Duration::from_millis(10), ..Options::default() };
     let scenario = WatchSetup::new(options, "", with_a).await;
     scenario.until("a is known", |scenario| scenario.pod("a").is_some()).await;
-    // Other kinds push the pod's version out of the history; only bookmarks tell the watch.
+    // Other kinds push the pod's version out of the history; only bookmarks update the watch.
     for round in 0..20 {
         scenario
             .api
@@ -187,17 +187,17 @@ async fn a_server_that_is_away_is_picked_up_when_it_appears() {
     drop(first);
     let kubernetes = Kubernetes { api: format!("http://{listen}"), ..Kubernetes::default() };
     let config = Config { kubernetes: Some(kubernetes), ..Config::default() };
-    let outlets = WatchOutputs::default();
-    let (fed, mut watches) = (outlets.clone(), tokio::task::JoinSet::new());
-    watches.spawn(async move { run(&config, fed, hurried()).await });
-    until(|| matches!(outlets.status.look().reach, ApiState::Unreachable(_))).await;
-    assert!(outlets.status.awaited().is_some(), "readiness waits for the first list");
-    assert!(!outlets.pods.is_watched(), "nobody waits for a pod that cannot come");
+    let outputs = WatchOutputs::default();
+    let (fed, mut watches) = (outputs.clone(), tokio::task::JoinSet::new());
+    watches.spawn(async move { run(&config, fed, short_delays()).await });
+    until(|| matches!(outputs.status.look().reach, ApiState::Unreachable(_))).await;
+    assert!(outputs.status.awaited().is_some(), "readiness waits for the first list");
+    assert!(!outputs.pods.is_watched(), "nothing waits for a pod that cannot come");
     let api = Api::start(Options { listen, ..Options::default() }).await.unwrap();
     api.apply(pod("a", "10.0.0.1")).unwrap();
-    until(|| outlets.pods.by_name("default", "a").is_some()).await;
-    assert_eq!((outlets.status.look().reach, outlets.status.awaited()), (ApiState::Reachable, None));
-    assert!(outlets.pods.is_watched());
+    until(|| outputs.pods.by_name("default", "a").is_some()).await;
+    assert_eq!((outputs.status.look().reach, outputs.status.awaited()), (ApiState::Reachable, None));
+    assert!(outputs.pods.is_watched());
 }
 
 async fn until(holds: impl Fn() -> bool) {
@@ -206,11 +206,11 @@ async fn until(holds: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap();
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_asks_for_its_own_pods_only() {
+async fn a_node_requests_its_own_pods_only() {
     let scenario = WatchSetup::new(Options::default(), "n1", |api| {
         api.apply(pod("mine", "10.0.0.1")).unwrap();
         let mut other = pod("other", "10.0.0.2");
@@ -227,7 +227,7 @@ async fn a_node_asks_for_its_own_pods_only() {
 }
 
 #[tokio::test]
-async fn rights_that_are_missing_are_said_and_noticed_when_they_come() {
+async fn rights_that_are_missing_are_reported_and_noticed_when_they_come() {
     let forbidden =
         Fault { status: Some(403), text: Some("pods is forbidden: User \"x\" cannot list".into()), ..Fault::default() };
     let scenario = WatchSetup::new(Options::default(), "", |api| api.fault(forbidden)).await;
@@ -243,7 +243,7 @@ async fn rights_that_are_missing_are_said_and_noticed_when_they_come() {
 }
 
 #[tokio::test]
-async fn a_server_that_ends_every_watch_at_once_is_not_asked_without_a_pause() {
+async fn a_server_that_ends_every_watch_retried_is_not_asked_without_a_pause() {
     let options = Options { watch_max: Duration::ZERO, ..Options::default() };
     let scenario = WatchSetup::new(options, "", with_a).await;
     let watches =
@@ -251,7 +251,7 @@ async fn a_server_that_ends_every_watch_at_once_is_not_asked_without_a_pause() {
     scenario.until("a watch was ended", |scenario| watches(scenario) > 0).await;
     let (begun, before) = (std::time::Instant::now(), watches(&scenario));
     scenario.until("it was opened ten times more", |scenario| watches(scenario) >= before + 10).await;
-    assert!(begun.elapsed() >= hurried().watches * 8, "ten watches in {:?}", begun.elapsed());
+    assert!(begun.elapsed() >= short_delays().watches * 8, "ten watches in {:?}", begun.elapsed());
     scenario.api.apply(pod("b", "10.0.0.2")).unwrap();
     scenario.until("b is known nevertheless", |scenario| scenario.pod("b").is_some()).await;
 }

@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Objects asked for at once. Smaller than the usual 500: it is the peak of memory at a start.
+/// Objects per page of a list. Smaller than the usual 500: it is the peak of memory at a start.
 const PAGE: u32 = 250;
 
 /// How long to wait after what. Tests are in a hurry.
@@ -28,9 +28,9 @@ pub struct RetryDelays {
     /// While the server does not know the kind; doubles up to `absent_max`.
     pub absent: Duration,
     pub absent_max: Duration,
-    /// Two watches of one kind begin at least so far apart: `kube` opens the next one at once when a server or a proxy ends them.
+    /// Two watches of one kind begin at least so far apart: `kube` opens the next one immediately when a server or a proxy ends them.
     pub watches: Duration,
-    /// A page of a list that takes longer is asked for again.
+    /// A page of a list that takes longer is requested again.
     pub page: Duration,
     /// Secrets and ConfigMaps in use are read again so often.
     pub secrets: Duration,
@@ -63,7 +63,7 @@ pub(super) struct Change<O> {
     pub(super) new: Option<Arc<O>>,
 }
 
-/// What a watch tells.
+/// An event of a watch.
 #[derive(Clone, Debug)]
 pub(super) enum WatchEvent<O> {
     /// A whole list is in: at the start, and whenever the watch had to begin again.
@@ -108,7 +108,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    /// `first` and what follows, doubled up to `max`; a random part keeps a thousand nodes from coming back at once.
+    /// `first` and what follows, doubled up to `max`; a random part keeps a thousand nodes from coming back at the same moment.
     async fn sleep(&mut self, first: Duration, max: Duration) {
         let this = self.next.clamp(first, max);
         self.next = this * 2;
@@ -126,8 +126,8 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Watches until it is dropped. `tell` is waited for: a slow reader slows the watch down, not the memory up.
-    pub(super) async fn run<K, F>(self, mut tell: impl FnMut(WatchEvent<K::Object>) -> F + Send)
+    /// Watches until it is dropped. `notify` is waited for: a slow reader slows the watch down, not the memory up.
+    pub(super) async fn run<K, F>(self, mut notify: impl FnMut(WatchEvent<K::Object>) -> F + Send)
     where
         K: Kind,
         F: Future<Output = ()> + Send,
@@ -136,21 +136,21 @@ impl Watch {
         let mut known = ObjectMap(BTreeMap::new());
         let mut pause = Backoff { next: Duration::ZERO };
         loop {
-            let trouble = self.until_anew::<K, F>(&mut known, &mut pause, &mut tell).await;
+            let trouble = self.until_relist::<K, F>(&mut known, &mut pause, &mut notify).await;
             if trouble == ListWatchError::Absent && !known.0.is_empty() {
                 // The definition was removed, and every object with it.
                 let changes = known.replace(BTreeMap::new());
-                tell(WatchEvent::Listed { all: Vec::new(), changes }).await;
+                notify(WatchEvent::Listed { all: Vec::new(), changes }).await;
             }
         }
     }
 
-    /// One life of `kube`'s watcher. Ends when only a new one helps; gives the reason.
-    async fn until_anew<K, F>(
+    /// One run of `kube`'s watcher. Ends when only a new one helps; gives the reason.
+    async fn until_relist<K, F>(
         &self,
         known: &mut ObjectMap<K::Object>,
         pause: &mut Backoff,
-        tell: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
+        notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
     ) -> ListWatchError
     where
         K: Kind,
@@ -171,7 +171,7 @@ impl Watch {
                     Err(_) => {
                         let trouble =
                             ListWatchError::Unreachable(format!("no answer within {} s", self.pace.page.as_secs()));
-                        return self.troubled::<K, F>(trouble, pause, tell).await;
+                        return self.troubled::<K, F>(trouble, pause, notify).await;
                     }
                 },
                 None => events.next().await,
@@ -195,7 +195,7 @@ impl Watch {
                 Some(Ok(Event::Delete(arrived))) => known.remove(arrived.key()).map(WatchEvent::Changed),
                 Some(Err(error)) => {
                     list = None;
-                    let trouble = self.troubled::<K, F>(ListWatchError::of(&error), pause, tell).await;
+                    let trouble = self.troubled::<K, F>(ListWatchError::of(&error), pause, notify).await;
                     if trouble.needs_new_list() {
                         return trouble;
                     }
@@ -207,7 +207,7 @@ impl Watch {
             self.status.works(K::PLURAL, known.0.len());
             if let Some(news) = news {
                 self.status.count(K::PLURAL, &news);
-                tell(news).await;
+                notify(news).await;
             }
         }
     }
@@ -216,7 +216,7 @@ impl Watch {
         &self,
         trouble: ListWatchError,
         pause: &mut Backoff,
-        tell: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
+        notify: &mut (impl FnMut(WatchEvent<K::Object>) -> F + Send),
     ) -> ListWatchError
     where
         K: Kind,
@@ -224,7 +224,7 @@ impl Watch {
     {
         self.status.fails(K::PLURAL, &trouble);
         if trouble != ListWatchError::Outdated {
-            tell(WatchEvent::Interrupted(trouble.clone())).await;
+            notify(WatchEvent::Interrupted(trouble.clone())).await;
         }
         let RetryDelays { error, error_max, absent, absent_max, .. } = self.pace;
         match trouble {

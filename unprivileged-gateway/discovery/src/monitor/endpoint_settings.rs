@@ -12,7 +12,7 @@ use model::relabel::Rules;
 use net::oauth2::OAuth2;
 use std::path::PathBuf;
 
-/// What an endpoint asks for; [`access`] belongs to it and is read each time.
+/// What an endpoint requests; [`access`] belongs to it and is read each time.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointSettings {
     pub(super) settings: Settings,
@@ -23,7 +23,7 @@ pub(super) struct EndpointSettings {
 pub(super) fn form<E>(
     id: &str,
     spec: &Spec<E>,
-    asked: &ScrapeSpec,
+    requested: &ScrapeSpec,
     usual: &Settings,
 ) -> Result<EndpointSettings, String> {
     let time = |text: &Option<String>, what: &str| match filled(text) {
@@ -33,13 +33,13 @@ pub(super) fn form<E>(
             _ => Err(format!("`{what}: {text}` is no duration; write a number and a unit, such as 30s")),
         },
     };
-    let interval = time(&asked.interval, "interval")?.unwrap_or(usual.interval);
-    let wanted = time(&asked.scrape_timeout, "scrapeTimeout")?;
+    let interval = time(&requested.interval, "interval")?.unwrap_or(usual.interval);
+    let wanted = time(&requested.scrape_timeout, "scrapeTimeout")?;
     let notice = wanted.filter(|wanted| *wanted > interval).map(|wanted| {
         let (wanted, interval) = (duration::print(wanted), duration::print(interval));
         format!("`scrapeTimeout: {wanted}` is longer than the interval; {interval} is used")
     });
-    let metric_rules = written(&asked.metric_relabelings)
+    let metric_rules = written(&requested.metric_relabelings)
         .and_then(|rules| Rules::new(&rules).map_err(|e| e.to_string()))
         .map_err(|why| format!("`metricRelabelings`: {why}"))?;
     let limits = &usual.limits;
@@ -56,10 +56,10 @@ pub(super) fn form<E>(
             None => usual.fallback,
         },
         classic_histograms: spec.scrape_classic_histograms.unwrap_or(usual.classic_histograms),
-        honor_labels: asked.honor_labels,
-        honor_timestamps: asked.honor_timestamps.unwrap_or(usual.honor_timestamps),
-        track_timestamps_staleness: asked.track_timestamps_staleness.unwrap_or(usual.track_timestamps_staleness),
-        follow_redirects: asked.follow_redirects.unwrap_or(usual.follow_redirects),
+        honor_labels: requested.honor_labels,
+        honor_timestamps: requested.honor_timestamps.unwrap_or(usual.honor_timestamps),
+        track_timestamps_staleness: requested.track_timestamps_staleness.unwrap_or(usual.track_timestamps_staleness),
+        follow_redirects: requested.follow_redirects.unwrap_or(usual.follow_redirects),
         limits: crate::Limits {
             samples: spec.sample_limit.unwrap_or(limits.samples),
             targets: spec.target_limit.unwrap_or(limits.targets),
@@ -76,13 +76,13 @@ pub(super) fn form<E>(
         },
         ..usual.clone()
     };
-    let https = match asked.scheme.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
+    let https = match requested.scheme.as_deref().unwrap_or_default().to_ascii_lowercase().as_str() {
         "" | "http" => false,
         "https" => true,
         other => return Err(format!("`scheme: {other}` is not known; write http or https")),
     };
-    let mut preset = TargetDefaults { https, params: asked.params.clone(), ..TargetDefaults::new(id, &settings) };
-    if let Some(path) = filled(&asked.path) {
+    let mut preset = TargetDefaults { https, params: requested.params.clone(), ..TargetDefaults::new(id, &settings) };
+    if let Some(path) = filled(&requested.path) {
         path.clone_into(&mut preset.path);
     }
     Ok(EndpointSettings { settings, preset, notice })
@@ -119,16 +119,16 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 /// Reads the credentials of an endpoint in `namespace`. A secret that is missing fails the endpoint.
-pub(super) fn access(asked: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
+pub(super) fn access(requested: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets) -> Result<Access, String> {
     let read = Reader { namespace, secrets };
     let mut credentials = Vec::new();
-    if let Some(basic) = &asked.basic_auth {
+    if let Some(basic) = &requested.basic_auth {
         let user = read.key(&basic.username, "basicAuth.username")?.map(|user| user.expose().to_owned());
         let password = read.key(&basic.password, "basicAuth.password")?.unwrap_or_else(|| Secret::new(""));
         credentials
             .push(Credential::Basic { user: user.unwrap_or_default(), password: SecretSource::Inline(password) });
     }
-    if let Some(authorization) = &asked.authorization {
+    if let Some(authorization) = &requested.authorization {
         let scheme = filled(&authorization.kind).unwrap_or("Bearer").trim().to_owned();
         if scheme.eq_ignore_ascii_case("basic") {
             return Err("`authorization.type: Basic` cannot be; use `basicAuth`".to_owned());
@@ -140,14 +140,14 @@ pub(super) fn access(asked: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets)
         }
     }
     let bearer = |token| Credential::Token { scheme: "Bearer".to_owned(), token };
-    if let Some(path) = filled(&asked.bearer_token_file) {
+    if let Some(path) = filled(&requested.bearer_token_file) {
         credentials.push(bearer(SecretSource::File(read.file(path, "bearerTokenFile")?)));
-    } else if let Some(key) = asked.bearer_token_secret.as_ref().filter(|key| !key.name.is_empty())
+    } else if let Some(key) = requested.bearer_token_secret.as_ref().filter(|key| !key.name.is_empty())
         && let Some(token) = read.key(key, "bearerTokenSecret")?
     {
         credentials.push(bearer(SecretSource::Inline(token)));
     }
-    if let Some(oauth2) = &asked.oauth2 {
+    if let Some(oauth2) = &requested.oauth2 {
         let inline = |secret: Option<Secret>| SecretSource::Inline(secret.unwrap_or_else(|| Secret::new("")));
         credentials.push(Credential::OAuth2(Box::new(OAuth2 {
             client_id: inline(read.either(&oauth2.client_id, "oauth2.clientId")?),
@@ -160,11 +160,11 @@ pub(super) fn access(asked: &ScrapeSpec, namespace: &str, secrets: &dyn Secrets)
     if credentials.len() > 1 {
         return Err("more than one of basicAuth, authorization, oauth2 and a bearer token is set; keep one".to_owned());
     }
-    let proxy = filled(&asked.proxy_url).map(str::to_owned);
+    let proxy = filled(&requested.proxy_url).map(str::to_owned);
     if let Some(odd) = proxy.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://")) {
         return Err(format!("`proxyUrl: {odd}` is not known; write http://HOST:PORT"));
     }
-    let tls = asked.tls_config.as_ref().map_or(Ok(Tls::default()), |tls| read.tls(tls))?;
+    let tls = requested.tls_config.as_ref().map_or(Ok(Tls::default()), |tls| read.tls(tls))?;
     Ok(Access { credential: credentials.pop().unwrap_or_default(), tls, proxy })
 }
 
@@ -177,7 +177,7 @@ impl Reader<'_> {
     /// None if the key is optional and missing.
     fn key(&self, key: &KeySelector, what: &str) -> Result<Option<Secret>, String> {
         match self.secrets.secret(self.namespace, &key.name, &key.key) {
-            // People make Secrets from files, which end with a line end.
+            // Users make Secrets from files, which end with a line end.
             Ok(secret) => Ok(Some(Secret::new(secret.expose().trim_end_matches(['\r', '\n'])))),
             Err(_) if key.optional == Some(true) => Ok(None),
             Err(why) => Err(format!("`{what}`: {why}")),

@@ -1,6 +1,6 @@
 //! ServiceMonitor and PodMonitor: objects of the cluster in, scrape jobs out.
 //!
-//! [`Monitors::jobs`] visits all objects and recomputes only what has changed:
+//! [`Monitors::jobs`] walks all objects and recomputes only what has changed:
 //!
 //! 1. A monitor that is the same object as last time keeps its compiled rules ([`rules`]) and settings ([`endpoint_settings`]).
 //! 2. The selector is held against the labels of services (or pods) themselves ([`selector`]), and port and phase against the objects,
@@ -38,11 +38,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Secrets and ConfigMaps. Asked at each round, so answers come from a cache; errors are for people.
+/// Secrets and ConfigMaps. Called at each round, so answers come from a cache; errors are for users.
 pub trait Secrets {
     fn secret(&self, namespace: &str, name: &str, key: &str) -> Result<Secret, String>;
     fn config_map(&self, namespace: &str, name: &str, key: &str) -> Result<String, String>;
-    /// May a monitor have this file of our machine read? Whoever writes the monitor decides where its content is sent.
+    /// May a monitor have this file of our machine read? The author of the monitor decides where its content is sent.
     fn file(&self, path: &str) -> Result<PathBuf, String> {
         Ok(PathBuf::from(path))
     }
@@ -69,7 +69,7 @@ struct EndpointState<E> {
 /// What follows from the monitor alone.
 #[derive(Debug)]
 struct CompiledEndpoint {
-    asked: ScrapeSpec,
+    requested: ScrapeSpec,
     chosen: LabelSelector,
     ports: Ports,
     settings: Arc<Settings>,
@@ -82,7 +82,7 @@ struct CompiledEndpoint {
 trait Kind: Sized {
     const NAME: &'static str;
     type Found: Identified;
-    fn asked(&self) -> &ScrapeSpec;
+    fn requested(&self) -> &ScrapeSpec;
     fn ports(&self) -> Result<Ports, String>;
     /// All generated rules, in order.
     fn steps(&self, monitor: &Monitor<Self>) -> Result<Vec<Step>, String>;
@@ -147,7 +147,7 @@ impl<E: Kind> EndpointState<E> {
     fn work(&mut self, id: &Arc<str>, cluster: &Cluster, secrets: &dyn Secrets) -> Result<Job, String> {
         let EndpointState { monitor, plan, memory, .. } = self;
         let plan = plan.as_mut().map_err(|why| why.clone())?;
-        plan.show(endpoint_settings::access(&plan.asked, &monitor.meta.key.namespace, secrets)?);
+        plan.show(endpoint_settings::access(&plan.requested, &monitor.meta.key.namespace, secrets)?);
         let found = E::found(monitor, plan, cluster);
         let collector = memory.round(found, &plan.preset, &plan.rules, plan.settings.keep_dropped);
         Ok(Job { notice: plan.notice.clone(), ..collector.into_job(id.clone(), plan.settings.clone()) })
@@ -162,17 +162,17 @@ impl CompiledEndpoint {
         usual: &Settings,
     ) -> Result<CompiledEndpoint, String> {
         let EndpointSettings { settings, preset, notice } =
-            endpoint_settings::form(id, &monitor.spec, endpoint.asked(), usual)?;
+            endpoint_settings::form(id, &monitor.spec, endpoint.requested(), usual)?;
         let chosen = LabelSelector::new(&monitor.spec.selector)?;
         let unknown = endpoint.steps(monitor)?.into_iter().filter(|step| !step.prechecked).map(|step| step.rule);
         let rules: Vec<_> = unknown.collect();
-        let generated = rules.len() - endpoint.asked().relabelings.len();
+        let generated = rules.len() - endpoint.requested().relabelings.len();
         let rules = Rules::new(&rules).map_err(|RuleError { at, why }| match at.checked_sub(generated) {
             Some(at) => format!("`relabelings`: {}", RuleError { at, why }),
             None => format!("`targetLabels` or `podTargetLabels`: {why}"),
         })?;
         Ok(CompiledEndpoint {
-            asked: endpoint.asked().clone(),
+            requested: endpoint.requested().clone(),
             chosen,
             ports: endpoint.ports()?,
             settings: settings.into(),
@@ -191,6 +191,6 @@ impl CompiledEndpoint {
 
     /// Whether a pod in this phase is looked at.
     fn runs(&self, phase: &str) -> bool {
-        self.asked.filter_running == Some(false) || !matches!(phase, "Failed" | "Succeeded")
+        self.requested.filter_running == Some(false) || !matches!(phase, "Failed" | "Succeeded")
     }
 }

@@ -1,4 +1,4 @@
-//! What is known of the cluster, in the order in which monitors ask for it.
+//! What is known of the cluster, in the order in which monitors look it up.
 //!
 //! Objects are grouped by namespace, since most monitors select within their own. An unchanged one is recognised by `Arc::ptr_eq`.
 
@@ -48,9 +48,9 @@ impl<T: Named> ObjectCache<T> {
     }
 
     pub fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
-        let drawer = self.0.get_mut(&key.namespace)?;
-        let object = drawer.remove(&key.name);
-        if drawer.is_empty() {
+        let of_namespace = self.0.get_mut(&key.namespace)?;
+        let object = of_namespace.remove(&key.name);
+        if of_namespace.is_empty() {
             self.0.remove(&key.namespace);
         }
         object

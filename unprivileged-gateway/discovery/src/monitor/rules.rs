@@ -1,7 +1,7 @@
 //! The relabelling that a monitor stands for, written out as rules.
 //!
-//! They are those of the Prometheus operator and Alloy in the same order, so a Prometheus can check them. Some of them ask what the
-//! objects say already before any label is written (selector, port, phase); those are marked [`Step::prechecked`] and are not asked twice.
+//! They are those of the Prometheus operator and Alloy in the same order, so a Prometheus can check them. Some of them test what is known from the
+//! objects before any label is written (selector, port, phase); those are marked [`Step::prechecked`] and are not evaluated twice.
 
 use super::spec::{Monitor, PodEndpoint, Port, Relabeling, Selector, ServiceEndpoint, filled};
 use crate::kubernetes_labels::sanitised;
@@ -11,7 +11,7 @@ use model::relabel::{Action, Rule};
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) rule: Rule,
-    /// Whoever chose the objects has seen to it.
+    /// Already checked when the objects were selected.
     pub(super) prechecked: bool,
 }
 
@@ -104,7 +104,7 @@ pub(super) fn of_service(monitor: &Monitor<ServiceEndpoint>, endpoint: &ServiceE
     recipe.copy("__meta_kubernetes_service_name", "service");
     recipe.copy("__meta_kubernetes_pod_container_name", "container");
     recipe.copy("__meta_kubernetes_pod_name", "pod");
-    recipe.running(endpoint.asked.filter_running);
+    recipe.running(endpoint.requested.filter_running);
     for label in monitor.spec.target_labels.iter().map(|label| sanitised(label)) {
         recipe.copy_some(&format!("__meta_kubernetes_service_label_{label}"), &label);
     }
@@ -115,14 +115,14 @@ pub(super) fn of_service(monitor: &Monitor<ServiceEndpoint>, endpoint: &ServiceE
     if let Some(label) = filled(&monitor.spec.job_label) {
         recipe.copy_some(&format!("__meta_kubernetes_service_label_{}", sanitised(label)), "job");
     }
-    finish(recipe, port, target_port, &endpoint.asked.relabelings)
+    finish(recipe, port, target_port, &endpoint.requested.relabelings)
 }
 
 /// The rules for one endpoint of a PodMonitor, the user's own included.
 pub(super) fn of_pod(monitor: &Monitor<PodEndpoint>, endpoint: &PodEndpoint) -> Result<Vec<Step>, String> {
     let mut recipe = GeneratedRules(Vec::new());
     recipe.copy("job", "__tmp_prometheus_job_name");
-    recipe.running(endpoint.asked.filter_running);
+    recipe.running(endpoint.requested.filter_running);
     recipe.selector("pod", &monitor.spec.selector);
     if let Some(port) = endpoint.container_port() {
         recipe.container_port(&port);
@@ -137,7 +137,7 @@ pub(super) fn of_pod(monitor: &Monitor<PodEndpoint>, endpoint: &PodEndpoint) -> 
     if let Some(label) = filled(&monitor.spec.job_label) {
         recipe.copy_some(&format!("__meta_kubernetes_pod_label_{}", sanitised(label)), "job");
     }
-    finish(recipe, filled(&endpoint.port), endpoint.target_port.clone(), &endpoint.asked.relabelings)
+    finish(recipe, filled(&endpoint.port), endpoint.target_port.clone(), &endpoint.requested.relabelings)
 }
 
 /// The label `endpoint`, and the user's own rules.

@@ -3,8 +3,8 @@
 //! As Prometheus finds them with the roles `endpoints` and `pod`: every address of a service with every port of it, ready or not; then
 //! ports that the pods behind it declare and the service does not have, which only `targetPort` can mean.
 //!
-//! Limitation: of a service with both IPv4 and IPv6 addresses one family is asked, that of its first pod; objects of kind `Endpoints`,
-//! which older collectors read, hold one family too.
+//! Limitation: of a service with both IPv4 and IPv6 addresses one family is scraped, that of its first pod; objects of kind `Endpoints`, which older
+//! collectors read, hold one family too.
 
 use super::rules::{self, Step};
 use super::selector::within;
@@ -54,8 +54,8 @@ impl Kind for ServiceEndpoint {
     const NAME: &'static str = "serviceMonitor";
     type Found = ServiceEndpointTarget;
 
-    fn asked(&self) -> &ScrapeSpec {
-        &self.asked
+    fn requested(&self) -> &ScrapeSpec {
+        &self.requested
     }
 
     fn ports(&self) -> Result<Ports, String> {
@@ -173,8 +173,8 @@ impl Kind for PodEndpoint {
     const NAME: &'static str = "podMonitor";
     type Found = PodPort;
 
-    fn asked(&self) -> &ScrapeSpec {
-        &self.asked
+    fn requested(&self) -> &ScrapeSpec {
+        &self.requested
     }
 
     fn ports(&self) -> Result<Ports, String> {

@@ -21,7 +21,7 @@ pub type ServiceMonitor = Monitor<ServiceEndpoint>;
 pub type PodMonitor = Monitor<PodEndpoint>;
 
 impl<E: DeserializeOwned> Monitor<E> {
-    /// Reads `spec` as the API server sends it. What cannot be read stands in the list of endpoints with its reason.
+    /// Reads `spec` as the API server sends it. What cannot be read is in the list of endpoints with its reason.
     pub fn new(meta: Meta, mut spec: Value) -> Monitor<E> {
         remove_nulls(&mut spec);
         let spec = serde_json::from_value(spec).unwrap_or_else(|e| Spec {
@@ -179,7 +179,7 @@ impl fmt::Display for Port {
     }
 }
 
-/// An endpoint of a ServiceMonitor: a port of the service, and how it is asked.
+/// An endpoint of a ServiceMonitor: a port of the service, and how it is scraped.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceEndpoint {
@@ -188,10 +188,10 @@ pub struct ServiceEndpoint {
     /// Name or number of the container's port.
     pub target_port: Option<Port>,
     #[serde(flatten)]
-    pub asked: ScrapeSpec,
+    pub requested: ScrapeSpec,
 }
 
-/// An endpoint of a PodMonitor: a port of the pod, and how it is asked.
+/// An endpoint of a PodMonitor: a port of the pod, and how it is scraped.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodEndpoint {
@@ -201,7 +201,7 @@ pub struct PodEndpoint {
     /// Name or number of the container's port; deprecated there.
     pub target_port: Option<Port>,
     #[serde(flatten)]
-    pub asked: ScrapeSpec,
+    pub requested: ScrapeSpec,
 }
 
 impl ServiceEndpoint {
@@ -225,7 +225,7 @@ pub(super) fn filled(text: &Option<String>) -> Option<&str> {
     text.as_deref().filter(|text| !text.is_empty())
 }
 
-/// How an endpoint is asked, and what becomes of the answer.
+/// How an endpoint is scraped, and what becomes of the answer.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ScrapeSpec {
@@ -274,7 +274,7 @@ pub struct Relabeling {
 pub struct KeySelector {
     pub name: String,
     pub key: String,
-    /// A missing one is as if it had not been asked for.
+    /// A missing one is ignored.
     pub optional: Option<bool>,
 }
 

@@ -7,13 +7,13 @@ use std::ffi::OsString;
 
 /// What becomes of a flag's value.
 enum Meaning {
-    /// It stands at this path of the configuration, and this is how to write it.
+    /// It is at this path of the configuration, and this is how to write it.
     Path(&'static str, &'static str),
     /// A list with commas between, at this path.
     List(&'static str, &'static str),
-    /// Nothing has to be said; why.
+    /// Nothing has to be reported; why.
     Ignored(&'static str),
-    /// It asked for something that is not done; what to do.
+    /// An unsupported flag, with the remedy.
     Removed(&'static str),
 }
 
@@ -31,10 +31,10 @@ const FLAGS: [(&str, Meaning); 21] = [
     ("cluster.join-addresses", List("cluster.join", "cluster: { join: [ ... ] }")),
     (
         "cluster.discover-peers",
-        Removed("name the members below `cluster.join`; `dns+NAME` asks for all addresses of a name"),
+        Removed("name the members below `cluster.join`; `dns+NAME` resolves all addresses of a name"),
     ),
-    ("cluster.enable-tls", Removed("name the secret of the members as `cluster.key_file`: it seals what they say")),
-    ("cluster.tls-", Removed("name the secret of the members as `cluster.key_file`: it seals what they say")),
+    ("cluster.enable-tls", Removed("name the secret of the members as `cluster.key_file`: it encrypts their messages")),
+    ("cluster.tls-", Removed("name the secret of the members as `cluster.key_file`: it encrypts their messages")),
     ("cluster.wait-timeout", Removed("members wait for `cluster.wait_for_size` without an end")),
     ("cluster.", Ignored("members find the way by themselves")),
     ("server.http.ui-path-prefix", Ignored("the page is at /")),
@@ -47,7 +47,7 @@ const FLAGS: [(&str, Meaning); 21] = [
     ("windows.", Ignored("it needs no setting")),
 ];
 
-/// Flags of Alloy that may stand without a value.
+/// Flags of Alloy that may be given without a value.
 const SWITCHES: [&str; 6] = [
     "cluster.enabled",
     "cluster.enable-tls",
@@ -157,7 +157,7 @@ mod tests {
     fn the_line_of_alloys_chart_becomes_ours() {
         let (left, taken) = taken(CHART);
         assert_eq!(left, "gateway run -c /etc/bulkhead/gateway.yaml");
-        let said = |given: &Override| match &given.value {
+        let reported = |given: &Override| match &given.value {
             OverrideValue::At(path, text) => format!("{} {path}={text}", given.name),
             OverrideValue::Set(text) => format!("{} {text}", given.name),
         };
@@ -168,7 +168,7 @@ mod tests {
             "--cluster.join-addresses cluster.join=[\"a-cluster\", \"b:1\"]",
             "--cluster.name cluster.name=c",
         ];
-        assert_eq!(taken.overrides.iter().map(said).collect::<Vec<_>>(), wanted);
+        assert_eq!(taken.overrides.iter().map(reported).collect::<Vec<_>>(), wanted);
         assert_eq!(taken.notices.len(), 9, "each word of the old line is named once");
     }
 

@@ -85,11 +85,11 @@ pub fn config_schema(out: &mut dyn Write) -> io::Result<Exit> {
 pub fn config_print(
     request: &Request,
     explain: bool,
-    surroundings: &dyn Environment,
+    environment: &dyn Environment,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
-    let loaded = match config::load(request, surroundings) {
+    let loaded = match config::load(request, environment) {
         Ok(loaded) => loaded,
         Err(findings) => return refuse(&findings, err),
     };
@@ -99,7 +99,7 @@ pub fn config_print(
     Ok(Exit::Success)
 }
 
-/// What a start with a bad configuration says.
+/// What a start with a bad configuration prints.
 pub fn refuse(findings: &Findings, err: &mut dyn Write) -> io::Result<Exit> {
     writeln!(err, "{findings}")?;
     Ok(Exit::Config)

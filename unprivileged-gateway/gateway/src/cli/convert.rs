@@ -18,7 +18,8 @@ pub(super) struct ConvertArgs {
     /// File to write the report to (Markdown): what was kept, changed or lost, with lines, and which secrets to put where.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_REPORT", hide_env_values = true)]
     report: Option<PathBuf>,
-    /// What Prometheus answers at /api/v1/targets, or Alloy for its parts, saved as JSON: the report then says which targets would be lost or change.
+    /// What Prometheus answers at /api/v1/targets, or Alloy for its parts, saved as JSON: the report then lists which targets would be lost or
+    /// change.
     #[arg(long, value_name = "FILE", env = "BULKHEAD_TARGETS", hide_env_values = true)]
     targets: Vec<PathBuf>,
 }

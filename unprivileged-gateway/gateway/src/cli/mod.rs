@@ -51,7 +51,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// What was asked for.
+/// What was requested.
 #[derive(Clone, Debug)]
 pub enum Invocation {
     Run { request: Request, log_format: LogFormat, log_level: Option<String> },
@@ -80,7 +80,7 @@ const USAGE: &str = "gateway [run] [-c gateway.yaml] [OPTIONS] | gateway <COMMAN
 
 /// Below the long help only, as what follows: the first screen has no room for them.
 const EXAMPLES: &str = "gateway                    keep and show the last minutes of what this machine sends
-gateway -c gateway.yaml    receive and forward as the file says";
+gateway -c gateway.yaml    receive and forward as configured";
 
 const EXIT_CODES: &str = "Flags are listed by `gateway run --help`; each is also a variable: BULKHEAD_OTLP_GRPC and so on.
 Exit: 0 fine, 1 failed, 2 usage, 4 converted with losses, 69 backend or port, 74 storage, 77 privilege, 78 configuration";
@@ -88,7 +88,7 @@ Exit: 0 fine, 1 failed, 2 usage, 4 converted with losses, 69 backend or port, 74
 /// Receives, keeps on disk, forwards and shows telemetry.
 #[derive(Parser)]
 #[command(name = "gateway", version, after_long_help = format!("{EXAMPLES}\n{EXIT_CODES}"), override_usage = USAGE, max_term_width = 120)]
-// `gateway VERB --help` says the same, and the first screen has no room for two ways.
+// `gateway VERB --help` prints the same, and the first screen has no room for two ways.
 #[command(disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
@@ -99,13 +99,13 @@ struct Cli {
 enum CliCommand {
     /// Run the gateway; the default, so the word may be left out.
     Run(RunArgs),
-    /// Say everything that is wrong with a configuration.
+    /// Report everything that is wrong with a configuration.
     ///
     /// Without --offline also whether its folder can be written, its files read and its backends reached.
     Check(CheckArgs),
     /// Test what the rules of a configuration do to records, targets and series.
     ///
-    /// FILE says what comes in and what is to come out. Ends with 1 if something is otherwise.
+    /// FILE lists what comes in and what is to come out. Ends with 1 if something is otherwise.
     Test(TestArgs),
     /// Show the configuration or its schema.
     Config(ShowArgs),
@@ -121,7 +121,7 @@ enum CliCommand {
     ///
     /// At a terminal until q or Ctrl-C; elsewhere one table after the other.
     Top(TopArgs),
-    /// Ask the running gateway about its cluster.
+    /// Query the running gateway about its cluster.
     Cluster(ClusterArgs),
     /// Have the running gateway hand over what it holds, and end.
     ///
@@ -129,11 +129,11 @@ enum CliCommand {
     Leave(LeaveArgs),
     /// Rewrite the configuration of Alloy or another collector as ours.
     ///
-    /// Ends with 4 if something has no counterpart; the report says what, where, and what to do. Several files are one configuration.
+    /// Ends with 4 if something has no counterpart; the report lists what, where, and what to do. Several files are one configuration.
     Convert(convert::ConvertArgs),
-    /// Make the running gateway say more or less of itself, until it ends.
+    /// Change the log level of the running gateway, until it ends.
     LogLevel(LogLevelArgs),
-    /// Put everything that somebody who helps needs to see into one file, secrets masked.
+    /// Collect diagnostics into one file, secrets masked.
     Support(SupportArgs),
     /// Write the manual pages into a folder.
     #[command(hide = true)]
@@ -187,7 +187,7 @@ struct RunArgs {
     /// How the program's own log is written; auto: text on a terminal, JSON lines otherwise.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_LOG_FORMAT", hide_env_values = true, default_value = "auto")]
     log_format: LogFormat,
-    /// How much it says: error, warn, info, debug, trace, or parts with a level each, such as info,gateway::scrape=debug [default: info].
+    /// Log level: error, warn, info, debug, trace, or parts with a level each, such as info,gateway::scrape=debug [default: info].
     #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LOG_LEVEL", hide_env_values = true)]
     log_level: Option<String>,
 }
@@ -233,10 +233,10 @@ impl LogFormat {
 struct CheckArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Judge the text alone: no folder, file or backend is tried.
+    /// Check the text alone: no folder, file or backend is tried.
     #[arg(long, env = "BULKHEAD_OFFLINE", hide_env_values = true, value_parser = FalseyValueParser::new())]
     offline: bool,
-    /// Text for people, or JSON for scripts.
+    /// Text for users, or JSON for scripts.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
@@ -248,12 +248,12 @@ struct TestArgs {
     /// YAML files with a list `tests`.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Text for people, or JSON for scripts.
+    /// Text for users, or JSON for scripts.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
 
-/// Text for people, or JSON for scripts.
+/// Text for users, or JSON for scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     Text,
@@ -278,7 +278,7 @@ enum ConfigCommand {
 
 #[derive(Args)]
 struct PrintArgs {
-    /// Beside each value say which layer it comes from, and where.
+    /// Beside each value print which layer it comes from, and where.
     #[arg(long, env = "BULKHEAD_EXPLAIN", hide_env_values = true, value_parser = FalseyValueParser::new())]
     explain: bool,
 }
@@ -307,7 +307,7 @@ pub struct ShownTargets {
     /// Only those whose address, labels or error hold all these words.
     #[arg(long, value_name = "WORDS", env = "BULKHEAD_SEARCH", hide_env_values = true)]
     pub search: Option<String>,
-    /// Text for people, or JSON for scripts.
+    /// Text for users, or JSON for scripts.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     pub format: Format,
 }
@@ -337,21 +337,21 @@ struct ClusterArgs {
     verb: ClusterCommand,
 }
 
-/// What to ask about the cluster.
+/// Queries about the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum ClusterCommand {
     /// Who belongs to it, how far away, and with how many targets.
     Peers {
-        /// Text for people, or JSON for scripts.
+        /// Text for users, or JSON for scripts.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
-    /// Which member asks the targets with these labels.
+    /// Which member scrapes the targets with these labels.
     Owner {
         /// Labels that the targets carry, such as '{job="node", instance="a:9100"}'.
         #[arg(value_name = "LABELS")]
         labels: Labels,
-        /// Text for people, or JSON for scripts.
+        /// Text for users, or JSON for scripts.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
@@ -371,7 +371,7 @@ struct RelabelArgs {
     /// The labels to begin with, such as '{job="node", instance="a:9100"}'.
     #[arg(long, value_name = "LABELS", env = "BULKHEAD_LABELS", hide_env_values = true, default_value = "{}")]
     labels: Labels,
-    /// Text for people, or JSON for scripts.
+    /// Text for users, or JSON for scripts.
     #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
     format: Format,
 }
@@ -384,18 +384,18 @@ struct WalArgs {
     verb: WalCommand,
 }
 
-/// What to do with the log. Asks the running gateway; opens the folder read-only when nobody holds it.
+/// What to do with the log. Queries the running gateway; opens the folder read-only when no process holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum WalCommand {
     /// Bytes, segments, and what waits for each destination.
     Stats {
-        /// Text for people, or JSON for scripts.
+        /// Text for users, or JSON for scripts.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
-    /// Read every record and say what is damaged.
+    /// Read every record and report what is damaged.
     Verify {
-        /// Text for people, or JSON for scripts.
+        /// Text for users, or JSON for scripts.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
@@ -420,7 +420,7 @@ pub enum WalCommand {
         #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
         destination: String,
     },
-    /// Have the running gateway send held records to a destination once more; `storage.retain` says how long they are held.
+    /// Have the running gateway send held records to a destination again; `storage.retain` sets how long they are held.
     Replay {
         /// As `gateway wal stats` shows it, such as loki/logs.
         #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
@@ -445,7 +445,7 @@ pub enum WalCommand {
 pub enum QuarantineCommand {
     /// One line a record: when, destination, reason, size.
     List {
-        /// Text for people, or JSON for scripts.
+        /// Text for users, or JSON for scripts.
         #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
         format: Format,
     },
@@ -461,7 +461,7 @@ pub enum QuarantineCommand {
         #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
         output: Option<PathBuf>,
     },
-    /// Have the running gateway send them once more; what is taken now is crossed off.
+    /// Have the running gateway send them again; what is taken now is marked as delivered.
     Replay {
         /// Only what this destination had refused, such as loki/logs.
         #[arg(value_name = "KIND/NAME", value_parser = kind_and_name)]
@@ -575,7 +575,7 @@ fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item
     Request { files: args.config, overrides, notices: suggest_variable(variables) }
 }
 
-/// Variables of ours, for `did you mean`; a `BULKHEAD_` variable that is far from all of them is somebody else's.
+/// Variables of ours, for `did you mean`; a `BULKHEAD_` variable that is far from all of them is ignored.
 const VARIABLES: [&str; 7] = ["CONFIG", "STORAGE", "HTTP", "OTLP_GRPC", "OTLP_HTTP", "SET", "LOG_FORMAT"];
 
 fn suggest_variable(variables: impl Iterator<Item = OsString>) -> Vec<Finding> {

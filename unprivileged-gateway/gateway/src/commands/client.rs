@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A gateway on this machine accepts at once or not at all.
+/// A gateway on this machine accepts immediately or not at all.
 const CONNECT: Duration = Duration::from_secs(3);
 /// Largest answer that is read; a quarantined piece or a page of an export with one frame of 64 MiB fits. Unit: bytes.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
@@ -76,21 +76,21 @@ impl Client {
 
     /// `path` below `/api/v1/wal/`.
     pub(crate) fn get(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.ask(Method::GET, &format!("wal/{path}"), wait)
+        self.send_request(Method::GET, &format!("wal/{path}"), wait)
     }
 
     pub(crate) fn post(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.ask(Method::POST, &format!("wal/{path}"), wait)
+        self.send_request(Method::POST, &format!("wal/{path}"), wait)
     }
 
     /// `path` and query below `/api/v1/`.
     pub(crate) fn api(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.ask(Method::GET, path, wait)
+        self.send_request(Method::GET, path, wait)
     }
 
     /// The same, of something that is to be done.
     pub(crate) fn post_command(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        self.ask(Method::POST, path, wait)
+        self.send_request(Method::POST, path, wait)
     }
 
     /// A whole path, and the text that is there.
@@ -98,7 +98,7 @@ impl Client {
         self.fetch(Method::GET, path, wait).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn ask(&self, method: Method, path: &str, wait: Duration) -> Result<Value, ClientError> {
+    fn send_request(&self, method: Method, path: &str, wait: Duration) -> Result<Value, ClientError> {
         let text = self.fetch(method, &format!("/api/v1/{path}"), wait)?;
         serde_json::from_slice(&text).map_err(|_| self.unreachable("what answers there is no gateway"))
     }
@@ -128,7 +128,7 @@ impl Client {
     async fn call(&self, request: Request<Empty<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
         let socket = match timeout(CONNECT, TcpStream::connect(self.address)).await {
             Ok(connected) => connected.map_err(|e| self.unreachable(e))?,
-            Err(_) => return Err(self.unreachable(format!("nobody accepts within {} s", CONNECT.as_secs()))),
+            Err(_) => return Err(self.unreachable(format!("no connection within {} s", CONNECT.as_secs()))),
         };
         let Some(tls) = &self.tls else { return self.talk(socket, request).await };
         let name = ServerName::IpAddress(self.address.ip().into());
@@ -158,19 +158,19 @@ impl Client {
             return Ok(body);
         }
         let value: Option<Value> = serde_json::from_slice(&body).ok();
-        let said = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("without a word");
-        Err(ClientError::Refused { address: self.address, status: status.as_u16(), message: said.to_owned() })
+        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("without a word");
+        Err(ClientError::Refused { address: self.address, status: status.as_u16(), message: reported.to_owned() })
     }
 }
 
-/// What the listener asks for.
+/// What the listener requests.
 fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
     let bearer = |secret: Secret| Secret::new(format!("Bearer {}", secret.expose()));
     let text = match &config.http.auth {
         Auth::Open => return Ok(None),
         Auth::Mtls => {
             return Err(ClientError::Impossible(
-                "its API asks for a client certificate (http.auth: mtls), which this verb does not have".into(),
+                "its API requires a client certificate (http.auth: mtls), which this verb does not have".into(),
             ));
         }
         Auth::Unset => match token(config)? {

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 /// Counting ten thousands of targets takes some milliseconds; the gateway may be busy.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Prints the answer. `peers` ends with 1 if the gateway has something to complain of, `owner` if nothing matches.
 pub fn verb(config: &Config, verb: &ClusterCommand, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
@@ -19,10 +19,10 @@ pub fn verb(config: &Config, verb: &ClusterCommand, out: &mut dyn Write, err: &m
             (format!("cluster/owner?labels={}", escape(&labels.to_string())), *format)
         }
     };
-    let answer = match Client::new(config).and_then(|client| client.api(&path, PATIENCE)) {
+    let answer = match Client::new(config).and_then(|client| client.api(&path, TIMEOUT)) {
         Ok(answer) => answer,
         Err(trouble) => {
-            writeln!(err, "error: no running gateway could be asked: {trouble}")?;
+            writeln!(err, "error: no running gateway could be reached: {trouble}")?;
             return Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
         }
     };
@@ -44,7 +44,7 @@ fn peers(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
         let share = format!("{:.1} %", peer["share"].as_f64().unwrap_or_default() * 100.0);
         let name = words(&peer["name"], 80);
         vec![
-            if peer["isSelf"] == true { format!("{name} (asked)") } else { name },
+            if peer["isSelf"] == true { format!("{name} (queried)") } else { name },
             words(&peer["addr"], 60),
             words(&peer["state"], 20),
             rtt,
@@ -76,7 +76,7 @@ fn owner(answer: &Value, out: &mut dyn Write) -> io::Result<()> {
         .collect();
     if rows.is_empty() {
         let would = match answer["would"].as_str() {
-            Some(_) => format!("; a target with exactly these would be asked by {}", words(&answer["would"], 80)),
+            Some(_) => format!("; a target with exactly these would be scraped by {}", words(&answer["would"], 80)),
             None => String::new(),
         };
         return writeln!(out, "no target that is known has these labels{would}");

@@ -1,4 +1,4 @@
-//! `gateway leave`: asks the running gateway to hand over what it holds and end, and waits until it has.
+//! `gateway leave`: makes the running gateway hand over what it holds and end, and waits until it has.
 
 use crate::cli::Exit;
 use crate::commands::client::{Client, ClientError};
@@ -8,17 +8,18 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// How long the gateway may take to say yes; and, after [`GRACE`], to be gone.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the gateway may take to accept; and, after [`GRACE`], to be gone.
+const TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Ends with 0 when the gateway is gone, with 1 if it refuses or stays, with 69 if there is none.
 pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
-    let asked = Client::new(config).and_then(|client| client.post_command("leave", PATIENCE).map(|_| client.address()));
-    let address = match asked {
+    let requested =
+        Client::new(config).and_then(|client| client.post_command("leave", TIMEOUT).map(|_| client.address()));
+    let address = match requested {
         Ok(address) => address,
         Err(trouble) => {
-            writeln!(err, "error: the gateway was not told to leave: {trouble}")?;
+            writeln!(err, "error: the gateway did not get the request to leave: {trouble}")?;
             return Ok(if matches!(trouble, ClientError::Unreachable { .. }) {
                 Exit::Unavailable
             } else {
@@ -28,14 +29,18 @@ pub fn verb(config: &Config, out: &mut dyn Write, err: &mut dyn Write) -> io::Re
     };
     writeln!(out, "the gateway at {address} hands over what it holds, and ends")?;
     out.flush()?;
-    let end = Instant::now() + GRACE + PATIENCE;
-    // It closes this port first, and its log last; what was said above is all a script needs meanwhile.
+    let end = Instant::now() + GRACE + TIMEOUT;
+    // It closes this port first, and its log last; what was reported above is all a script needs meanwhile.
     while TcpStream::connect_timeout(&address, LOOK_EVERY).is_ok() {
         if Instant::now() >= end {
-            writeln!(err, "error: it still answers after {} s; its own log says why", (GRACE + PATIENCE).as_secs())?;
+            writeln!(
+                err,
+                "error: it still answers after {} s; its own log has the reason",
+                (GRACE + TIMEOUT).as_secs()
+            )?;
             return Ok(Exit::Failed);
         }
-        // Between two looks: a port that closes tells nobody.
+        // Polling interval: there is no event for a port that closes.
         std::thread::sleep(LOOK_EVERY);
     }
     Ok(Exit::Success)

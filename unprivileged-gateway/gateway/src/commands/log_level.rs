@@ -8,12 +8,12 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 /// How long a running gateway may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `gateway log-level`.
 pub fn verb(config: &Config, level: &str, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let path = format!("log?level={}", escape(level));
-    match Client::new(config).and_then(|client| client.post_command(&path, PATIENCE)) {
+    match Client::new(config).and_then(|client| client.post_command(&path, TIMEOUT)) {
         Ok(answer) => {
             writeln!(out, "the log level is {} until the gateway ends", answer["level"].as_str().unwrap_or(level))?;
             Ok(Exit::Success)
@@ -23,7 +23,7 @@ pub fn verb(config: &Config, level: &str, out: &mut dyn Write, err: &mut dyn Wri
             Ok(Exit::Usage)
         }
         Err(trouble) => {
-            writeln!(err, "error: no running gateway could be asked: {trouble}")?;
+            writeln!(err, "error: no running gateway could be reached: {trouble}")?;
             Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
         }
     }

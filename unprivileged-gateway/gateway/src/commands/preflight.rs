@@ -20,7 +20,7 @@ pub const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Destinations below it speak QUIC.
 const EDGES: &str = "send.edge.";
 
-/// What kind of thing was asked; decides the exit code.
+/// The kind of check; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckKind {
@@ -40,7 +40,7 @@ pub struct PreflightResult {
     pub text: String,
 }
 
-/// Asks everything. Takes as long as the slowest backend, at most [`CONNECT_MAX`].
+/// Runs all checks. Takes as long as the slowest backend, at most [`CONNECT_MAX`].
 pub fn preflight(config: &Config) -> Vec<PreflightResult> {
     let mut answers = vec![storage(&config.storage.path)];
     files(config, &mut answers);
@@ -189,7 +189,7 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     let mut waiting = Vec::new();
     for (path, _, address) in destinations(config) {
         // The way that pushes go.
-        let proxy = if speaks_http(config, &path) { proxy_of(address) } else { None };
+        let proxy = if uses_http(config, &path) { proxy_of(address) } else { None };
         let Some((host, port)) = host_and_port(proxy.as_deref().unwrap_or(address)) else { continue };
         waiting.push((path.clone(), host.clone(), port));
         let sender = sender.clone();
@@ -224,14 +224,14 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
 }
 
 /// Whether a destination is sent HTTP requests, which a proxy can pass on.
-fn speaks_http(config: &Config, path: &str) -> bool {
+fn uses_http(config: &Config, path: &str) -> bool {
     match path.strip_prefix("send.otlp.") {
         Some(name) => config.send.otlp.get(name).is_some_and(|to| to.protocol == Protocol::Http),
         None => !path.starts_with(EDGES),
     }
 }
 
-/// QUIC answers nobody who shows no certificate, so only the name is asked after.
+/// QUIC requires a client certificate, so only the name is resolved.
 fn look_up(host: &str, port: u16) -> Result<String, String> {
     let found = (host, port).to_socket_addrs().map(|all| all.map(|a| a.to_string()).collect::<Vec<_>>());
     match found {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_that_listens_is_told_from_one_that_does_not() -> std::io::Result<()> {
+    fn a_backend_that_listens_is_distinguished_from_one_that_does_not() -> std::io::Result<()> {
         let folder = tempfile::tempdir()?;
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
         let open = listener.local_addr()?.port();
@@ -301,20 +301,20 @@ mod tests {
     fn a_probe_is_looked_for_and_not_disturbed() -> std::io::Result<()> {
         let folder = tempfile::tempdir()?;
         let socket = folder.path().join("probe.sock");
-        let asked = |more: &str| {
+        let requested = |more: &str| {
             let sets = [format!("probe.socket={}", socket.display()), format!("storage.path={more}")];
             let answers = config(&sets).as_ref().map(preflight).unwrap_or_default();
             answers.into_iter().find(|answer| answer.path == "probe.socket").map(|answer| (answer.ok, answer.text))
         };
         let storage = folder.path().display().to_string();
-        assert!(asked(&storage).is_some_and(|(ok, text)| !ok && text.contains("start the probe")));
+        assert!(requested(&storage).is_some_and(|(ok, text)| !ok && text.contains("start the probe")));
         std::fs::write(&socket, "")?;
-        assert!(asked(&storage).is_some_and(|(ok, text)| !ok && text.contains("is no socket")));
+        assert!(requested(&storage).is_some_and(|(ok, text)| !ok && text.contains("is no socket")));
         std::fs::remove_file(&socket)?;
         let listener = std::os::unix::net::UnixListener::bind(&socket)?;
         listener.set_nonblocking(true)?;
-        assert!(asked(&storage).is_some_and(|(ok, _)| ok));
-        assert!(listener.accept().is_err(), "somebody knocked");
+        assert!(requested(&storage).is_some_and(|(ok, _)| ok));
+        assert!(listener.accept().is_err(), "a connection was opened");
         Ok(())
     }
 

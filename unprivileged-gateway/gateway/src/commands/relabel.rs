@@ -141,7 +141,7 @@ fn changes(before: &Labels, after: &Labels) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn played(rules: &str, labels: &str, format: Format) -> (Exit, String, String) {
+    fn result(rules: &str, labels: &str, format: Format) -> (Exit, String, String) {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("rules.yaml");
         std::fs::write(&path, rules).expect("the file is written");
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn each_rule_shows_what_it_changed() {
-        let (exit, out, err) = played(RULES, r#"{__meta_port="80", tmp="x", job="a"}"#, Format::Text);
+        let (exit, out, err) = result(RULES, r#"{__meta_port="80", tmp="x", job="a"}"#, Format::Text);
         let wanted = r#"{__meta_port="80", job="a", tmp="x"}
 
 rule 1: replace source_labels=[__meta_port] regex="(.+)" target_label="port" replacement="${1}/x"
@@ -179,9 +179,9 @@ result: {__meta_port="80", port="80/x"}
 
     #[test]
     fn a_dropped_set_names_its_rule_and_scripts_get_json() {
-        let (_, out, _) = played(RULES, r#"env="test""#, Format::Text);
+        let (_, out, _) = result(RULES, r#"env="test""#, Format::Text);
         assert!(out.ends_with("  dropped\n\nresult: dropped by rule 3\n"), "{out}");
-        let (_, out, _) = played(RULES, r#"env="test""#, Format::Json);
+        let (_, out, _) = result(RULES, r#"env="test""#, Format::Json);
         let json: Value = serde_json::from_str(&out).expect("it is JSON");
         assert_eq!((&json["result"], &json["steps"][2]["action"]), (&Value::Null, &Value::from("drop")));
         assert_eq!(json["steps"].as_array().map(Vec::len), Some(3));
@@ -189,12 +189,12 @@ result: {__meta_port="80", port="80/x"}
 
     #[test]
     fn mistakes_are_shown_where_they_stand() {
-        let (exit, _, err) = played("- target_label: a\n- { regex: 'a**', target_label: b }\n", "", Format::Text);
+        let (exit, _, err) = result("- target_label: a\n- { regex: 'a**', target_label: b }\n", "", Format::Text);
         assert_eq!(exit, Exit::Config);
         assert!(err.contains("rules.yaml:2:3") && err.contains("repeats a repetition"), "{err}");
-        let (_, _, err) = played("- sorce_labels: [a]\n", "", Format::Text);
+        let (_, _, err) = result("- sorce_labels: [a]\n", "", Format::Text);
         assert!(err.contains("did you mean `source_labels`?"), "{err}");
-        let (_, _, err) = played("relabel_configs: []\n", "", Format::Text);
+        let (_, _, err) = result("relabel_configs: []\n", "", Format::Text);
         assert!(err.contains("this is no list of relabelling rules"), "{err}");
     }
 }

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Counting a large log takes a while.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A shorter text stands in many words; masking it would spoil the whole and say what it is.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// A shorter text is in many words; masking it would spoil the whole and reveal it.
 const SECRET_CHARS_MIN: usize = 4;
 
 /// Name in the archive, path below the page's address, what it is.
@@ -25,9 +25,9 @@ const PAGES: [(&str, &str, &str); 9] = [
     ("targets.json", "/api/v1/targets", "what is scraped, and how it went"),
     ("metrics.txt", "/metrics", "every counter"),
     ("wal.json", "/api/v1/wal/stats", "segments and cursors of the log"),
-    ("quarantine.json", "/api/v1/wal/quarantine", "what backends refused for good: reasons, no payloads"),
+    ("quarantine.json", "/api/v1/wal/quarantine", "what backends rejected permanently: reasons, no payloads"),
     ("cluster.json", "/api/v0/web/cluster", "members and their shares"),
-    ("probe.json", "/api/v1/probe", "what the probe says of itself"),
+    ("probe.json", "/api/v1/probe", "the probe's status"),
     ("history.json", "/api/v1/history", "the curves of the overview"),
     ("log.txt", "/api/v1/log", "the newest lines that the gateway wrote"),
 ];
@@ -39,23 +39,23 @@ struct ArchiveEntry {
     text: String,
 }
 
-/// Writes the archive and lists what is in it. Without a running gateway it holds what the files say, and ends with 69.
+/// Writes the archive and lists what is in it. Without a running gateway it holds the configuration, and ends with 69.
 pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = Client::new(&loaded.config);
-    let ask =
-        |path: &str| client.as_ref().map_err(ClientError::to_string)?.page(path, PATIENCE).map_err(|e| e.to_string());
-    let mut sheets = vec![
+    let send_request =
+        |path: &str| client.as_ref().map_err(ClientError::to_string)?.page(path, TIMEOUT).map_err(|e| e.to_string());
+    let mut documents = vec![
         ArchiveEntry { name: "about.txt", about: "versions and this machine", text: about() },
         ArchiveEntry {
             name: "config.yaml",
-            about: "the configuration as the files say it, secrets masked",
+            about: "the configuration from the files, secrets masked",
             text: loaded.yaml(),
         },
         ArchiveEntry { name: "config-origin.txt", about: "where each value comes from", text: loaded.explained_text() },
     ];
     let mut silent = None;
     for (name, path, about) in PAGES {
-        let text = match ask(path) {
+        let text = match send_request(path) {
             Ok(text) => readable(name, text),
             Err(why) => {
                 let text = format!("{path} was not answered: {why}\n");
@@ -63,18 +63,18 @@ pub fn run(loaded: &Loaded, output: Option<&Path>, out: &mut dyn Write, err: &mu
                 text
             }
         };
-        sheets.push(ArchiveEntry { name, about, text });
+        documents.push(ArchiveEntry { name, about, text });
     }
     let secrets = secrets(loaded);
-    sheets.iter_mut().for_each(|sheet| sheet.text = masked(std::mem::take(&mut sheet.text), &secrets));
+    documents.iter_mut().for_each(|document| document.text = masked(std::mem::take(&mut document.text), &secrets));
 
     let path = output.map_or_else(|| PathBuf::from(format!("bulkhead-support-{}.tar.gz", stamp())), Path::to_owned);
-    if let Err(e) = write(&path, &sheets) {
+    if let Err(e) = write(&path, &documents) {
         writeln!(err, "error: {} cannot be written: {e}; name another file with -o", path.display())?;
         return Ok(Exit::Failed);
     }
     writeln!(out, "{} holds:", path.display())?;
-    for ArchiveEntry { name, about, text } in &sheets {
+    for ArchiveEntry { name, about, text } in &documents {
         writeln!(out, "  {name:18} {:>9} bytes  {about}", text.len())?;
     }
     writeln!(
@@ -135,11 +135,11 @@ fn stamp() -> String {
     jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
 }
 
-/// For nobody but who asked for it.
-fn write(path: &Path, sheets: &[ArchiveEntry]) -> io::Result<()> {
+/// Readable by its owner only.
+fn write(path: &Path, documents: &[ArchiveEntry]) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-    for ArchiveEntry { name, text, .. } in sheets {
+    for ArchiveEntry { name, text, .. } in documents {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
         header.set_mode(0o600);

@@ -9,19 +9,19 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 /// A list of ten thousand targets is some megabytes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Widest column for an error. Unit: characters.
 const ERROR_CHARS: usize = 120;
 
-/// Prints the jobs, then the targets. Ends with 1 if a target is down or a job has a problem, so that a script can ask.
+/// Prints the jobs, then the targets. Ends with 1 if a target is down or a job has a problem, so that a script can test it.
 pub fn verb(config: &Config, shown: &ShownTargets, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let health = shown.health.as_deref().unwrap_or_default();
     let search = shown.search.as_deref().map(escape).unwrap_or_default();
     let path = format!("targets?state=active&health={health}&search={search}");
-    let answer = match Client::new(config).and_then(|client| client.api(&path, PATIENCE)) {
+    let answer = match Client::new(config).and_then(|client| client.api(&path, TIMEOUT)) {
         Ok(answer) => answer,
         Err(trouble) => {
-            writeln!(err, "error: no running gateway could be asked: {trouble}")?;
+            writeln!(err, "error: no running gateway could be reached: {trouble}")?;
             return Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable });
         }
     };
@@ -53,8 +53,8 @@ fn text(data: &Value, out: &mut dyn Write) -> io::Result<()> {
     let targets: Vec<Vec<String>> = each(&data["activeTargets"])
         .map(|target| {
             let took = target["lastScrapeDuration"].as_f64().unwrap_or_default();
-            let said = |key: &str| !matches!(target[key].as_str(), Some("") | None);
-            let last = match (said("lastError"), said("lastSkipped")) {
+            let reported = |key: &str| !matches!(target[key].as_str(), Some("") | None);
+            let last = match (reported("lastError"), reported("lastSkipped")) {
                 (true, _) => words(&target["lastError"], ERROR_CHARS),
                 (_, true) => format!("left out: {}", words(&target["lastSkipped"], ERROR_CHARS)),
                 _ => format!("{:.0} ms", took * 1000.0),

@@ -99,7 +99,7 @@ pub(crate) fn each(v: &Value) -> impl Iterator<Item = &Value> {
 fn folder(v: &Value, out: &mut dyn Write) -> io::Result<()> {
     let who = match v["pid"].as_u64() {
         Some(pid) => format!("held by process {pid}, which answers"),
-        None => "held by nobody, read from disk".to_owned(),
+        None => "held by no process, read from disk".to_owned(),
     };
     writeln!(out, "{}: {who}; node {}", words(&v["path"], usize::MAX), words(&v["node"], 32))?;
     each(&v["problems"]).try_for_each(|problem| writeln!(out, "problem: {}", words(problem, usize::MAX)))
@@ -190,9 +190,10 @@ pub fn verified(v: &Value, out: &mut dyn Write) -> io::Result<()> {
     for log in each(&v["logs"]).filter(|log| log["ok"] != true) {
         for u in each(&log["stretches"]) {
             let bytes = number(&u["to"]).saturating_sub(number(&u["from"]));
-            let fate = if u["was_synced"] == true { "had been acknowledged" } else { "may have been acknowledged" };
+            let status_of =
+                if u["was_synced"] == true { "had been acknowledged" } else { "may have been acknowledged" };
             let (file, why) = (words(&u["file"], WORDS_MAX), words(&u["why"], WORDS_MAX));
-            writeln!(out, "{file}: bytes {}..{} ({}): {why}; {fate}", u["from"], u["to"], size(&bytes.into()))?;
+            writeln!(out, "{file}: bytes {}..{} ({}): {why}; {status_of}", u["from"], u["to"], size(&bytes.into()))?;
         }
         let more = number(&log["stretches_found"]).saturating_sub(each(&log["stretches"]).count() as u64);
         if more > 0 {
@@ -260,7 +261,7 @@ pub fn replayed_held(v: &Value, out: &mut dyn Write) -> io::Result<()> {
         let why = words(&row["why"], usize::MAX);
         match &row["stopped_at_ms"] {
             at if !at.is_null() => {
-                writeln!(out, "\n{name}: stopped, go on with --since {}s: {why}", since(at).ceil() as u64)?;
+                writeln!(out, "\n{name}: stopped, continue with --since {}s: {why}", since(at).ceil() as u64)?;
             }
             _ if row["why"].is_null() => writeln!(out)?,
             _ => writeln!(out, "\n{name}: {why}")?,
@@ -319,7 +320,7 @@ pub fn piece(v: &Value, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "frame        {}", v["seq"])?;
     writeln!(out, "records      {}", v["records"])?;
     writeln!(out, "size         {}\n", size(&v["bytes"]))?;
-    // JSON escapes control characters by itself.
+    // JSON escapes control characters itself.
     writeln!(out, "{:#}", v["payload"])
 }
 
@@ -332,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_and_ages_are_said_in_units_of_people() {
+    fn sizes_and_ages_are_reported_in_units_of_users() {
         let sizes = [0u64, 1023, 1024, 1_600_000, 8 << 30, u64::MAX].map(|n| size(&n.into()));
         assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "1.5 MiB", "8.0 GiB", "16777216.0 TiB"]);
         assert_eq!([59.9, 61.0, 7321.0, 90061.0].map(age), ["59 s", "1 min 1 s", "2 h 2 min", "1 d 1 h"]);

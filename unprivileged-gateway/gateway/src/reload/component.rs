@@ -22,13 +22,13 @@ pub(super) enum Component {
     LocalMetrics,
     /// Targets that the configuration lists.
     StaticTargets,
-    /// Targets that stand in files.
+    /// Targets that are in files.
     Files,
     /// Programs that offer profiles, as listed.
     ProfiledPrograms,
     /// The watches of the Kubernetes API.
     Kubernetes,
-    /// The loop that asks scrape targets. It remembers their series, so it never begins again.
+    /// The scrape loop. It remembers their series, so it never begins again.
     Scrapes,
     /// The same for profiles.
     Pulls,

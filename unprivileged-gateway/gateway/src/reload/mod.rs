@@ -22,7 +22,7 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-/// Who asked, if nobody did.
+/// The trigger of an automatic reload.
 const A_FILE: &str = "a changed file";
 
 /// Who changes the configuration.
@@ -38,8 +38,8 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// Until the gateway ends; then everybody in the supervisor has ended too.
-    pub async fn run(mut self, mut asked: ReloadRequests, mut hang_up: Signal, mut stopped: watch::Receiver<bool>) {
+    /// Until the gateway ends; then every component has ended too.
+    pub async fn run(mut self, mut requested: ReloadRequests, mut hang_up: Signal, mut stopped: watch::Receiver<bool>) {
         let mut watch = Watch::new(self.look().await);
         let mut looks = tokio::time::interval(files::LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -47,7 +47,7 @@ impl Reloader {
             let (who, reply) = tokio::select! {
                 _ = stopped.wait_for(|ended| *ended) => break,
                 _ = hang_up.recv() => ("SIGHUP", None),
-                Some(reply) = asked.recv() => ("/-/reload", Some(reply)),
+                Some(reply) = requested.recv() => ("/-/reload", Some(reply)),
                 _ = looks.tick() => (A_FILE, None),
             };
             if who == A_FILE && !watch.is_due(self.look().await) {
@@ -56,13 +56,13 @@ impl Reloader {
             self.systemd.reloading();
             watch.read(self.look().await);
             let answer = self.reload(who).await;
-            let said = match &answer {
+            let reported = match &answer {
                 Ok(_) => "serving".to_owned(),
-                Err(_) => "serving; the configuration on the disk is refused, the one before goes on".to_owned(),
+                Err(_) => "serving; the configuration on the disk is refused, the one before stays in force".to_owned(),
             };
-            self.systemd.ready(&said);
+            self.systemd.ready(&reported);
             if let Some(reply) = reply {
-                // Whoever asked may have gone.
+                // The client may have disconnected.
                 let _ = reply.send(answer);
             }
         }
@@ -71,7 +71,7 @@ impl Reloader {
 
     async fn look(&self) -> files::Stamps {
         let (request, others) = (self.request.clone(), self.supervisor.certificates());
-        // Files may lie on a disk that does not answer.
+        // Files may be on a disk that does not answer.
         tokio::task::spawn_blocking(move || files::look(&request, &others)).await.unwrap_or_default()
     }
 
@@ -99,16 +99,16 @@ impl Reloader {
             (shown.loaded_ms, shown.refused) = (unix_ms(), None);
             shown.needs_restart = needs_restart.clone();
         });
-        let text = told(&loaded, &change, &needs_restart);
+        let text = notified(&loaded, &change, &needs_restart);
         for line in text.lines() {
             tracing::info!(asked_by = who, "configuration: {line}");
         }
         Ok(text)
     }
 
-    /// The old configuration goes on, and everybody can see why.
+    /// The old configuration continues, and the status shows why.
     fn refuse(&self, who: &str, text: String) -> String {
-        tracing::error!(asked_by = who, "the configuration is refused and the one before goes on:\n{text}");
+        tracing::error!(asked_by = who, "the configuration is refused and the one before stays in force:\n{text}");
         self.telemetry.config_refused();
         self.reloads.change(|shown| shown.refused = Some(Refused { at_ms: unix_ms(), text: text.clone() }));
         text
@@ -116,7 +116,7 @@ impl Reloader {
 }
 
 /// What a reload came to, a line each.
-fn told(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
+fn notified(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
     let mut lines = vec![match change.parts.as_slice() {
         [] => "loaded; nothing that runs has changed".to_owned(),
         parts => format!("loaded; changed: {}", parts.join(", ")),
@@ -132,7 +132,7 @@ fn told(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) ->
     lines.join("\n")
 }
 
-/// Tells two configurations apart in `alloy_config_hash`; not a signature.
+/// Distinguishes configurations in `alloy_config_hash`; not a signature.
 pub fn fingerprint(loaded: &Loaded) -> String {
     format!("{:016x}", xxhash_rust::xxh3::xxh3_64(loaded.yaml().as_bytes()))
 }

@@ -4,7 +4,7 @@
 
 use config::Config;
 
-/// The new configuration with the old walls, and the keys that wait for a restart.
+/// The new configuration with the old restart-only settings, and the keys that wait for a restart.
 pub(super) fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
     let mut waiting = Vec::new();
     let mut hold = |key, same: bool| {
@@ -19,7 +19,7 @@ pub(super) fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'stat
     hold("storage.commit_window", old.storage.commit_window == new.storage.commit_window);
     hold("storage.retain", old.storage.retain == new.storage.retain);
     let budget = hold("memory.budget", old.memory == new.memory);
-    // Another address or certificate with the old credentials, or the other way round, would let in the wrong people or nobody.
+    // Another address or certificate with the old credentials, or the other way round, would admit the wrong users or none.
     let listener = (&old.http.listen, &old.http.tls) == (&new.http.listen, &new.http.tls);
     if hold("http.listen or http.tls", listener) {
         new.http = old.http.clone();
@@ -46,26 +46,26 @@ mod tests {
     #[test]
     fn walls_stay_and_are_named_and_everything_else_is_new() {
         let old = Config::default();
-        let mut asked = old.clone();
-        asked.storage.max *= 2;
-        asked.http.hosts = vec!["telemetry.example".into()];
+        let mut requested = old.clone();
+        requested.storage.max *= 2;
+        requested.http.hosts = vec!["telemetry.example".into()];
         let loki = Loki { url: "http://loki:3100".into(), ..serde_json::from_str(r#"{"url":"x"}"#).unwrap() };
-        asked.send.loki.insert("logs".into(), loki);
-        let (new, waiting) = retain_fixed(&old, asked.clone());
+        requested.send.loki.insert("logs".into(), loki);
+        let (new, waiting) = retain_fixed(&old, requested.clone());
         assert_eq!(waiting, ["storage.max"]);
-        assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &asked.http.hosts));
-        assert_eq!(new.send, asked.send);
+        assert_eq!((new.storage.max, &new.http.hosts), (old.storage.max, &requested.http.hosts));
+        assert_eq!(new.send, requested.send);
         assert_eq!(retain_fixed(&new, new.clone()), (new, Vec::new()));
     }
 
     #[test]
     fn credentials_wait_for_the_listener_they_belong_to_and_requests_for_their_budget() {
         let old = Config::default();
-        let mut asked = old.clone();
-        (asked.http.listen, asked.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
-        asked.memory.budget *= 4;
-        asked.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
-        let (new, waiting) = retain_fixed(&old, asked);
+        let mut requested = old.clone();
+        (requested.http.listen, requested.http.auth) = ("0.0.0.0:1".parse().unwrap(), Auth::Open);
+        requested.memory.budget *= 4;
+        requested.receive.otlp = Some(Otlp { max_request: old.memory.budget, ..Otlp::default() });
+        let (new, waiting) = retain_fixed(&old, requested);
         assert_eq!(waiting, ["memory.budget", "http.listen or http.tls"]);
         assert_eq!(new.http, old.http);
         assert_eq!(new.receive.otlp.unwrap().max_request, old.memory.budget / 2);

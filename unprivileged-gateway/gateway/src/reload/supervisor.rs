@@ -27,17 +27,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// How long tasks may take to end once they are told; what is left then is broken off.
+/// How long tasks may take to end once they are signalled; what is left then is broken off.
 const TASKS_END: Duration = Duration::from_secs(4);
-/// When the whole gateway ends: how long destinations may go on with what came last. A receiver that takes no late samples lacks what is only
-/// sent after the next start.
+/// When the whole gateway ends: how long destinations may continue with what came last. A receiver that takes no late samples lacks what is only sent
+/// after the next start.
 const FINAL_DRAIN: Duration = Duration::from_millis(750);
-/// Of a destination for which more than this is waiting nobody expects that. Unit: stored bytes.
+/// A destination with a larger backlog is not waited for. Unit: stored bytes.
 const LAST_POST_BYTES: u64 = 4 << 20;
 /// How often they are looked at meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What the others work with; none of it changes while the process lives.
+#[derive(Clone)]
 pub struct SharedServices {
     pub store: Store,
     pub budget: Budget,
@@ -71,7 +72,7 @@ struct OtlpListeners {
 
 /// The list.
 pub struct Supervisor {
-    means: SharedServices,
+    services: SharedServices,
     workers: BTreeMap<Component, RunningComponent>,
     listeners: Option<OtlpListeners>,
     /// What is in force of it.
@@ -83,7 +84,7 @@ pub struct Supervisor {
 /// What a change has come to.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Parts that began again, began or ended, as people call them.
+    /// Parts that began again, began or ended, as users call them.
     pub(super) parts: Vec<String>,
     /// Parts that should work and do not, with the reason.
     pub(super) failed: Vec<String>,
@@ -92,15 +93,15 @@ pub(super) struct Change {
 }
 
 impl Supervisor {
-    /// Sets everybody to work. `listeners` are those of `config`. Errors: somebody who cannot begin; the process should end.
+    /// Starts all components. `listeners` are those of `config`. Errors: a component cannot start; the process should end.
     pub fn start(
-        means: SharedServices,
+        services: SharedServices,
         config: &Config,
         listeners: Option<BoundListeners>,
     ) -> Result<Supervisor, String> {
         let (workers, process) = (BTreeMap::new(), config.process.clone());
-        let mut supervisor = Supervisor { means, workers, listeners: None, process, listener_tasks: JoinSet::new() };
-        supervisor.means.store.process(Stages::new(config, &supervisor.means.watched.pods)?);
+        let mut supervisor = Supervisor { services, workers, listeners: None, process, listener_tasks: JoinSet::new() };
+        supervisor.services.store.process(Stages::new(config, &supervisor.services.watched.pods)?);
         for part in Component::enabled_in(config) {
             supervisor.begin(part, config)?;
         }
@@ -108,7 +109,7 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Files whose change makes somebody begin again.
+    /// Files whose change restarts a component.
     pub(super) fn certificates(&self) -> Vec<PathBuf> {
         let of_workers = self.workers.values().flat_map(|worker| certificates(&worker.slice));
         let keys = self.process.iter().filter_map(Stage::key_file);
@@ -116,15 +117,15 @@ impl Supervisor {
         all.into_iter().collect()
     }
 
-    /// Makes `config` the plan. Errors: why it cannot be; everybody goes on as before.
+    /// Makes `config` the plan. Errors: why it cannot be; every component continues as before.
     pub(super) async fn apply(&mut self, config: &Config) -> Result<Change, String> {
         let wanted = Component::enabled_in(config);
         let begin: Vec<Component> = wanted.iter().filter(|part| self.needs_restart(part, config)).cloned().collect();
         for part in &begin {
-            deliver::start::validate(&part.slice(config), &self.means.store).map_err(|e| e.to_string())?;
+            deliver::start::validate(&part.slice(config), &self.services.store).map_err(|e| e.to_string())?;
         }
         let listeners = self.prepare_listeners(config)?;
-        let stages = Stages::new(config, &self.means.watched.pods)?;
+        let stages = Stages::new(config, &self.services.watched.pods)?;
 
         let end = |part: &&Component| begin.contains(part) || !(wanted.contains(part) || part.is_permanent());
         let end: Vec<Component> = self.workers.keys().filter(end).cloned().collect();
@@ -134,7 +135,7 @@ impl Supervisor {
             leaving.iter().map(|(part, worker)| (part.clone(), worker.slice.clone())).collect();
         stop_all(leaving.into_iter().map(|(_, worker)| worker).collect(), Instant::now() + TASKS_END).await;
 
-        let (store, plan) = (self.means.store.clone(), config.clone());
+        let (store, plan) = (self.services.store.clone(), config.clone());
         let entered = tokio::task::spawn_blocking(move || store.reconfigure(&plan)).await;
         if let Err(why) = entered.map_err(|e| e.to_string()).and_then(|entered| entered.map_err(|e| e.to_string())) {
             for (part, slice) in before {
@@ -146,7 +147,7 @@ impl Supervisor {
         }
 
         // Nothing ends and nothing waits for it: the next offer passes the new ones.
-        self.means.store.process(stages);
+        self.services.store.process(stages);
         let mut change = Change::default();
         for part in &begin {
             if let Err(why) = self.begin(part.clone(), config) {
@@ -168,7 +169,7 @@ impl Supervisor {
         Ok(change)
     }
 
-    /// Ends everybody, as the whole gateway ends: first who brings something, then who carries it away.
+    /// Stops all components: sources first, then destinations.
     pub async fn end(mut self) {
         let until = Instant::now() + TASKS_END;
         if let Some(listeners) = self.listeners.take() {
@@ -179,7 +180,7 @@ impl Supervisor {
             std::mem::take(&mut self.workers).into_iter().partition(|(part, _)| carries(part));
         let workers = |all: Vec<(Component, RunningComponent)>| all.into_iter().map(|(_, worker)| worker).collect();
         stop_all(workers(others), until).await;
-        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.means.store)).await;
+        let _ = timeout_at(until.min(Instant::now() + FINAL_DRAIN), drain_destinations(&self.services.store)).await;
         stop_all(workers(carriers), until).await;
         let finished = async { while self.listener_tasks.join_next().await.is_some() {} };
         if timeout_at(until, finished).await.is_err() {
@@ -214,10 +215,10 @@ impl Supervisor {
         stopped: &watch::Receiver<bool>,
         worker: &mut RunningComponent,
     ) -> Result<(), String> {
-        fn said(e: impl std::fmt::Display) -> String {
+        fn reported(e: impl std::fmt::Display) -> String {
             e.to_string()
         }
-        let SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.means;
+        let SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, .. } = &self.services;
         let RunningComponent { slice, tasks, threads, .. } = worker;
         let parts = scrape::Parts {
             config: slice,
@@ -230,18 +231,18 @@ impl Supervisor {
         };
         match part {
             Component::Send(store::destination_config::KIND, _) => {
-                threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(said)?)
+                threads.extend(edge::send::start(slice, store, telemetry, stopped).map_err(reported)?)
             }
-            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(said)?),
-            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(said)?),
+            Component::Send(..) => threads.extend(deliver::start::start(slice, store, stopped).map_err(reported)?),
+            Component::Journal => threads.extend(journal::start(slice, store, telemetry, stopped).map_err(reported)?),
             Component::Probe => {
-                let Some(board) = probe else { return Ok(()) };
-                let client = probe::start(slice, board, store, budget, telemetry, &watched.pods, stopped);
-                threads.extend(client.map_err(said)?);
+                let Some(registry) = probe else { return Ok(()) };
+                let client = probe::start(slice, registry, store, budget, telemetry, &watched.pods, stopped);
+                threads.extend(client.map_err(reported)?);
             }
             Component::LocalMetrics => scrape::start_local_scrapes(&parts, tasks),
-            Component::StaticTargets => drop(tasks.spawn(scrape::listed(&parts, &targets.board).map_err(said)?)),
-            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.board).map_err(said)?)),
+            Component::StaticTargets => drop(tasks.spawn(scrape::listed(&parts, &targets.registry).map_err(reported)?)),
+            Component::Files => drop(tasks.spawn(scrape::files(&parts, &targets.registry).map_err(reported)?)),
             Component::ProfiledPrograms => {
                 let pull = slice.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
                 profiles::list(pull, &watched.profiles);
@@ -250,14 +251,14 @@ impl Supervisor {
                 let scrape = slice.scrape.clone().unwrap_or_default();
                 let pull = slice.profiles.as_ref().is_some_and(|profiles| profiles.pull.is_some());
                 if scrape.servicemonitors.is_none() && scrape.annotated_pods.is_none() && !pull {
-                    // Nobody will publish there; what hangs there is of an earlier configuration.
-                    targets.board.replace_jobs(kubernetes::PROVIDER, Jobs::new());
+                    // Nothing publishes there any more; its jobs are from an earlier configuration.
+                    targets.registry.replace_jobs(kubernetes::PROVIDER, Jobs::new());
                     watched.profiles.replace_jobs(kubernetes::PROVIDER, Jobs::new());
                 }
-                let (slice, outlets, mut until) = (slice.clone(), watched.clone(), stopped.clone());
+                let (slice, outputs, mut until) = (slice.clone(), watched.clone(), stopped.clone());
                 tasks.spawn(async move {
                     tokio::select! {
-                        () = kubernetes::run(&slice, outlets, kubernetes::RetryDelays::default()) => {}
+                        () = kubernetes::run(&slice, outputs, kubernetes::RetryDelays::default()) => {}
                         _ = until.wait_for(|ended| *ended) => {}
                     }
                 });
@@ -268,12 +269,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Takes down the targets of somebody who does not come back.
+    /// Removes the targets of a component that is not restarted.
     fn remove_targets(&self, part: &Component) {
-        let SharedServices { targets, watched, .. } = &self.means;
+        let SharedServices { targets, watched, .. } = &self.services;
         match part {
-            Component::StaticTargets => targets.board.replace_jobs("static", Jobs::new()),
-            Component::Files => targets.board.replace_jobs("files", Jobs::new()),
+            Component::StaticTargets => targets.registry.replace_jobs("static", Jobs::new()),
+            Component::Files => targets.registry.replace_jobs("files", Jobs::new()),
             Component::ProfiledPrograms => watched.profiles.replace_jobs("static", Jobs::new()),
             _ => {}
         }
@@ -287,7 +288,7 @@ impl Supervisor {
             return Ok(None);
         }
         let Some((otlp, hosts)) = page else { return Ok(Some(None)) };
-        let SharedServices { budget, telemetry, watched, .. } = &self.means;
+        let SharedServices { budget, telemetry, watched, .. } = &self.services;
         let open = now.map(|listeners| listeners.listeners.clone()).unwrap_or_default();
         let counters = std::sync::Arc::new(telemetry.clone());
         let bound = Otlp::rebind(&otlp, &hosts, budget.clone(), counters, &open).map_err(|e| e.to_string())?;
@@ -297,13 +298,13 @@ impl Supervisor {
     /// Serves `bound` in place of the listeners that are open; calls in flight there are finished in peace.
     fn open(&mut self, config: &Config, bound: Option<BoundListeners>) {
         let beginnings = config.send.remote_write.values().any(|to| to.protocol == 2);
-        self.means.targets.beginnings.store(beginnings, Ordering::Relaxed);
+        self.services.targets.beginnings.store(beginnings, Ordering::Relaxed);
         let before = self.listeners.take();
         if let (Some(bound), Some(otlp)) = (bound, &config.receive.otlp) {
             let (stop, mut stopped) = watch::channel(None);
             let page = (otlp.clone(), config.http.hosts.clone());
             self.listeners = Some(OtlpListeners { configured_by: page, listeners: bound.listeners(), stop });
-            let mut ended = self.means.stopped.clone();
+            let mut ended = self.services.stopped.clone();
             let until = async move {
                 tokio::select! {
                     patience = stopped.wait_for(Option::is_some) => patience.ok().and_then(|patience| *patience),
@@ -311,7 +312,7 @@ impl Supervisor {
                 }
                 .unwrap_or(otlp::DRAIN)
             };
-            self.listener_tasks.spawn(bound.serve_until(self.means.store.clone(), until));
+            self.listener_tasks.spawn(bound.serve_until(self.services.store.clone(), until));
         }
         if let Some(before) = before {
             before.stop.send_replace(Some(otlp::LAST_CALLS));
@@ -336,14 +337,14 @@ async fn drain_destinations(store: &Store) {
         };
         log.log.pending().frames > 0 || log.log.stats().destinations.iter().any(behind)
     };
-    // What was scraped waits for company before it is synced.
-    store.logs().for_each(|log| log.committer.nudge(usize::MAX, true));
+    // What was scraped waits for a group commit before it is synced.
+    store.logs().for_each(|log| log.committer.wake(usize::MAX, true));
     while store.logs().any(waits) {
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Tells all of them to end, and waits until they have.
+/// Signals all of them to end, and waits until they have.
 async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
     workers.iter().for_each(|worker| {
         worker.stop.send_replace(true);

@@ -1,7 +1,7 @@
-//! Broken configuration files and what is said about each.
+//! Broken configuration files and what is reported about each.
 //!
-//! `NN-name.yaml` is a file with a mistake somebody makes, `NN-name.txt` the whole answer. After a deliberate change of wording run
-//! with `BULKHEAD_REGENERATE=1` and read the difference before committing it.
+//! `NN-name.yaml` is a file with a common mistake, `NN-name.txt` the whole answer. After a deliberate change of wording run with
+//! `BULKHEAD_REGENERATE=1` and read the difference before committing it.
 
 use config::{FakeEnvironment, Request, load};
 use gateway::cli::{Format, check};
@@ -15,12 +15,12 @@ const FILES_MIN: usize = 40;
 
 fn answer(file: PathBuf) -> String {
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-    let surroundings = FakeEnvironment {
+    let environment = FakeEnvironment {
         variables: [("HOME", "/home/someone"), ("SIZE_WITHOUT_UNIT", "42")].map(variable).into(),
         host_name: Some("n1".to_owned()),
         ..FakeEnvironment::default()
     };
-    match load(&Request { files: vec![file], ..Request::default() }, &surroundings) {
+    match load(&Request { files: vec![file], ..Request::default() }, &environment) {
         Ok(loaded) => format!("NOT REFUSED\n{}", loaded.findings.render()),
         Err(findings) => format!("{findings}\n"),
     }

@@ -1,7 +1,7 @@
 //! What the configuration promises: layers, variables, merging, secrets, and documents that are current.
 //!
-//! Files that are derived (`docs/config.schema.json`, the tables of `docs/configuration.md`) are compared with what the types say;
-//! run with `BULKHEAD_REGENERATE=1` after a change and read the difference.
+//! Files that are derived (`docs/config.schema.json`, the tables of `docs/configuration.md`) are compared with what the types generate; run with
+//! `BULKHEAD_REGENERATE=1` after a change and read the difference.
 
 mod reference;
 
@@ -17,7 +17,7 @@ type Test = Result<(), Box<dyn Error>>;
 /// Stands for every secret below; nothing that is shown may hold it.
 const MARKER: &str = "hunter2";
 
-fn surroundings() -> FakeEnvironment {
+fn environment() -> FakeEnvironment {
     let variable = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
     FakeEnvironment {
         variables: [("HOME", "/home/someone"), ("SIZE", "2GiB"), ("TOKEN", MARKER), ("EMPTY", "")].map(variable).into(),
@@ -42,14 +42,14 @@ fn load_texts(texts: &[&str], overrides: Vec<Override>) -> Result<Loaded, Box<dy
         files.push(folder.path().join(format!("{at}.yaml")));
         std::fs::write(&files[at], text)?;
     }
-    Ok(load(&Request { files, overrides, ..Request::default() }, &surroundings())?)
+    Ok(load(&Request { files, overrides, ..Request::default() }, &environment())?)
 }
 
 const SMALL: &str = "receive: { otlp: {} }\nsend: { otlp: { tempo: { endpoint: 'http://127.0.0.1:4317' } } }\n";
 
 #[test]
 fn without_a_file_everything_stays_on_this_machine() -> Test {
-    let loaded = load(&Request::default(), &surroundings())?;
+    let loaded = load(&Request::default(), &environment())?;
     assert!(loaded.built_in() && loaded.findings.is_empty());
     let Config {
         node,
@@ -79,34 +79,34 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     let every = scrape.map(|scrape| [scrape.own, scrape.host].map(|every| every.map(|every| every.interval.as_secs())));
     assert_eq!(every, Some([Some(15), Some(15)]));
     assert_eq!((probe, logs, profiles), (None, None, None), "nothing here that a probe or a journal could give");
-    assert_eq!((kubernetes, cluster), (None, None), "an API or a cluster that nobody named is not asked");
+    assert_eq!((kubernetes, cluster), (None, None), "an API or a cluster that is not configured is not contacted");
     assert_eq!(local_view.map(|view| (view.max, view.window)), Some((64 << 20, Duration::from_secs(900))));
     Ok(())
 }
 
 #[test]
 fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
-    let mut surroundings = surroundings();
-    surroundings.paths.insert("/usr/bin/journalctl".into());
-    let of = |surroundings: &FakeEnvironment| -> Result<Config, Box<dyn Error>> {
-        let loaded = load(&Request::default(), surroundings)?;
+    let mut environment = environment();
+    environment.paths.insert("/usr/bin/journalctl".into());
+    let of = |environment: &FakeEnvironment| -> Result<Config, Box<dyn Error>> {
+        let loaded = load(&Request::default(), environment)?;
         assert!(loaded.findings.is_empty(), "{}", loaded.findings);
         Ok(loaded.config)
     };
-    let journal = of(&surroundings)?;
+    let journal = of(&environment)?;
     assert_eq!((journal.probe, journal.profiles), (None, None));
     assert_eq!(journal.logs.map(|logs| (logs.journal.is_some(), logs.pods.is_some())), Some((true, false)));
-    surroundings.paths.insert(config::PROBE_SOCKET.into());
-    let there = of(&surroundings)?;
+    environment.paths.insert(config::PROBE_SOCKET.into());
+    let there = of(&environment)?;
     assert_eq!(there.probe.map(|probe| probe.socket), Some(config::PROBE_SOCKET.into()));
     let logs = there.logs.ok_or("no logs")?;
     assert_eq!(logs.pods.map(|pods| pods.labels.join(" ")), Some("namespace pod container app job stream".to_owned()));
     assert!(logs.journal.is_some_and(|journal| journal.units.is_empty() && journal.directory.is_none()));
     let cpu = there.profiles.and_then(|profiles| profiles.cpu).ok_or("no profiles")?;
     assert_eq!(cpu.window, Duration::from_secs(15));
-    surroundings.paths.clear();
-    surroundings.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
-    let named = of(&surroundings)?;
+    environment.paths.clear();
+    environment.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
+    let named = of(&environment)?;
     assert_eq!(named.probe.map(|probe| probe.socket), Some("/run/elsewhere.sock".into()));
     assert!(named.logs.is_some_and(|logs| logs.pods.is_some() && logs.journal.is_none()));
     Ok(())
@@ -114,15 +114,15 @@ fn without_a_file_the_probe_and_the_journal_are_used_where_they_are() -> Test {
 
 #[test]
 fn with_a_file_the_probe_is_expected_only_where_it_is_written() -> Test {
-    let mut surroundings = surroundings();
-    surroundings.paths.insert(config::PROBE_SOCKET.into());
-    surroundings.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
+    let mut environment = environment();
+    environment.paths.insert(config::PROBE_SOCKET.into());
+    environment.variables.insert("BULKHEAD_PROBE_SOCKET".into(), "/run/elsewhere.sock".into());
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("a.yaml");
     let socket = |text: &str| -> Result<Option<PathBuf>, Box<dyn Error>> {
         std::fs::write(&file, format!("{SMALL}{text}"))?;
         let request = Request { files: vec![file.clone()], ..Request::default() };
-        Ok(load(&request, &surroundings)?.config.probe.map(|probe| probe.socket))
+        Ok(load(&request, &environment)?.config.probe.map(|probe| probe.socket))
     };
     assert_eq!(socket("")?, None);
     assert_eq!(socket("probe: {}")?, Some("/run/elsewhere.sock".into()));
@@ -131,19 +131,19 @@ fn with_a_file_the_probe_is_expected_only_where_it_is_written() -> Test {
 }
 
 #[test]
-fn what_is_collected_and_taken_by_nobody_is_said() -> Test {
-    let said = |text: &str| load_texts(&[text], Vec::new()).map(|loaded| loaded.findings.render());
-    let alone = said("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\n")?;
+fn what_is_collected_and_taken_by_no_destination_is_reported() -> Test {
+    let reported = |text: &str| load_texts(&[text], Vec::new()).map(|loaded| loaded.findings.render());
+    let alone = reported("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\n")?;
     for path in ["`scrape.self` gives series", "`scrape.host` gives series", "`logs.journal` gives logs"] {
         assert!(alone.contains(path), "{path} is missing from:\n{alone}");
     }
-    assert_eq!(said("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\nlocal_view: {}\n")?, "");
-    let probeless = said("profiles: { cpu: {} }\nlogs: { pods: {}, files: { a: {} } }\nlocal_view: {}\n")?;
+    assert_eq!(reported("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\nlocal_view: {}\n")?, "");
+    let probeless = reported("profiles: { cpu: {} }\nlogs: { pods: {}, files: { a: {} } }\nlocal_view: {}\n")?;
     for path in ["`profiles.cpu` comes from the probe", "`logs.pods` comes", "`logs.files` comes"] {
         assert!(probeless.contains(path), "{path} is missing from:\n{probeless}");
     }
     let sent = "probe: {}\nprofiles: { cpu: {} }\nsend: { pyroscope: { p: { url: 'http://127.0.0.1:4040' } } }\n";
-    assert_eq!(said(sent)?, "");
+    assert_eq!(reported(sent)?, "");
     Ok(())
 }
 
@@ -156,35 +156,34 @@ fn with_a_file_the_local_view_is_off_until_it_is_named() -> Test {
 
 #[test]
 fn the_state_folder_is_systemds_then_xdgs_then_the_homes() -> Test {
-    let mut surroundings = surroundings();
-    let path = |surroundings: &FakeEnvironment| {
-        load(&Request::default(), surroundings).map(|loaded| loaded.config.storage.path)
-    };
-    surroundings.variables.insert("XDG_STATE_HOME".into(), "/xdg".into());
-    assert_eq!(path(&surroundings)?, Path::new("/xdg/bulkhead"));
-    surroundings.variables.insert("STATE_DIRECTORY".into(), "/var/lib/bulkhead:/var/lib/other".into());
-    assert_eq!(path(&surroundings)?, Path::new("/var/lib/bulkhead"));
-    surroundings.variables.clear();
-    let refused = path(&surroundings).err().ok_or("a start without any folder")?;
+    let mut environment = environment();
+    let path =
+        |environment: &FakeEnvironment| load(&Request::default(), environment).map(|loaded| loaded.config.storage.path);
+    environment.variables.insert("XDG_STATE_HOME".into(), "/xdg".into());
+    assert_eq!(path(&environment)?, Path::new("/xdg/bulkhead"));
+    environment.variables.insert("STATE_DIRECTORY".into(), "/var/lib/bulkhead:/var/lib/other".into());
+    assert_eq!(path(&environment)?, Path::new("/var/lib/bulkhead"));
+    environment.variables.clear();
+    let refused = path(&environment).err().ok_or("a start without any folder")?;
     assert!(refused.to_string().contains("--storage"), "{refused}");
     Ok(())
 }
 
 #[test]
-fn the_name_and_the_budget_come_from_the_machine_when_nobody_says() -> Test {
-    let mut surroundings = surroundings();
-    surroundings.variables.insert("K8S_NODE_NAME".into(), "worker-3".into());
-    surroundings.memory_limit = Some(128 << 20);
-    let loaded = load(&Request::default(), &surroundings)?;
+fn the_name_and_the_budget_come_from_the_machine_by_default() -> Test {
+    let mut environment = environment();
+    environment.variables.insert("K8S_NODE_NAME".into(), "worker-3".into());
+    environment.memory_limit = Some(128 << 20);
+    let loaded = load(&Request::default(), &environment)?;
     assert_eq!(loaded.config.node.name, "worker-3");
     assert_eq!(loaded.config.memory.budget, 32 << 20);
     assert!(loaded.findings.is_empty(), "{}", loaded.findings);
-    surroundings.memory_limit = Some(64 << 20);
-    let loaded = load(&Request::default(), &surroundings)?;
+    environment.memory_limit = Some(64 << 20);
+    let loaded = load(&Request::default(), &environment)?;
     assert_eq!(loaded.config.receive.otlp.map(|otlp| otlp.max_request), Some(8 << 20), "half of a small budget");
     assert_eq!(loaded.findings.warnings(), 1, "{}", loaded.findings);
-    surroundings.memory_limit = Some(1 << 40);
-    assert_eq!(load(&Request::default(), &surroundings)?.config.memory.budget, 64 << 20);
+    environment.memory_limit = Some(1 << 40);
+    assert_eq!(load(&Request::default(), &environment)?.config.memory.budget, 64 << 20);
     Ok(())
 }
 
@@ -242,14 +241,14 @@ fn a_folder_is_read_in_name_order_and_only_its_yaml_files() -> Test {
     write(".hidden.yaml", "not: [yaml")?;
     write("30-other.yml", "not: [yaml")?;
     let request = Request { files: vec![folder.path().to_owned()], ..Request::default() };
-    let loaded = load(&request, &surroundings())?;
+    let loaded = load(&request, &environment())?;
     assert_eq!(loaded.config.storage.max, 2 << 30);
     assert_eq!(loaded.files.len(), 2);
     assert!(loaded.findings.render().contains("30-other.yml is not read"), "{}", loaded.findings);
     let empty = tempfile::tempdir()?;
     let request =
         Request { files: vec![empty.path().to_owned(), PathBuf::from("/no/such.yaml")], ..Request::default() };
-    let findings = load(&request, &surroundings()).err().ok_or("an empty folder was taken")?;
+    let findings = load(&request, &environment()).err().ok_or("an empty folder was taken")?;
     assert_eq!(findings.errors(), 2, "{findings}");
     Ok(())
 }
@@ -267,12 +266,12 @@ fn variables_are_expanded_in_plain_scalars_alone() -> Test {
 
 #[test]
 fn a_variable_cannot_add_structure() -> Test {
-    let mut surroundings = surroundings();
-    surroundings.variables.insert("EVIL".into(), "x\nhttp: { listen: 0.0.0.0:1, auth: none }".into());
+    let mut environment = environment();
+    environment.variables.insert("EVIL".into(), "x\nhttp: { listen: 0.0.0.0:1, auth: none }".into());
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("a.yaml");
     std::fs::write(&file, "receive: { otlp: {} }\nlocal_view: {}\nnode:\n  name: ${EVIL}\n")?;
-    let loaded = load(&Request { files: vec![file], ..Request::default() }, &surroundings)?;
+    let loaded = load(&Request { files: vec![file], ..Request::default() }, &environment)?;
     assert_eq!(loaded.config.http.listen.to_string(), "127.0.0.1:12345");
     Ok(())
 }
@@ -296,7 +295,7 @@ fn a_set_that_is_wrong_is_shown_as_it_was_typed() -> Test {
     let mistakes =
         vec![set("storage.max=8"), set("storage"), set("send.loki.x={ url: 1"), set("htp.listen=127.0.0.1:1")];
     let request = Request { overrides: mistakes, ..Request::default() };
-    let text = load(&request, &surroundings()).err().ok_or("taken")?.to_string();
+    let text = load(&request, &environment()).err().ok_or("taken")?.to_string();
     for part in [
         "  --> --set:1:13\n1 | storage.max=8\n  |             ^\n",
         "--set takes PATH=VALUE",
@@ -310,7 +309,7 @@ fn a_set_that_is_wrong_is_shown_as_it_was_typed() -> Test {
 }
 
 /// A configuration with a secret in every place that takes one.
-fn secretive() -> String {
+fn with_secrets() -> String {
     format!(
         "http: {{ listen: 127.0.0.1:1, auth: {{ bearer: {MARKER}-a }} }}
 receive: {{ otlp: {{ auth: {{ basic: {{ user: u, password: {MARKER}-b }} }} }} }}
@@ -334,7 +333,7 @@ send:
 #[test]
 fn no_secret_appears_in_anything_that_is_shown() -> Test {
     let loaded = load_texts(
-        &[&secretive()],
+        &[&with_secrets()],
         vec![set(&format!("send.otlp.x={{ endpoint: 'http://x:1', bearer: {MARKER}-f }}"))],
     )?;
     assert_eq!(loaded.config.send.loki["more"].common.authorization()?.map(|secret| secret.expose().len()), Some(18));
@@ -351,14 +350,14 @@ fn no_secret_appears_in_anything_that_is_shown() -> Test {
         assert!(!text.contains(MARKER), "{text}");
     }
     assert!(shown[1].contains("(secret)") && shown[5].contains("(secret)"));
-    // Said in the file: warned about. Said by a variable: not in the file.
+    // Set in the file: warned about. Set by a variable: not in the file.
     assert_eq!(loaded.findings.warnings(), 6, "{}", loaded.findings);
     Ok(())
 }
 
 #[test]
 fn no_secret_appears_whatever_key_is_mistyped() -> Test {
-    let good = secretive();
+    let good = with_secrets();
     let whole = good.replace("${TOKEN}", MARKER);
     let mut tried = 0;
     for (at, decoded) in whole.char_indices() {
@@ -390,9 +389,10 @@ fn no_secret_appears_whatever_key_is_mistyped() -> Test {
 
 #[test]
 fn a_config_compares_equal_slice_by_slice() -> Test {
-    let (a, b) = (load_texts(&[&secretive()], Vec::new())?.config, load_texts(&[&secretive()], Vec::new())?.config);
+    let (a, b) =
+        (load_texts(&[&with_secrets()], Vec::new())?.config, load_texts(&[&with_secrets()], Vec::new())?.config);
     assert_eq!(a, b);
-    let changed = load_texts(&[&secretive().replace("-c", "-changed")], Vec::new())?.config;
+    let changed = load_texts(&[&with_secrets().replace("-c", "-changed")], Vec::new())?.config;
     assert_eq!((&a.http, &a.receive, &a.storage), (&changed.http, &changed.receive, &changed.storage));
     assert_eq!(a.send.loki["more"], changed.send.loki["more"]);
     assert_ne!(a.send.loki["logs"], changed.send.loki["logs"], "a changed secret is a change");
@@ -425,7 +425,7 @@ send:
 
 #[test]
 fn a_second_reader_of_yaml_sees_the_same_configuration() -> Test {
-    let texts = [SMALL.to_owned(), secretive().replace("${TOKEN}", "x"), reference::examples()?.join("\n---\n")];
+    let texts = [SMALL.to_owned(), with_secrets().replace("${TOKEN}", "x"), reference::examples()?.join("\n---\n")];
     for text in texts
         .iter()
         .flat_map(|text| text.split("\n---\n"))
@@ -453,7 +453,7 @@ fn check_says_its_verdict_in_its_exit_code_and_writes_nothing_secret() -> Test {
     let good = write("good.yaml", &format!("{storage}receive: {{ otlp: {{}} }}\nlocal_view: {{}}\n"))?;
     assert_eq!(cli::check(&good, false, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Success);
     assert!(String::from_utf8(out.clone())?.ends_with("good.yaml: fine\n") && err.is_empty());
-    let bad = write("bad.yaml", &secretive().replace("listen", "listn"))?;
+    let bad = write("bad.yaml", &with_secrets().replace("listen", "listn"))?;
     assert_eq!(cli::check(&bad, true, cli::Format::Text, &mut out, &mut err)?, cli::Exit::Config);
     assert_eq!(cli::check(&bad, true, cli::Format::Json, &mut out, &mut err)?, cli::Exit::Config);
     let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
@@ -488,8 +488,8 @@ fn check_says_its_verdict_in_its_exit_code_and_writes_nothing_secret() -> Test {
 
 #[test]
 fn members_of_a_cluster_are_called_after_their_host_and_those_with_a_probe_after_their_node() -> Test {
-    let mut surroundings = surroundings();
-    surroundings.variables.insert("K8S_NODE_NAME".to_owned(), "k1".to_owned());
+    let mut environment = environment();
+    environment.variables.insert("K8S_NODE_NAME".to_owned(), "k1".to_owned());
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("gateway.yaml");
     for (more, name) in [
@@ -498,7 +498,7 @@ fn members_of_a_cluster_are_called_after_their_host_and_those_with_a_probe_after
         ("cluster: { listen: '127.0.0.1:7946' }\nprobe: {}\n", "k1"),
     ] {
         std::fs::write(&file, format!("{SMALL}{more}"))?;
-        let loaded = load(&Request { files: vec![file.clone()], ..Request::default() }, &surroundings)?;
+        let loaded = load(&Request { files: vec![file.clone()], ..Request::default() }, &environment)?;
         assert_eq!(loaded.config.node.name, name, "{more}");
     }
     Ok(())

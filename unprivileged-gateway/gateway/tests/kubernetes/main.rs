@@ -1,7 +1,7 @@
 //! Scenarios of a cluster: objects appear, change and go, and the right things are scraped.
 //!
-//! They play against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenarios play against the server it names, each in
-//! a namespace of its own that is deleted afterwards; scenarios in which the server misbehaves say `SKIP` there.
+//! They run against the test API (`loadgen::kube`). With `BULKHEAD_KUBECONFIG` the same scenarios run against the server it names, each in a
+//! namespace of its own that is deleted afterwards; scenarios in which the server misbehaves print `SKIP` there.
 
 mod test_cluster;
 
@@ -60,13 +60,14 @@ async fn a_port_is_named_by_the_service_or_by_the_container() {
     stage.until_targets("shop", 2, &["10.1.0.1:9090"]).await;
     stage.until_targets("shop", 3, &[]).await;
     let labels = &job.targets[0].labels;
-    let told = ["job", "namespace", "service", "pod", "container", "endpoint", "instance"].map(|name| labels.get(name));
-    assert_eq!(told, ["shop", &stage.namespace, "shop", "shop-0", "main", "web", "10.1.0.1:8080"]);
+    let notified =
+        ["job", "namespace", "service", "pod", "container", "endpoint", "instance"].map(|name| labels.get(name));
+    assert_eq!(notified, ["shop", &stage.namespace, "shop", "shop-0", "main", "web", "10.1.0.1:8080"]);
     stage.close().await;
 }
 
 #[tokio::test]
-async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_says_why() {
+async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_gives_the_reason() {
     let Some(stage) = TestCluster::open("bad neighbours", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     let endpoints = "[ { port: web, relabelings: [ { regex: '(' } ] }, { port: metrics } ]";
@@ -75,7 +76,7 @@ async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_says_why() {
     stage.monitor("good", "{ selector: { }, endpoints: [ { port: web } ] }").await;
     stage.until_targets("good", 0, &["10.1.0.1:8080"]).await;
     stage.until_targets("half", 1, &["10.1.0.1:9090"]).await;
-    let rejected = stage.outlets.status.look().rejected;
+    let rejected = stage.outputs.status.look().rejected;
     let why = |id: String| rejected.iter().find(|one| one.id == id).map(|one| one.why.clone()).unwrap_or_default();
     let namespace = &stage.namespace;
     assert!(why(format!("serviceMonitor/{namespace}/half/0")).contains("relabelings"), "{rejected:?}");
@@ -113,9 +114,7 @@ async fn credentials_are_read_when_used_and_again_when_they_change() {
 
 /// As Kubernetes wants it: with padding.
 fn base64(text: &str) -> String {
-    let bare = loadgen::wire::base64_encode(text.as_bytes());
-    let padding = bare.len().next_multiple_of(4) - bare.len();
-    bare + &"=".repeat(padding)
+    model::base64::encode(text.as_bytes())
 }
 
 #[tokio::test]
@@ -124,10 +123,10 @@ async fn definitions_that_are_installed_late_are_picked_up_and_may_go_again() {
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
     // Annotated pods do not wait for monitors that may never come.
     stage
-        .until("the annotated pods are served", |stage| stage.outlets.board.jobs().get("annotated_pods").cloned())
+        .until("the annotated pods are served", |stage| stage.outputs.registry.jobs().get("annotated_pods").cloned())
         .await;
     assert_eq!(
-        stage.outlets.status.look().kinds["servicemonitors"].trouble.as_deref(),
+        stage.outputs.status.look().kinds["servicemonitors"].trouble.as_deref(),
         Some("not installed in this cluster")
     );
     stage.install().await;
@@ -189,7 +188,7 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
             "apiVersion": "v1", "kind": "Pod",
             "metadata": { "name": name, "labels": { "app": name },
                           "annotations": { "prometheus.io/scrape": scrape, "prometheus.io/port": "7070" } },
-            "spec": { "nodeName": "scene", "containers": [{ "name": "main", "image": "scene", "ports": [{ "name": "web", "containerPort": 8080 }] }] },
+            "spec": { "nodeName": "scenario", "containers": [{ "name": "main", "image": "scenario", "ports": [{ "name": "web", "containerPort": 8080 }] }] },
             "status": { "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }] },
         })
     };
@@ -203,12 +202,12 @@ async fn annotated_pods_and_pod_monitors_need_no_service() {
         .await;
     let id = format!("podMonitor/{}/quiet/0", stage.namespace);
     let monitored = |stage: &TestCluster| {
-        stage.outlets.board.jobs().get(id.as_str()).filter(|job| !job.targets.is_empty()).cloned()
+        stage.outputs.registry.jobs().get(id.as_str()).filter(|job| !job.targets.is_empty()).cloned()
     };
     let job = stage.until("the quiet one is found by its monitor", monitored).await;
     assert_eq!(addresses_of(&job.targets), ["10.1.0.2:8080"]);
     let ours = |stage: &TestCluster| {
-        let job = stage.outlets.board.jobs().get("annotated_pods").cloned()?;
+        let job = stage.outputs.registry.jobs().get("annotated_pods").cloned()?;
         let ours = job.targets.iter().filter(|target| target.labels.get("namespace") == stage.namespace);
         let ours: Vec<String> = ours.map(|target| target.url()).collect();
         (!ours.is_empty()).then_some(ours)

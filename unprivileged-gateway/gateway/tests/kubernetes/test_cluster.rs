@@ -1,4 +1,4 @@
-//! A cluster to play in: the test API, or the real one that `BULKHEAD_KUBECONFIG` names; a namespace of our own; and a gateway's discovery.
+//! A cluster to test in: the test API, or the real one that `BULKHEAD_KUBECONFIG` names; a namespace of our own; and a gateway's discovery.
 
 use config::{AnnotatedPods, Config, Kubernetes, Monitors, Scrape};
 use discovery::kubernetes::{self, RetryDelays, WatchOutputs};
@@ -16,16 +16,16 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Longer than anything here takes, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Who applies the objects, for the real server.
-const MANAGER: &str = "bulkhead-scenes";
+const MANAGER: &str = "bulkhead-scenarios";
 
 pub(crate) struct TestCluster {
     client: Client,
     /// None: a real server.
     pub(crate) fake: Option<fake::Api>,
     pub(crate) namespace: String,
-    pub(crate) outlets: WatchOutputs,
+    pub(crate) outputs: WatchOutputs,
     _discovery: JoinSet<()>,
 }
 
@@ -64,8 +64,8 @@ impl TestCluster {
         };
         let number = SCENARIOS.fetch_add(1, Relaxed);
         let namespace = format!("bulkhead-{}-{number}", std::process::id());
-        let outlets = WatchOutputs::default();
-        let mut stage = TestCluster { client, fake, namespace, outlets, _discovery: JoinSet::new() };
+        let outputs = WatchOutputs::default();
+        let mut stage = TestCluster { client, fake, namespace, outputs, _discovery: JoinSet::new() };
         if definitions == Definitions::Installed {
             stage.install().await;
         }
@@ -78,8 +78,8 @@ impl TestCluster {
             ..Scrape::default()
         };
         let config = Config { kubernetes: Some(kubernetes), scrape: Some(scrape), ..Config::default() };
-        let fed = stage.outlets.clone();
-        stage._discovery.spawn(async move { kubernetes::run(&config, fed, hurried()).await });
+        let fed = stage.outputs.clone();
+        stage._discovery.spawn(async move { kubernetes::run(&config, fed, short_delays()).await });
         Some(stage)
     }
 
@@ -137,8 +137,8 @@ impl TestCluster {
             let pod = format!("{name}-{at}");
             self.put(json!({
                 "apiVersion": "v1", "kind": "Pod", "metadata": { "name": pod, "labels": { "app": name } },
-                "spec": { "nodeName": "scene", "containers": [{
-                    "name": "main", "image": "scene",
+                "spec": { "nodeName": "scenario", "containers": [{
+                    "name": "main", "image": "scenario",
                     "ports": [{ "name": "web", "containerPort": 8080 }, { "name": "metrics", "containerPort": 9090 }],
                 }] },
                 "status": { "phase": "Running", "podIP": ip, "podIPs": [{ "ip": ip }] },
@@ -170,12 +170,12 @@ impl TestCluster {
     /// The job of an endpoint of a monitor in our namespace.
     pub(crate) fn job(&self, monitor: &str, index: usize) -> Option<Arc<Job>> {
         let id = format!("serviceMonitor/{}/{monitor}/{index}", self.namespace);
-        self.outlets.board.jobs().get(id.as_str()).cloned()
+        self.outputs.registry.jobs().get(id.as_str()).cloned()
     }
 
     /// Waits until the board satisfies `found`.
     pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&TestCluster) -> Option<T>) -> T {
-        let mut changes = self.outlets.board.changes();
+        let mut changes = self.outputs.registry.changes();
         let waiting = async {
             loop {
                 if let Some(found) = found(self) {
@@ -184,12 +184,12 @@ impl TestCluster {
                 changes.changed().await.expect("the board lives");
             }
         };
-        match tokio::time::timeout(PATIENCE, waiting).await {
+        match tokio::time::timeout(TIMEOUT, waiting).await {
             Ok(found) => found,
             Err(_) => panic!(
                 "waited in vain until {what}:\n{:#?}\n{:#?}",
-                self.outlets.status.look(),
-                self.outlets.board.jobs()
+                self.outputs.status.look(),
+                self.outputs.registry.jobs()
             ),
         }
     }
@@ -214,7 +214,7 @@ pub(crate) fn addresses_of(targets: &[Arc<Target>]) -> Vec<&str> {
     addresses
 }
 
-fn hurried() -> RetryDelays {
+fn short_delays() -> RetryDelays {
     let ms = Duration::from_millis;
     RetryDelays {
         error: ms(5),

@@ -41,7 +41,7 @@ async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() 
         let (sink, dir) = (receiver(OrderingRules::Prometheus).await, tempfile::tempdir().expect("a temporary folder"));
         sink.fault(Fault { status: Some(500), stream: Some(CULPRIT.into()), ..Fault::default() });
         let feeder = SeriesSource::start(dir.path(), &url(&sink), protocol);
-        // One request holds what all targets have said.
+        // One request holds the samples of all targets.
         feeder.feed(&PLAN, 1).await;
         let ledger = feeder.drained().await;
         assert_eq!((left(&sink, 1), ledger.waiting.records), (0, 0), "{ledger:?}");
@@ -64,7 +64,7 @@ async fn a_request_that_alone_fails_is_divided_although_no_other_is_under_way() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_goes_on() {
+async fn a_series_that_alone_gets_unavailable_is_retried_while_its_target_continues() {
     let (sink, dir) = (receiver(OrderingRules::Any).await, tempfile::tempdir().expect("a temporary folder"));
     let plan = SeriesPlan { targets: 1, series: 2 };
     sink.fault(Fault { status: Some(503), stream: Some("m_1\"".into()), ..Fault::default() });

@@ -27,7 +27,7 @@ pub(crate) const BEGIN_MS: i64 = 1_700_000_000_000;
 /// From one scrape to the next.
 const INTERVAL_MS: i64 = 30_000;
 
-/// Who is scraped, and what each says: series `m_0`, `m_1`, ... whose value follows from target, series and round.
+/// The targets and their samples: series `m_0`, `m_1`, ... whose value follows from target, series and round.
 pub(crate) struct SeriesPlan {
     pub(crate) targets: u32,
     pub(crate) series: u32,
@@ -174,7 +174,7 @@ impl SeriesSource {
         opened.map(|(header, _)| (header.reason, header.labels, header.items)).collect()
     }
 
-    /// The next round; what is synced is written down.
+    /// The next round; what is synced is recorded.
     pub(crate) async fn feed_on(&self, plan: &SeriesPlan) {
         let round = self.next.fetch_add(1, Relaxed);
         self.feed(plan, round).await;

@@ -103,7 +103,7 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     }
 }
 
-/// One target says what the receiver refuses; everybody else's samples, and its own good ones, arrive.
+/// One target exposes a series that the receiver refuses; the other targets' samples, and its own good ones, arrive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_request_costs_the_refused_series_and_no_other() {
     for (order, protocol) in [(OrderingRules::Prometheus, 1), (OrderingRules::Mimir, 1), (OrderingRules::Mimir, 2)] {

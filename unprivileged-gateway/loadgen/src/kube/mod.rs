@@ -1,10 +1,9 @@
 //! A Kubernetes API server for tests, over loopback HTTP.
 //!
-//! Objects are kept as they were written ([`store`]), lists come in pages, watches go on from a resource version ([`serve`]), selectors
-//! choose ([`select`]); no controller acts on anything, so a pod runs only if its `status` says so. On request it forgets its history
-//! (410 Gone), hangs up, stalls, fails or forbids a kind. Custom resources are served once their CustomResourceDefinition has been
-//! applied, and no longer than it stays. Limitation: it checks neither schemas nor rights, and knows only the selectors and verbs that
-//! a collector and its tests use.
+//! Objects are kept as they were written ([`store`]), lists come in pages, watches continue from a resource version ([`serve`]), selectors choose
+//! ([`select`]); no controller acts on anything, so a pod runs only if its `status` reports it. On request it forgets its history (410 Gone), hangs
+//! up, stalls, fails or forbids a kind. Custom resources are served once their CustomResourceDefinition has been applied, and no longer than it
+//! stays. Limitation: it checks neither schemas nor rights, and knows only the selectors and verbs that a collector and its tests use.
 
 pub mod generate;
 pub mod select;
@@ -35,7 +34,7 @@ pub struct Options {
     pub listen: SocketAddr,
     /// Changes that a watch can go back; older resource versions are gone (410).
     pub history: usize,
-    /// Time between two bookmarks of a watch that asked for them. A real server sends one a minute.
+    /// Time between two bookmarks of a watch that requested them. A real server sends one a minute.
     pub bookmarks: Duration,
     /// A watch is ended after this time, however long it wanted to last.
     pub watch_max: Duration,
@@ -95,7 +94,7 @@ impl Api {
     pub async fn start(options: Options) -> io::Result<Api> {
         let at = options.listen;
         if !at.ip().is_loopback() {
-            return Err(io::Error::other(format!("{at} is not loopback: this server lets everybody do everything")));
+            return Err(io::Error::other(format!("{at} is not loopback: this server lets every client do everything")));
         }
         let listener =
             TcpListener::bind(at).await.map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {at}: {e}")))?;

@@ -1,4 +1,4 @@
-//! Label and field selectors, as they stand in a query.
+//! Label and field selectors, as they are in a query.
 
 use serde_json::Value;
 
@@ -71,7 +71,7 @@ fn need(text: &str) -> Result<Requirement, String> {
     let own = |text: &str| text.trim().to_owned();
     let set = |rest: &str| -> Result<Vec<String>, String> {
         let inner = rest.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
-        Ok(inner.ok_or(format!("`{text}`: a set stands in brackets"))?.split(',').map(own).collect())
+        Ok(inner.ok_or(format!("`{text}`: a set is written in brackets"))?.split(',').map(own).collect())
     };
     if let Some((name, rest)) = text.split_once(" notin ") {
         return Ok(Requirement::NotIn(own(name), set(rest)?));

@@ -78,7 +78,7 @@ async fn answer(request: Request<Incoming>, shared: Arc<Shared>) -> io::Result<A
             503 => (503, "ServiceUnavailable"),
             code => (code, "InternalError"),
         };
-        return Ok(status(&refused(code, reason, fault.text.unwrap_or("asked for by the test".into()))));
+        return Ok(status(&refused(code, reason, fault.text.unwrap_or("requested by the test".into()))));
     }
     let served = match path {
         Some(path) => path.serve(&parts.method, &parts.uri, &body, &shared),
@@ -180,7 +180,7 @@ impl Path {
     }
 }
 
-/// What a list or a watch asks for.
+/// What a list or a watch requests.
 struct Query {
     selector: Selector,
     limit: usize,
@@ -271,7 +271,7 @@ fn watch(kind: Kind, namespace: String, query: Query, shared: Arc<Shared>) -> Re
                 (store.since(at, &kind.plural, &namespace), store.version())
             };
             let lines: Vec<Bytes> = match &changes {
-                Ok(changes) => changes.iter().filter_map(|change| change.told(&query.selector)).map(line).collect(),
+                Ok(changes) => changes.iter().filter_map(|change| change.notified(&query.selector)).map(line).collect(),
                 Err(gone) => vec![event("ERROR", failure(gone).to_string().as_bytes())],
             };
             for line in lines {

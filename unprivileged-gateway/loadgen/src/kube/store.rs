@@ -1,4 +1,4 @@
-//! Objects by kind, a resource version that only grows, and the last changes, so that a watch can go on where it was.
+//! Objects by kind, a resource version that only grows, and the last changes, so that a watch can continue where it was.
 
 use super::select::Selector;
 use serde_json::{Value, json};
@@ -75,8 +75,8 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// What a watch with this selector is told: `ADDED`, `MODIFIED`, `DELETED` and the object.
-    pub(super) fn told(&self, selector: &Selector) -> Option<(&'static str, &StoredObject)> {
+    /// What a watch with this selector receives: `ADDED`, `MODIFIED`, `DELETED` and the object.
+    pub(super) fn notified(&self, selector: &Selector) -> Option<(&'static str, &StoredObject)> {
         let chosen = |held: &Option<Arc<StoredObject>>| held.as_ref().is_some_and(|held| selector.chooses(&held.value));
         match (&self.before, &self.after) {
             (_, Some(after)) if chosen(&self.after) => {
@@ -105,7 +105,7 @@ pub struct Store {
 /// One page of a list.
 pub(super) struct Page {
     pub(super) items: Vec<Arc<StoredObject>>,
-    /// Where a watch goes on after the last page.
+    /// Where a watch continues after the last page.
     pub(super) version: u64,
     pub(super) next: Option<String>,
     pub(super) remaining: usize,
@@ -196,7 +196,7 @@ impl Store {
     }
 
     pub fn forget_history(&mut self) {
-        // A version of its own, so that even a watch that has seen everything is told to begin again.
+        // A version of its own, so that even a watch that has seen everything has to begin again.
         self.version += 1;
         self.forgotten = self.version;
         self.history.clear();

@@ -64,7 +64,7 @@ fn missing(query: &dyn Fn(&str) -> Option<String>, shared: &Shared) -> Answer {
     let lane = query("lane").map_or(Some(RecordKind::Loki), |l| RecordKind::from_name(&l));
     let number = |name: &str| query(name).and_then(|v| v.parse::<u64>().ok());
     let (Some(lane), Some(sender), Some(upto)) = (lane, number("sender"), number("upto")) else {
-        return plain(StatusCode::BAD_REQUEST, "say lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n");
+        return plain(StatusCode::BAD_REQUEST, "give lane=loki|otlp_logs|otlp_traces, sender=NUMBER, upto=NUMBER\n");
     };
     let record = shared.record();
     let presence = u32::try_from(sender).ok().and_then(|s| record.presence(lane, s));

@@ -1,7 +1,7 @@
 //! Faults that the sink can simulate.
 //!
-//! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it by itself. Ratios are counted,
-//! not rolled, so that a run can be repeated.
+//! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it automatically. Ratios are counted, not
+//! rolled, so that a run can be repeated.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Mutex;
@@ -48,9 +48,9 @@ pub struct Fault {
     pub retry_after_s: Option<u64>,
     /// Store the records although the answer is bad. Default: only the streams not named by `stream`, and with 5xx none.
     pub stores: bool,
-    /// Say 2xx and forget this many records in all: a liar, to test the judge.
+    /// Return 2xx and discard this many records in all, to test the verification.
     pub lose: u64,
-    /// The fault ends by itself after this many seconds.
+    /// The fault ends automatically after this many seconds.
     pub for_s: Option<f64>,
 }
 
@@ -93,13 +93,13 @@ impl Faults {
         self.lock().fault.clone()
     }
 
-    /// Delays, stalls, and says what is left to do.
+    /// Delays, stalls, and returns what is left to do.
     pub async fn apply(&self, listener: &str, streams: &[String]) -> FaultDecision {
         let mut changes = self.changes.subscribe();
         let mut delayed = false;
         loop {
             changes.borrow_and_update();
-            let (plan, until) = self.judge(listener, streams);
+            let (plan, until) = self.evaluate(listener, streams);
             let FaultDecision::Fail(fault) = &plan else { return plan };
             if fault.delay_ms > 0 && !delayed {
                 tokio::time::sleep(Duration::from_millis(fault.delay_ms)).await;
@@ -117,7 +117,7 @@ impl Faults {
         }
     }
 
-    fn judge(&self, listener: &str, streams: &[String]) -> (FaultDecision, Option<Instant>) {
+    fn evaluate(&self, listener: &str, streams: &[String]) -> (FaultDecision, Option<Instant>) {
         let mut active = self.lock();
         if active.until.is_some_and(|t| t <= Instant::now()) {
             active.fault = Fault::default();

@@ -1,6 +1,6 @@
 //! The endpoints: HTTP/1.1 for Loki, OTLP, Pyroscope, remote write and control, HTTP/2 for OTLP gRPC.
 //!
-//! A request is read to its end and decoded; then the active fault delays or replaces the answer, or the played server judges it
+//! A request is read to its end and decoded; then the active fault delays or replaces the answer, or the simulated server checks it
 //! ([`super::server`]). One task a connection.
 
 use super::decode::{self, Decoded};
@@ -173,7 +173,7 @@ async fn profiles(parts: &Parts, body: &Bytes, shared: &Shared) -> Result<Answer
             drop(record);
             match fault.invalid {
                 Some(InvalidResponse::Close) => Err(ConnectionClosed),
-                _ => Ok(connect_error(status, fault.text.as_deref().unwrap_or("asked for by the test"))),
+                _ => Ok(connect_error(status, fault.text.as_deref().unwrap_or("requested by the test"))),
             }
         }
     }
@@ -227,7 +227,7 @@ async fn metrics(
                 _ => Ok(refusal(
                     kind,
                     status,
-                    fault.text.as_deref().unwrap_or("asked for by the test"),
+                    fault.text.as_deref().unwrap_or("requested by the test"),
                     fault.retry_after_s,
                 )),
             };
@@ -424,7 +424,7 @@ fn retry_info(code: u16, seconds: u64) -> Vec<u8> {
     status
 }
 
-/// A body without an end: 64 KiB of the same complaint, for as long as somebody reads.
+/// A body without an end: 64 KiB of the same complaint, for as long as the client reads.
 struct Endless;
 
 impl Body for Endless {

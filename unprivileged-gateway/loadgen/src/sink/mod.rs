@@ -43,7 +43,7 @@ pub struct Options {
     /// Records kept in full for `GET /recent`.
     pub keep: usize,
     pub fault: Fault,
-    /// Limits of the played servers; their own defaults.
+    /// Limits of the simulated servers; their own defaults.
     pub settings: Settings,
 }
 
@@ -97,7 +97,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Binds every listener asked for. Errors: the address that could not be bound, or one that is not loopback.
+    /// Binds every configured listener. Errors: the address that could not be bound, or one that is not loopback.
     pub async fn start(options: Options) -> io::Result<Sink> {
         let record = Mutex::new(SinkState::new(options.keep));
         let series = Mutex::new(series::Series::new(options.order));
@@ -141,7 +141,7 @@ impl Sink {
         self.shared.faults.set(fault);
     }
 
-    /// Replaces the limits of the played servers.
+    /// Replaces the limits of the simulated servers.
     pub fn set(&self, settings: Settings) {
         self.shared.set(settings);
     }

@@ -1,7 +1,7 @@
 //! Profiles that were stored, by id.
 //!
-//! A sender keeps the id of a profile when it sends it again, so the list tells one arrival from two and counts the stacks of each. Limitation:
-//! only the first value of a sample is read, and at most [`IDS_MAX`] ids are remembered; later ones are counted as `unlisted`.
+//! A sender keeps the id of a profile when it sends it again, so the list distinguishes one arrival from two and counts the stacks of each.
+//! Limitation: only the first value of a sample is read, and at most [`IDS_MAX`] ids are remembered; later ones are counted as `unlisted`.
 
 use crate::wire::{Fields, Malformed, Value, messages};
 use serde::{Deserialize, Serialize};

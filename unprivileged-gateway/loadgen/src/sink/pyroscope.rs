@@ -170,7 +170,7 @@ pub(super) fn unchecked(pushed: &[Pushed]) -> Vec<(String, Profile)> {
     pushed.iter().filter_map(read).collect()
 }
 
-/// Errors: `None`, it is larger than `most` bytes; else what a reader of protobuf says.
+/// Errors: `None`, it is larger than `most` bytes; else the protobuf error.
 fn open(raw: &[u8], most: usize) -> Result<Opened, Option<String>> {
     let mut bytes = Vec::new();
     if raw.starts_with(&[0x1f, 0x8b]) {

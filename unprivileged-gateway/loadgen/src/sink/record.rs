@@ -45,7 +45,7 @@ pub struct ListenerCounts {
     pub requests: u64,
     /// Requests answered with a fault, by status (gRPC: the HTTP counterpart; 0: no answer at all).
     pub faulted: BTreeMap<u16, u64>,
-    /// Requests that the played server refused by its own rules, by status (gRPC: the HTTP counterpart).
+    /// Requests that the simulated server refused by its own rules, by status (gRPC: the HTTP counterpart).
     #[serde(default)]
     pub refused: BTreeMap<u16, u64>,
     /// Requests that were no snappy, gzip, zstd or protobuf of the right shape: answered 400.
@@ -70,7 +70,7 @@ pub struct Sender {
     pub unique: u64,
     pub duplicates: u64,
     pub untracked: u64,
-    /// Half-open runs of the sequences present; only when asked for.
+    /// Half-open runs of the sequences present; only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<(u64, u64)>>,
 }
@@ -82,12 +82,12 @@ pub struct Report {
     pub listeners: BTreeMap<String, ListenerCounts>,
     pub unique: u64,
     pub duplicates: u64,
-    /// Numbers that the bounded registers could not hold; a judge refuses a report where this is not 0.
+    /// Numbers that the bounded registers could not hold; the verification refuses a report where this is not 0.
     pub untracked: u64,
-    /// Records that a played server refused or dropped, by its own reason; repeats included.
+    /// Records that a simulated server refused or dropped, by its own reason; repeats included.
     #[serde(default)]
     pub discarded: BTreeMap<String, u64>,
-    /// Those of them that its answer did not speak of: nobody but this report knows.
+    /// Those of them that the response did not mention.
     #[serde(default)]
     pub unreported: u64,
     pub senders: Vec<Sender>,

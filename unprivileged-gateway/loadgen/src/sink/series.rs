@@ -1,7 +1,7 @@
 //! A remote-write receiver that remembers every sample and detects conflicting ones.
 //!
-//! [`OrderingRules`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are told apart
-//! by a hash of 64 bits; labels themselves are not kept.
+//! [`OrderingRules`] decides about late samples: Prometheus rejects the whole request, Mimir keeps the rest. Limitation: series are distinguished by
+//! a hash of 64 bits; labels themselves are not kept.
 
 use crate::wire::{Fields, Malformed, Value, messages};
 use serde::{Deserialize, Serialize};
@@ -17,11 +17,11 @@ pub enum OrderingRules {
     Any,
     /// Refuses the request and stores nothing of it.
     Prometheus,
-    /// Refuses the samples, says so, and stores the others.
+    /// Refuses the samples, reports it, and stores the others.
     Mimir,
 }
 
-/// A card: (Unix milliseconds, bits of the value or a hash of the histogram), in order of time.
+/// The samples of a series: (Unix milliseconds, bits of the value or a hash of the histogram), in order of time.
 #[derive(Default)]
 struct SeriesSamples(Vec<(i64, u64)>);
 
@@ -29,8 +29,8 @@ struct SeriesSamples(Vec<(i64, u64)>);
 #[derive(Default)]
 pub struct Series {
     pub order: OrderingRules,
-    cards: HashMap<u64, SeriesSamples>,
-    /// What requests of protocol 1 said of families, by name.
+    by_series: HashMap<u64, SeriesSamples>,
+    /// Metadata of families from requests of protocol 1, by name.
     pub families: BTreeMap<String, Family>,
     pub counts: Counts,
 }
@@ -44,7 +44,7 @@ pub struct Family {
     pub unit: String,
 }
 
-/// What is in the cards, and what came besides.
+/// The stored series, and the counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub series: u64,
@@ -65,7 +65,7 @@ pub struct Counts {
     pub refused: u64,
 }
 
-/// One sample on its way to its card.
+/// One sample to be stored.
 struct StoredSample {
     series: u64,
     at_ms: i64,
@@ -104,9 +104,9 @@ impl Series {
         Series { order, ..Series::default() }
     }
 
-    /// Puts a request on its cards, as far as the order allows. Errors: the words of the receiver that is played; how many were stored.
+    /// Stores a request's samples, as far as the order allows. Errors: the simulated receiver's error text; how many were stored.
     pub fn store(&mut self, written: &DecodedRequest) -> Result<(), (&'static str, u64)> {
-        let fits = |series: &Series, stamp: &StoredSample| series.judge(stamp);
+        let fits = |series: &Series, stamp: &StoredSample| series.evaluate(stamp);
         let bad = written.stamps.iter().find_map(|stamp| fits(self, stamp).err());
         if let (OrderingRules::Prometheus, Some(why)) = (self.order, bad) {
             self.counts.refused += 1;
@@ -114,7 +114,7 @@ impl Series {
         }
         let mut stored = 0;
         for stamp in &written.stamps {
-            if self.order == OrderingRules::Any || self.judge(stamp).is_ok() {
+            if self.order == OrderingRules::Any || self.evaluate(stamp).is_ok() {
                 self.put(stamp);
                 stored += 1;
             }
@@ -131,8 +131,8 @@ impl Series {
         }
     }
 
-    fn judge(&self, stamp: &StoredSample) -> Result<(), &'static str> {
-        match self.cards.get(&stamp.series).and_then(|card| card.0.last()) {
+    fn evaluate(&self, stamp: &StoredSample) -> Result<(), &'static str> {
+        match self.by_series.get(&stamp.series).and_then(|series_samples| series_samples.0.last()) {
             Some((newest, _)) if stamp.at_ms < *newest => Err("out of order sample"),
             Some((newest, bits)) if stamp.at_ms == *newest && stamp.bits != *bits => {
                 Err("duplicate sample for timestamp")
@@ -143,10 +143,10 @@ impl Series {
 
     fn put(&mut self, stamp: &StoredSample) {
         let counts = &mut self.counts;
-        let card = &mut self.cards.entry(stamp.series).or_default().0;
-        counts.series += u64::from(card.is_empty());
-        let at = card.partition_point(|(at_ms, _)| *at_ms < stamp.at_ms);
-        match card.get(at) {
+        let series_samples = &mut self.by_series.entry(stamp.series).or_default().0;
+        counts.series += u64::from(series_samples.is_empty());
+        let at = series_samples.partition_point(|(at_ms, _)| *at_ms < stamp.at_ms);
+        match series_samples.get(at) {
             Some((at_ms, bits)) if *at_ms == stamp.at_ms => {
                 let same = *bits == stamp.bits;
                 counts.repeated += u64::from(same);
@@ -156,7 +156,7 @@ impl Series {
             Some(_) => counts.late += 1,
             None => {}
         }
-        card.insert(at, (stamp.at_ms, stamp.bits));
+        series_samples.insert(at, (stamp.at_ms, stamp.bits));
         counts.samples += 1;
         counts.histograms += u64::from(stamp.histogram);
         counts.stale_markers += u64::from(!stamp.histogram && stamp.bits == STALE);
@@ -164,8 +164,8 @@ impl Series {
 
     /// What is stored of a series at a time: the bits of its value.
     pub fn at(&self, series: u64, at_ms: i64) -> Option<u64> {
-        let card = &self.cards.get(&series)?.0;
-        card.binary_search_by_key(&at_ms, |(at_ms, _)| *at_ms).ok().map(|at| card[at].1)
+        let series_samples = &self.by_series.get(&series)?.0;
+        series_samples.binary_search_by_key(&at_ms, |(at_ms, _)| *at_ms).ok().map(|at| series_samples[at].1)
     }
 }
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn each_receiver_is_as_strict_as_the_one_it_plays() {
+    fn each_receiver_is_as_strict_as_the_one_it_simulates() {
         let late = written(&[(1, 5, 0), (2, 20, 7)]);
         for (order, answer, samples) in [
             (OrderingRules::Any, Ok(()), 3),

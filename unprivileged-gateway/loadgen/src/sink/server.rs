@@ -1,4 +1,4 @@
-//! Requests judged and answered as Loki, Tempo and Pyroscope do it.
+//! Requests checked and answered as Loki, Tempo and Pyroscope do it.
 //!
 //! The judgements are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]; here they become records, counters and the servers' own form of
 //! answers: text from Loki, `google.rpc.Status` over OTLP, JSON from Pyroscope. Everything discarded is counted by its reason.
@@ -66,12 +66,12 @@ pub(super) fn loki(shared: &Shared, request: &Decoded, wire_bytes: u64) -> Answe
         _ => otlp_streams(request, now.0),
     };
     let limits = shared.settings().loki;
-    let judged = streams.and_then(|streams| {
+    let checked = streams.and_then(|streams| {
         let verdict = shared.loki().push(&limits, &streams, now);
         Ok((verdict.map_err(|_| "couldn't parse labels: parse error")?, streams))
     });
-    let (verdict, streams) = match judged {
-        Ok(judged) => judged,
+    let (verdict, streams) = match checked {
+        Ok(checked) => checked,
         Err(text) => (Verdict { status: 400, text, ..Verdict::default() }, Vec::new()),
     };
     let mut record = shared.record();
@@ -130,11 +130,11 @@ pub(super) fn otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, request: &D
             _ => refuse_otlp(shared, kind, headers, INVALID_ARGUMENT, "http: request body too large"),
         };
     }
-    let judged = otlp::unmarshal(request.lane, &request.bytes).and_then(|()| match request.lane {
+    let checked = otlp::unmarshal(request.lane, &request.bytes).and_then(|()| match request.lane {
         RecordKind::OtlpTraces => otlp::spans(&request.bytes),
         _ => Ok(()),
     });
-    match judged {
+    match checked {
         Err(Refusal::Unmarshal(text)) => malformed(shared, kind, headers, &text),
         Err(Refusal::Invalid(text)) => refuse_otlp(shared, kind, headers, INVALID_ARGUMENT, text),
         Ok(()) => {

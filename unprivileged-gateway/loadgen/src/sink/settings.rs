@@ -1,4 +1,4 @@
-//! What the played servers are set to: their own defaults, unless a test says otherwise.
+//! What the simulated servers are set to: their own defaults, unless a test specifies otherwise.
 //!
 //! Keys are named as in the server's own configuration, where it has one. `POST /settings` replaces all of them; a key that is left out goes
 //! back to its default. `accept_all` turns every check off, for benchmarks that measure the sender alone.

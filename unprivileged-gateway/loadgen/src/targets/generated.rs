@@ -12,7 +12,7 @@ const HANDLERS: [&str; 4] = ["/api/v1/orders", "/api/v1/orders/{id}", "/checkout
 const CODES: [&str; 3] = ["200", "404", "500"];
 const BOUNDS: [&str; FAMILY - 2] = ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "+Inf"];
 
-/// How a series' value goes on.
+/// How a series' value continues.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ValueKind {
     /// So many a second.
@@ -23,7 +23,7 @@ enum ValueKind {
     Bucket(u32),
 }
 
-/// The form: text before each number, and how the number goes on.
+/// The form: text before each number, and how the number continues.
 pub struct BodyTemplate {
     blanks: Vec<(Box<str>, ValueKind)>,
     bytes: usize,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_has_as_many_different_series_as_asked_for_and_counters_only_rise() {
+    fn a_body_has_as_many_different_series_as_configured_and_counters_only_rise() {
         for series in [1, 12, 100, 500] {
             let form = BodyTemplate::new(series);
             let (first, later) = (form.fill(7, 0), form.fill(7, 30));

@@ -42,7 +42,7 @@ pub struct Options {
     pub count: usize,
     /// Series of each.
     pub series: usize,
-    /// Compress generated bodies for whoever accepts gzip, as client libraries do.
+    /// Compress generated bodies for a client that accepts gzip, as client libraries do.
     pub gzip: bool,
     pub scripts: Vec<Script>,
     /// `GET /report?interval_ms=10000`, `POST /reset`.
@@ -143,7 +143,7 @@ impl Targets {
         self.fixture.visits.forget();
     }
 
-    /// Who has come. `interval`: what the scrapers were told; zero leaves lateness out.
+    /// Who has come. `interval`: the configured scrape interval; zero leaves lateness out.
     pub fn report(&self, interval: Duration) -> Report {
         self.fixture.report(interval)
     }
@@ -190,17 +190,17 @@ impl TargetServer {
         let headers = request.headers();
         let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok()).unwrap_or_default();
         let scraper = text(USER_AGENT).split('/').next().unwrap_or_default();
-        let IpAddr::V4(dialled) = dialled else { return plain(StatusCode::NOT_FOUND, "nobody lives here\n") };
+        let IpAddr::V4(dialled) = dialled else { return plain(StatusCode::NOT_FOUND, "no such target\n") };
         let [_, kind, b, c] = dialled.octets();
         let number = usize::from(b) << 8 | usize::from(c);
         if kind == 2 {
             let Some(script) = number.checked_sub(1).and_then(|i| self.scripts.get(i)) else {
-                return plain(StatusCode::NOT_FOUND, "no script plays here\n");
+                return plain(StatusCode::NOT_FOUND, "no such script\n");
             };
             let step = script.step(self.visits.note(scraper, dialled, self.begun.elapsed()));
             tokio::time::sleep(step.delay).await;
             let mut response = plain(StatusCode::OK, step.body.clone());
-            // Scripts are read before anybody listens, but a status of 99 is a number, too.
+            // Scripts are read before the server listens, but a status of 99 is a number, too.
             *response.status_mut() = StatusCode::from_u16(step.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             let content_type = step.content_type.as_deref().and_then(|t| HeaderValue::from_str(t).ok());
             label(response.headers_mut(), content_type, step.gzip);

@@ -16,9 +16,9 @@ const TIMES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Scraper {
     pub requests: u64,
-    /// Targets that were asked at least once.
+    /// Targets that were scraped at least once.
     pub targets: u64,
-    /// Requests at the target that was asked least, and at the one that was asked most; of those that were asked.
+    /// Requests at the target that was scraped least, and at the one that was scraped most; of those that were scraped.
     pub fewest: u64,
     pub most: u64,
     /// How much later than at the target's earliest scrape a scrape began; of all others. Unit: milliseconds.
@@ -46,13 +46,13 @@ impl RequestLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a visit down. Gives how many there were before by the same scraper.
+    /// Records a request. Gives how many there were before by the same scraper.
     pub(super) fn note(&self, scraper: &str, target: Ipv4Addr, at: Duration) -> usize {
-        let mut book = self.lock();
-        if !book.contains_key(scraper) {
-            book.insert(scraper.to_owned(), HashMap::new());
+        let mut account = self.lock();
+        if !account.contains_key(scraper) {
+            account.insert(scraper.to_owned(), HashMap::new());
         }
-        let Some(page) = book.get_mut(scraper) else { return 0 };
+        let Some(page) = account.get_mut(scraper) else { return 0 };
         let visitor = page.entry(target).or_default();
         if visitor.times.len() < TIMES_MAX {
             visitor.times.push(at);
@@ -66,8 +66,8 @@ impl RequestLog {
     }
 
     pub(super) fn report(&self, interval: Duration, scripts: &HashMap<Ipv4Addr, String>) -> Report {
-        let book = self.lock();
-        let scrapers = book.iter().map(|(name, page)| {
+        let account = self.lock();
+        let scrapers = account.iter().map(|(name, page)| {
             let mut late: Vec<f64> = page.values().flat_map(|visitor| lateness(&visitor.times, interval)).collect();
             late.sort_by(f64::total_cmp);
             let share = |q: f64| late.get((late.len() as f64 * q) as usize).or(late.last()).copied().unwrap_or(0.0);
@@ -91,8 +91,7 @@ impl RequestLog {
 fn lateness(times: &[Duration], interval: Duration) -> Vec<f64> {
     let (Some(first), false) = (times.first(), interval.is_zero()) else { return Vec::new() };
     let whole = interval.as_secs_f64() * 1e3;
-    // Around the first: -half to half an interval.
-    // Two that come together may be written down in the wrong order.
+    // Around the first: -half to half an interval. Two that come together may be recorded in the wrong order.
     let since = |t: &Duration| (t.as_secs_f64() - first.as_secs_f64()) * 1e3;
     let turn = |t: &Duration| (since(t) + whole / 2.0).rem_euclid(whole) - whole / 2.0;
     let mut turns: Vec<f64> = times.iter().map(turn).collect();

@@ -1,20 +1,14 @@
-//! A target that plays a part: its n-th answer is the n-th step of a script.
+//! A scripted target: its n-th answer is the n-th step of a script.
 //!
 //! A script is a text file. A line `=== WORDS` begins a step, what follows is the body, byte for byte:
 //!
-//! ```text
-//! # Lines before the first step are for people.
-//! === text
-//! up_since 1
-//! === 503
-//! === openmetrics gzip delay=200ms
-//! up_since 1 <+1500ms>
-//! # EOF
+//! ```text # Lines before the first step are for users. === text up_since 1 === 503 === openmetrics gzip delay=200ms up_since 1 <+1500ms> # EOF
 //! ```
 //!
 //! Words: a status; `text`, `openmetrics` or `type=REST OF THE LINE` for the content type (without one there is none); `gzip`; `delay=NUMBERms`;
 //! `base64` for a body that is no text. `<+1500ms>` becomes a time after the start of the process, in the unit of the format. Each scraper
-//! (told by its user agent) sees the steps in order, and the last one again and again. Limitation: one scraper must ask in turn.
+//! (identified by its user agent) sees the steps in order, and the last one again and again. Limitation: one scraper must not send concurrent
+//! requests.
 
 use crate::wire::base64_decode;
 use bytes::Bytes;
@@ -110,7 +104,7 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
     Ok(step)
 }
 
-/// Puts times where `<+NUMBERms>` or `<-NUMBERms>` stands.
+/// Puts times where `<+NUMBERms>` or `<-NUMBERms>` occurs.
 fn times(body: &str, start_ms: i64, seconds: bool) -> Result<String, String> {
     let mut out = String::with_capacity(body.len());
     let mut rest = body;
@@ -153,14 +147,14 @@ mod tests {
 
     #[test]
     fn a_mistake_is_named_with_its_line() {
-        for (text, complaint) in [
+        for (text, error_text) in [
             ("a 1\n", "s: no line begins with `=== `"),
             ("=== text\n=== tixt\n", "s, line 2: `tixt` is no status"),
             ("=== text\na 1 <+soon>\n", "s, line 1: a time is written"),
             ("=== base64\n!\n", "s, line 1: the body is not base64"),
         ] {
-            let said = Script::read("s", text, 0).unwrap_err();
-            assert!(said.starts_with(complaint), "{said}");
+            let reported = Script::read("s", text, 0).unwrap_err();
+            assert!(reported.starts_with(error_text), "{reported}");
         }
     }
 }

@@ -4,11 +4,10 @@
 //! oldest leaving first. A container's piece tagged `P` waits in the same way for its `F`, each of its two outputs on its own, across a
 //! rotation too.
 //!
-//! Nothing here knows a clock: time passes when a frame says so ([`LineAssembler::advance_time`]), so the same frames give the same lines
-//! whenever they are read. Frames that other gateways held for a while tell the time of back then: it passes for their own
-//! lines only. Whoever reads on after a stop must begin at [`LineAssembler::first_needed_frame`], not at the frame behind the last.
-//! Limitation: a line that was closed unfinished comes out in pieces, and a reader that begins in the middle of an endless one
-//! cuts it elsewhere.
+//! Nothing here knows a clock: time passes when a frame reports it ([`LineAssembler::advance_time`]), so the same frames give the same lines whenever
+//! they are read. Frames that other gateways held for a while carry the time of back then: it passes for their own lines only. A reader that reads on
+//! after a stop must begin at [`LineAssembler::first_needed_frame`], not at the frame behind the last. Limitation: a line that was closed unfinished
+//! comes out in pieces, and a reader that begins in the middle of an endless one cuts it elsewhere.
 
 use super::LogFileInfo;
 use crate::cri::{self, Stream};
@@ -23,7 +22,7 @@ pub const OPEN_NS: u64 = 5_000_000_000;
 pub const OPEN_FRAMES: u64 = 65_536;
 /// What an open piece takes beside its bytes, generously: key, source, map.
 const OPEN_OVERHEAD_BYTES: usize = 1_024;
-/// When room is needed, this share of it is made at once, so that making room is rare. Unit: 1/4.
+/// When room is needed, this share of it is made at a time, so that making room is rare. Unit: 1/4.
 const MAKE_ROOM_TO: usize = 3;
 
 /// One frame of file bytes.
@@ -121,7 +120,7 @@ impl OpenLines {
     }
 }
 
-/// How far a frame has been read; [`LineAssembler::next`] goes on from here.
+/// How far a frame has been read; [`LineAssembler::next`] continues from here.
 #[derive(Clone, Debug)]
 pub struct Walk {
     source: Arc<LogFileInfo>,
@@ -185,7 +184,7 @@ impl LineAssembler {
             // The same file where it stopped, or the one that a rotation put in its place.
             (open.source.is(piece.file) && open.next == piece.file.offset && !open.handed)
                 || (open.handed && !open.source.is(piece.file) && piece.file.offset == 0)
-                || self.is_told_again(piece, open)
+                || self.is_repeated(piece, open)
         });
         if !stays {
             self.close(&key, &|_| true);
@@ -193,9 +192,9 @@ impl LineAssembler {
         Walk { source, key, clock_id: piece.clock_id, at: 0, line: 0, ended: false }
     }
 
-    /// The end of a file that is said once more, after a probe's restart: of an earlier one, or of the last one, whose open lines are
-    /// the next file's already.
-    fn is_told_again(&self, piece: &FileChunk<'_>, open: &OpenLines) -> bool {
+    /// The end of a file that is reported again, after a probe's restart: of an earlier one, or of the last one, whose open lines are the next file's
+    /// already.
+    fn is_repeated(&self, piece: &FileChunk<'_>, open: &OpenLines) -> bool {
         piece.file.end.is_some() && piece.raw.is_empty() && (open.handed || !open.source.is(piece.file))
     }
 
@@ -239,7 +238,7 @@ impl LineAssembler {
         }
     }
 
-    /// A line that has its end. None: it is a piece of one that goes on.
+    /// A line that has its end. None: it is a piece of one that continues.
     fn whole<'a>(&mut self, walk: &Walk, mut whole: CompleteLine<'a>) -> Option<Line<'a>> {
         if whole.bytes.last() == Some(&b'\r') {
             whole.bytes = slice(whole.bytes, |b| &b[..b.len() - 1]);
@@ -272,7 +271,7 @@ impl LineAssembler {
         Some(Line { source, at, stream: Some(stream), text, cut })
     }
 
-    /// Lays bytes on the buffer. `began`: frame and receive time of their first one.
+    /// Appends bytes to the buffer. `began`: frame and receive time of their first one.
     fn wait(&mut self, walk: &Walk, slot: Slot, began: (u64, u64), bytes: &[u8], at: u64) {
         let fresh = || OpenLines {
             source: walk.source.clone(),
@@ -309,9 +308,9 @@ impl LineAssembler {
         Some(held)
     }
 
-    /// The frame is read: notes where the file goes on, and closes what will not.
+    /// The frame is read: notes where the file continues, and closes what will not.
     fn end(&mut self, piece: &FileChunk<'_>, walk: &Walk) {
-        if self.open.get(&walk.key).is_some_and(|open| self.is_told_again(piece, open)) {
+        if self.open.get(&walk.key).is_some_and(|open| self.is_repeated(piece, open)) {
             return;
         }
         let reason = piece.file.end.as_deref();

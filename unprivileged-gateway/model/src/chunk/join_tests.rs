@@ -148,7 +148,7 @@ fn what_cannot_continue_a_line_closes_it() {
 }
 
 #[test]
-fn the_end_of_the_last_file_told_again_before_the_next_one_tears_nothing() {
+fn the_end_of_the_last_file_sent_again_before_the_next_one_tears_nothing() {
     let mut feed = Feed::new(1000, 100_000);
     let half = format!("{TIME} stdout P a\n");
     let end = FileRef { end: Some("rotated".into()), offset: half.len() as u64, ..pod_file(1, "0.log.1") };
@@ -158,7 +158,7 @@ fn the_end_of_the_last_file_told_again_before_the_next_one_tears_nothing() {
 }
 
 #[test]
-fn the_end_of_an_earlier_file_told_again_tears_nothing() {
+fn the_end_of_an_earlier_file_sent_again_tears_nothing() {
     let mut feed = Feed::new(1000, 100_000);
     let half = format!("{TIME} stdout P a\n");
     let end = half.len() as u64;
@@ -169,7 +169,7 @@ fn the_end_of_an_earlier_file_told_again_tears_nothing() {
 }
 
 #[test]
-fn an_evicted_file_goes_on_where_it_stopped() {
+fn an_evicted_file_continues_where_it_stopped() {
     let mut feed = Feed::new(1000, 100_000);
     let first = FileRef { end: Some("evicted".into()), ..plain_file() };
     feed.feed(1, &first, b"one two").feed(2, &FileRef { offset: 7, ..plain_file() }, b" three\n");

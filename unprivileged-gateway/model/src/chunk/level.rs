@@ -12,7 +12,7 @@ const WORD_WITHIN_BYTES: usize = 96;
 const KEYS: [&[u8]; 8] =
     [b"level", b"lvl", b"severity", b"loglevel", b"levelname", b"severitytext", b"detectedlevel", b"l"];
 
-/// One of Loki's canonical names, if the line says. Pure; never panics.
+/// One of Loki's canonical names, if the line has a level. Pure; never panics.
 pub fn detect(line: &[u8]) -> Option<&'static str> {
     let line = crate::ansi::strip(line.get(..LOOK_BYTES).unwrap_or(line));
     // Docker's files wrap the line in an object.

@@ -1,4 +1,4 @@
-//! What a scraped body says, read where it lies.
+//! Zero-copy parsers of scraped bodies.
 //!
 //! [`text`] reads by line and [`protobuf`] by family. Both return slices of the body, so a series costs no allocation, and refuse what
 //! Prometheus refuses. State and relabelling are in [`crate::scrape`].
@@ -22,7 +22,7 @@ pub struct ParseError {
 const EXCERPT_BYTES: usize = 80;
 
 impl ParseError {
-    /// For people: `line 12: a value is missing: "up{job="x"}"`.
+    /// For users: `line 12: a value is missing: "up{job="x"}"`.
     pub fn in_text(self, body: &[u8]) -> String {
         let at = self.at.min(body.len());
         let begin = body[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |before| before + 1);

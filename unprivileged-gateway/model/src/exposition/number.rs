@@ -1,8 +1,7 @@
 //! Numbers as expositions write them, with the verdict of Go's `strconv.ParseFloat`.
 //!
-//! [`leading`] parses short decimals with one multiplication, which is exact as long as digits and power of ten are both exact doubles
-//! (Clinger's fast path). Whatever is longer, rarer or odd goes to [`whole`], which asks the standard library and then forbids what Go
-//! forbids.
+//! [`leading`] parses short decimals with one multiplication, which is exact as long as digits and power of ten are both exact doubles (Clinger's
+//! fast path). Whatever is longer, rarer or odd goes to [`whole`], which calls the standard library and then forbids what Go forbids.
 
 /// The largest power of ten that a double holds exactly, and all below it.
 const POWERS: [f64; 23] = [
@@ -20,8 +19,8 @@ const GO_PLAIN_MAX: i32 = 6;
 /// What Prometheus writes for a number that is none, whatever the text's spelling: a NaN with these bits.
 pub const NAN: u64 = 0x7ff8_0000_0000_0001;
 
-/// The number at the beginning of `text` and how many bytes it takes; the caller looks whether it ends there. None: it is not plain
-/// enough, ask [`whole`].
+/// The number at the beginning of `text` and how many bytes it takes; the caller looks whether it ends there. None: it is not plain enough, use
+/// [`whole`].
 #[inline]
 pub fn leading(text: &[u8]) -> Option<(f64, usize)> {
     let digit = |at: usize| text.get(at).map(|byte| byte.wrapping_sub(b'0')).filter(|digit| *digit < 10);

@@ -1,7 +1,7 @@
 //! Protobuf expositions: `io.prometheus.client.MetricFamily` behind `MetricFamily`, each after its length.
 //!
-//! [`families`] cuts the body into families, [`Family::metrics`] a family into metrics, [`Metric::read`] lays out one of them in lists
-//! that are used again for the next. Nothing is copied but numbers.
+//! [`families`] cuts the body into families, [`Family::metrics`] a family into metrics, [`Metric::read`] decodes one of them into lists that are used
+//! again for the next. Nothing is copied but numbers.
 //!
 //! Only this form carries native histograms, and beside each value the time at which counting began. A histogram that has both kinds of
 //! buckets is read as both. Limitation: a wrong length is noticed at the family it breaks, not at the field.
@@ -140,15 +140,15 @@ pub struct CumulativePoint<'a> {
     pub exemplar: Option<Exemplar<'a>>,
 }
 
-/// One metric, laid out. Kept by the reader and filled again and again.
+/// One decoded metric. Kept by the reader and filled again and again.
 #[derive(Clone, Debug, Default)]
 pub struct Metric<'a> {
     raw: &'a [u8],
     /// Of the labels as they are written, and of a seed.
     pub hash: u64,
-    /// Unix milliseconds, if the target says when.
+    /// Unix milliseconds, if the target gives a time.
     pub at_ms: Option<i64>,
-    /// When a counter, summary or histogram began to count, Unix milliseconds, if the target says so.
+    /// When a counter, summary or histogram began to count, Unix milliseconds, if the target reports it.
     pub began_ms: Option<i64>,
     /// Of a counter, gauge or untyped metric.
     pub value: f64,
@@ -158,13 +158,13 @@ pub struct Metric<'a> {
     pub count: f64,
     pub sum: f64,
     pub steps: Vec<CumulativePoint<'a>>,
-    /// The native part of a histogram; says so if [`Metric::is_native`].
+    /// The native part of a histogram; reports it if [`Metric::is_native`].
     pub native: Histogram,
     pub exemplars: Vec<Exemplar<'a>>,
 }
 
 impl<'a> Metric<'a> {
-    /// Lays out another metric. Errors: what is wrong with it.
+    /// Decodes another metric. Errors: what is wrong with it.
     pub fn read(&mut self, kind: Kind, raw: &'a [u8], seed: u64) -> Result<(), &'static str> {
         (self.raw, self.hash, self.at_ms, self.exemplar) = (raw, seed, None, None);
         (self.value, self.count, self.sum, self.began_ms) = (0.0, 0.0, 0.0, None);
@@ -174,7 +174,7 @@ impl<'a> Metric<'a> {
         for field in Fields(raw) {
             match field.map_err(Broken::text)? {
                 (1, Value::Bytes(label)) => self.hash = xxh3_64_with_seed(label, self.hash),
-                // 0 is how a target says nothing.
+                // 0 means unset.
                 (6, Value::Varint(at_ms)) => self.at_ms = Some(at_ms as i64).filter(|at_ms| *at_ms != 0),
                 (number, Value::Bytes(message)) if number == kind.field() => value = Some(message),
                 (1..=7, Value::Bytes(_)) => {}
@@ -201,7 +201,7 @@ impl<'a> Metric<'a> {
         labels(self.raw)
     }
 
-    /// Does the target mean a native histogram? One without any observation says so by an empty span.
+    /// Does the target mean a native histogram? One without any observation reports it by an empty span.
     pub fn is_native(&self) -> bool {
         let it = &self.native;
         !it.positive.spans.is_empty()
@@ -374,7 +374,7 @@ fn labels(raw: &[u8]) -> Result<Vec<Pair<'_>>, &'static str> {
     Ok(pairs)
 }
 
-/// The label that tells the parts of a summary or histogram apart, as OpenMetrics writes numbers.
+/// The label that distinguishes the parts of a summary or histogram, as OpenMetrics writes numbers.
 pub fn bound(value: f64) -> Cow<'static, str> {
     number::canonical(value).into()
 }

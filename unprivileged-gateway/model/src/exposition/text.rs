@@ -35,7 +35,7 @@ const CLASSES: [u8; 256] = {
     classes
 };
 
-/// What a line says. Names and texts are as written: see [`unescaped`].
+/// One parsed line. Names and texts are as written: see [`unescaped`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Line<'a> {
     Help {
@@ -57,17 +57,17 @@ pub enum Line<'a> {
     },
 }
 
-/// What stands behind a series.
+/// What is behind a series.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     pub value: f64,
-    /// Unix milliseconds, if the target says when.
+    /// Unix milliseconds, if the target gives a time.
     pub at_ms: Option<i64>,
     /// Value and time of an exemplar; its labels: [`Lines::exemplar_labels`].
     pub exemplar: Option<(f64, Option<i64>)>,
 }
 
-/// Where a name or value lies in the body, without its quotes.
+/// Where a name or value is in the body, without its quotes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Span {
     from: usize,
@@ -102,7 +102,7 @@ impl<'a> Lines<'a> {
         self.kind
     }
 
-    /// If the next line begins with a series of `length` bytes that `known` recognises: what stands behind it. None: nothing was read.
+    /// If the next line begins with a series of `length` bytes that `known` recognises: what is behind it. None: nothing was read.
     #[inline]
     pub fn read_known_series(&mut self, length: usize, known: impl FnOnce(&[u8]) -> bool) -> Read<Option<Point>> {
         let Some((raw, behind)) = self.body[self.at..].split_at_checked(length) else { return Ok(None) };
@@ -115,7 +115,7 @@ impl<'a> Lines<'a> {
         self.point().map(Some)
     }
 
-    /// The next line that says something; none at the end.
+    /// The next line with content; none at the end.
     pub fn line(&mut self) -> Read<Option<Line<'a>>> {
         loop {
             let begin = self.at;
@@ -131,7 +131,7 @@ impl<'a> Lines<'a> {
                         return Ok(Some(line));
                     }
                 }
-                Some(_) if self.at > begin => return self.fault("a series must stand at the beginning of its line"),
+                Some(_) if self.at > begin => return self.fault("a series must start at the beginning of its line"),
                 _ => {
                     let raw = self.series()?;
                     return self.point().map(|point| Some(Line::Series { raw, point }));
@@ -201,7 +201,7 @@ impl<'a> Lines<'a> {
         Span { from, to: self.at, quoted: false }
     }
 
-    /// What stands between quotes; the first one is here.
+    /// What is between quotes; the first one is here.
     fn quoted(&mut self, what: &'static str, newlines: bool) -> Read<Span> {
         let from = self.at + 1;
         let mut at = from;
@@ -247,8 +247,7 @@ impl<'a> Lines<'a> {
         Ok(&self.body[from..to])
     }
 
-    /// What stands in braces; the first one is read. `named`: whether the series has its name, which may stand in here in quotes; none
-    /// for an exemplar.
+    /// What is in braces; the first one is read. `named`: whether the series has its name, which may be in here in quotes; none for an exemplar.
     fn braces(&mut self, labels: &mut Vec<(Span, Span)>, mut named: Option<&mut bool>) -> Read<()> {
         loop {
             self.skip_whitespace();

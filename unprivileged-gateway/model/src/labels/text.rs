@@ -1,4 +1,4 @@
-//! Label sets as people read and write them: `{a="b", c="d"}`.
+//! Label sets as users read and write them: `{a="b", c="d"}`.
 //!
 //! Values are quoted as Go does, whose quoting Prometheus shows. What is written can be read again; braces may be left out.
 

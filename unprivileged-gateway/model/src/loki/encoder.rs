@@ -1,7 +1,7 @@
 //! The encoder: which records of a request go into which stream, and what becomes of the rest.
 //!
-//! Three loops in one another, as the request is nested: resources, scopes, records. Each passes on what it has worked out
-//! once ([`EncodedResource`], then [`ScopeContext`]) and can stop between two records and go on from there.
+//! Three loops in one another, as the request is nested: resources, scopes, records. Each passes on what it has worked out once ([`EncodedResource`],
+//! then [`ScopeContext`]) and can stop between two records and continue from there.
 
 use super::entry::{self, EncoderCaches, EntrySize, ScopeContext};
 use super::metadata::MetadataLevel;
@@ -121,8 +121,8 @@ impl Encoder {
         self.add_from(seq, intake_meta, request, ResumePoint::default(), usize::MAX)
     }
 
-    /// Adds a request from `from` on until [`Encoder::bytes`] reaches `until_bytes`; then [`EncodeResult::next`] says where to
-    /// go on. An empty encoder always takes at least one record.
+    /// Adds a request from `from` on until [`Encoder::bytes`] reaches `until_bytes`; then [`EncodeResult::next`] is where to continue. An empty
+    /// encoder always takes at least one record.
     pub fn add_from(
         &mut self,
         seq: u64,
@@ -391,8 +391,8 @@ impl Encoder {
 
     /// Makes pushes of everything added since the last call, and forgets it. Same input, same bytes.
     ///
-    /// Entries of a stream stay in order, within a push and from push to push. The largest stream of a push is its last one: Loki's answer
-    /// tells what became of that one, and it is the first to break a limit of streams.
+    /// Entries of a stream stay in order, within a push and from push to push. The largest stream of a push is its last one: Loki's answer reports
+    /// what became of that one, and it is the first to break a limit of streams.
     pub fn finish(&mut self, packing: &Packing<'_>) -> Vec<Push> {
         let mut groups: Vec<Vec<&Stream>> = Vec::new();
         // The group that is being filled, and its size.
@@ -454,7 +454,7 @@ fn offence(odd: Option<EncodeError>, known: &EncodedResource) -> LimitViolation 
     LimitViolation { reason: "malformed", detail: detail.to_owned() }
 }
 
-/// Lays streams side by side under one length.
+/// Concatenates streams under one length.
 fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
     let heads: Vec<Vec<u8>> = streams.iter().map(|s| s.head()).collect();
     let raw_bytes = heads.iter().map(Vec::len).sum::<usize>() + streams.iter().map(|s| s.raw_bytes()).sum::<usize>();
@@ -472,7 +472,7 @@ fn push(streams: &[&Stream], snappy: &mut Snappy) -> Push {
     }
 }
 
-/// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it stands. If it is there more than once, all laid end to end in
+/// Field 1 of `ResourceLogs` or `ScopeLogs`, wherever it occurs. If it is there more than once, all appended end to end in
 /// `merged`: that is how protobuf merges messages.
 #[inline]
 fn singular<'a>(b: &'a [u8], merged: &'a mut Vec<u8>) -> Result<&'a [u8], WireError> {
@@ -529,7 +529,7 @@ fn read_scope(level: &mut MetadataLevel, scope: &[u8], limits: &Limits) -> Resul
     Ok(())
 }
 
-/// Where a request that turned out malformed is damaged. Reads it once more, since the hot path keeps no positions.
+/// Where a request that turned out malformed is damaged. Reads it again, since the hot path keeps no positions.
 #[cold]
 fn locate(request: &[u8], odd: EncodeError) -> Malformed {
     let what = match odd {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::wire::put_bytes;
 
-/// A request of one resource that nobody else sends, with one empty record.
+/// A request of one resource that nothing else sends, with one empty record.
 fn request(attribute: &str, value: &str) -> Vec<u8> {
     let (mut resource, mut resource_logs, mut request) = (Vec::new(), Vec::new(), Vec::new());
     put_bytes(&mut resource, 1, &resource::encode(attribute, value));

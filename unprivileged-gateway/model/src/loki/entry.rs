@@ -16,7 +16,7 @@ use super::severity::{FieldNames, Severities};
 use super::value::{Any, EncodeError, hex, text};
 use crate::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
 
-/// Stands at the end of a line that was cut.
+/// Is at the end of a line that was cut.
 pub const CUT_MARKER: &[u8] = b"...[cut]";
 
 /// Field of a stream that holds its entries.
@@ -77,7 +77,7 @@ pub(super) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Takes a field that is not written at once. Errors: a known field with a wire type that is not its own.
+    /// Takes a field that is not written immediately. Errors: a known field with a wire type that is not its own.
     #[inline(always)]
     pub(super) fn take(&mut self, field: (u32, Value<'a>)) -> Result<(), WireError> {
         match field {
@@ -185,7 +185,7 @@ impl MetadataNames<'_> {
     }
 }
 
-/// Appends what the record says in fields rather than attributes.
+/// Appends what the record has in fields rather than attributes.
 #[inline(always)]
 fn own_fields(
     out: &mut Vec<u8>,

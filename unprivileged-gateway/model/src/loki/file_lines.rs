@@ -49,7 +49,7 @@ pub(super) struct FileStreamHeader {
 }
 
 impl Encoder {
-    /// Adds one line of a file. It is written as it is, whatever [`super::Line`] says: it has no attributes to put into it.
+    /// Adds one line of a file. It is written as it is, whatever [`super::Line`] is: it has no attributes to put into it.
     pub fn add_line(&mut self, line: &Line<'_>) -> LineAdded {
         let place = self.stamp(line);
         let Some(FileStreamHeader { labels, hash, offence, .. }) = self.stamps.get(place) else {

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn logfmt_is_read_and_written_and_what_is_not_logfmt_is_said_so() {
+    fn logfmt_is_read_and_written_and_what_is_not_logfmt_is_reported_so() {
         let table = [
             ("a=1 b=\"x y\" c", Some("a=1 b=\"x y\" c=")),
             ("plain words", Some("plain= words=")),

@@ -115,7 +115,7 @@ impl Default for Bits {
 }
 
 impl Bits {
-    /// Sets the bit and says whether it was set before.
+    /// Sets the bit and returns whether it was set before.
     #[inline(always)]
     pub(super) fn set(&mut self, hash: u64) -> bool {
         let (word, bit) = (hash as usize / 64 % (BITS / 64), 1 << (hash % 64));
@@ -126,7 +126,7 @@ impl Bits {
 }
 
 impl Names {
-    /// Adds a name and says whether it was there.
+    /// Adds a name and returns whether it was there.
     pub(super) fn add(&mut self, hash: u64) -> bool {
         let there = self.bits.set(hash) && self.hashes.contains(&hash);
         if !there {

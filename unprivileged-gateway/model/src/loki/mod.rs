@@ -1,8 +1,8 @@
 //! OTLP log requests in, Loki pushes out, and no struct in between.
 //!
-//! [`Encoder::add`] walks a request forward (`entry.rs`), with what belongs to a resource rendered once (`resource.rs`) and
-//! each stream compressed while it fills (`stream.rs`); [`Encoder::finish`] lays the streams side by side, sharded by label
-//! set. The output is a function of the input alone: not of time, not of what was seen before, not of the cache.
+//! [`Encoder::add`] walks a request forward (`entry.rs`), with what belongs to a resource rendered once (`resource.rs`) and each stream compressed
+//! while it fills (`stream.rs`); [`Encoder::finish`] concatenates the streams, sharded by label set. The output is a function of the input alone: not
+//! of time, not of what was seen before, not of the cache.
 //!
 //! Limitation: a record can become much larger than it was, since its resource goes out with each of them. So a push is
 //! bounded by what it has become, not by what went in: use [`Encoder::add_from`].
@@ -41,7 +41,7 @@ pub enum Line {
     /// The body, attributes beside it as structured metadata.
     #[default]
     Body,
-    /// Everything in the line as JSON (or as the record's `loki.format` says), labels as Alloy's exporter chose them.
+    /// Everything in the line as JSON (or as the record's `loki.format` specifies), labels as Alloy's exporter chose them.
     AlloyJson,
 }
 
@@ -130,10 +130,10 @@ impl RejectedRecord {
     }
 }
 
-/// Where in a request to go on. Opaque; `Place::default()` is its beginning.
+/// Where in a request to continue. Opaque; `Place::default()` is its beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResumePoint {
-    /// How many `ResourceLogs` lie before it.
+    /// How many `ResourceLogs` are before it.
     nth: usize,
     /// Offsets: of the `ResourceLogs` in the request, of the `ScopeLogs` in that, of the record in that.
     resource: usize,

@@ -5,8 +5,7 @@
 //! sets, never trusted to have a shape, and kept to [`TEXT_BYTES_MAX`]. Where a phrase is not known, the stream that the text names is meant,
 //! or the whole push.
 //!
-//! Limitation: Loki's answer tells what became of the last stream that each ingester stored. A stream that may be limited needs a push of
-//! its own.
+//! Limitation: Loki's answer reports what became of the last stream that each ingester stored. A stream that may be limited needs a push of its own.
 
 use super::pushed::{Entry, Pushed};
 use std::collections::BTreeSet;
@@ -21,13 +20,13 @@ pub const STREAMS_MAX: usize = 1_024;
 pub enum PushResponse {
     /// All of it is Loki's now: 2xx.
     Stored,
-    /// Accepted and thrown away, since the operator of that Loki blocks ingestion (status 260).
+    /// Accepted and discarded, since the operator of that Loki blocks ingestion (status 260).
     Blocked { reason: String },
     /// Valid entries were stored and others were not (400): [`rejected`] names them.
     PartlyStored {
         /// Loki's text.
         reason: String,
-        /// Streams with lines refused as too far behind, which may be sent once more under another label set.
+        /// Streams with lines refused as too far behind, which may be sent again under another label set.
         late: Vec<String>,
     },
     /// Nothing is wrong with the records (429, 5xx, refused credentials, wrong path): send again, later.
@@ -43,7 +42,7 @@ pub enum PushResponse {
     Refused { reason: String },
 }
 
-/// Judges an answer by its status and text. `body` may be anything, also empty or cut short.
+/// Checks an answer by its status and text. `body` may be anything, also empty or cut short.
 pub fn classify_response(status: u16, body: &str) -> PushResponse {
     let body = bounded(body);
     let reason = if body.is_empty() { format!("status {status} without a text") } else { body.to_owned() };
@@ -59,8 +58,8 @@ pub fn classify_response(status: u16, body: &str) -> PushResponse {
             PushResponse::Split { reason }
         }
         429 => PushResponse::Retry { streams: limited_streams(body), reason },
-        // Our credentials, our address or something in between: none of it says anything about the records, and a
-        // backlog must not go to quarantine because a password expired.
+        // Our credentials, our address or something in between: none of it proves anything about the records, and a backlog must not go to quarantine
+        // because a password expired.
         ..=199 | 300..=399 | 401 | 403 | 404 | 405 | 407 | 408 | 425 | 500.. => {
             PushResponse::Retry { streams: Vec::new(), reason }
         }
@@ -99,9 +98,9 @@ enum Find {
     Stream,
     /// Those with metadata.
     WithMetadata,
-    /// Those whose time has the second that stands behind this text.
+    /// Those whose time has the second that is behind this text.
     Second(&'static str),
-    /// Those with the number that stands behind this text as the length of their line, the bytes or the count of their metadata.
+    /// Those with the number that is behind this text as the length of their line, the bytes or the count of their metadata.
     Line(&'static str),
     PairsBytes(&'static str),
     Pairs(&'static str),
@@ -132,10 +131,10 @@ const PHRASES: [(&str, &str, Find); 16] = [
     ("out of order", "out_of_order", Find::Oldest),
 ];
 
-/// The entries that Loki says it did not store, by reason. The others of the push are stored.
-pub fn rejected(push: &Pushed, said: &str) -> Vec<Rejected> {
+/// The entries that Loki reports it did not store, by reason. The others of the push are stored.
+pub fn rejected(push: &Pushed, reported: &str) -> Vec<Rejected> {
     let (mut all, mut taken): (Vec<Rejected>, BTreeSet<usize>) = (Vec::new(), BTreeSet::new());
-    for (count, text) in statements(bounded(said)) {
+    for (count, text) in statements(bounded(reported)) {
         let (_, reason, find) =
             PHRASES.into_iter().find(|(phrase, ..)| text.contains(phrase)).unwrap_or(("", "refused", Find::Stream));
         // Without a number all of the stream is meant.
@@ -313,7 +312,7 @@ fn streams(body: &str) -> Vec<String> {
     found
 }
 
-/// Reads `name="value", ...}`: each pair as it stands, and what follows.
+/// Reads `name="value", ...}`: each pair unchanged, and what follows.
 pub(super) fn label_set(text: &str) -> Option<(Vec<&str>, &str)> {
     let (mut labels, mut rest) = (Vec::new(), text);
     loop {
@@ -424,11 +423,11 @@ mod tests {
     const SECOND: u64 = 1_798_020_791; // 2026-12-23T10:13:11Z
 
     /// Reason and numbers of the entries that a text is about, in a push of two streams with five and two entries.
-    fn about(said: &str) -> Vec<(&'static str, Vec<usize>)> {
+    fn about(reported: &str) -> Vec<(&'static str, Vec<usize>)> {
         let a = [(SECOND + 9, "new"), (SECOND, "old"), (SECOND + 1, "older"), (SECOND, "old too"), (SECOND + 99, "x")];
         let body = super::super::pushed::tests::push(&[("a", &a), ("b", &[(SECOND, "one"), (SECOND + 5, "two")])]);
         let push = Pushed::read(&body).expect("a push");
-        rejected(&push, said).into_iter().map(|r| (r.reason, r.entries.into_iter().collect())).collect()
+        rejected(&push, reported).into_iter().map(|r| (r.reason, r.entries.into_iter().collect())).collect()
     }
 
     #[test]

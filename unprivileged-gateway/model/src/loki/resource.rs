@@ -4,8 +4,8 @@
 //! and found by their hash afterwards (13 ns instead of 400, performance notes 2); the bytes are compared as well, since
 //! a hash is a hint. What the gateway knew at receipt is part of the key: the same bytes from two pods are two streams.
 //!
-//! Memory is bounded by bytes, in two generations: what was not asked for while one filled goes when the next is full.
-//! Limitation: a sender that puts a fresh id into every resource makes the cache useless, though never large.
+//! Memory is bounded by bytes, in two generations: what was not used while one filled goes when the next is full. Limitation: a sender that puts a
+//! fresh id into every resource makes the cache useless, though never large.
 
 use super::label::Labels;
 use super::metadata::{MetadataLevel, lone_string};
@@ -50,7 +50,7 @@ pub fn is_on_lines(added: &str) -> bool {
     ["k8s.deployment.name", "k8s.node.name"].contains(&added) || POD_LABELS.iter().any(|(name, _)| *name == added)
 }
 
-/// An entry of the system journal says by this attribute what its `job` is; its labels are `job`, `unit`, `hostname`,
+/// An entry of the system journal specifies by this attribute what its `job` is; its labels are `job`, `unit`, `hostname`,
 /// `level`, and the name of its service is none of them.
 pub const JOURNAL: &str = "bulkhead.journal";
 const JOURNAL_LABELS: [(&str, &str); 5] =

@@ -1,8 +1,8 @@
 //! How bad it is, in as few bytes as possible.
 //!
-//! OTLP says it twice (a number and a text), Loki wants it a third way (`detected_level`). Sent together they are 70 bytes
-//! of every line, so: `detected_level` always where there is a severity; `severity_text` only where its lower case says
-//! something else; `severity_number` only where it is not the first of its level's four.
+//! OTLP has it twice (a number and a text), Loki wants it a third way (`detected_level`). Sent together they are 70 bytes of every line, so:
+//! `detected_level` always where there is a severity; `severity_text` only where its lower case differs; `severity_number` only where it is not the
+//! first of its level's four.
 //!
 //! A sender uses a handful of severities, so each is rendered once and copied from then on.
 
@@ -55,7 +55,7 @@ impl Severities {
 }
 
 impl Severities {
-    /// Lets go of a text that was too long to keep.
+    /// Releases a text that was too long to keep.
     pub(super) fn forget_long(&mut self) {
         self.slots[SLOTS] = Severity::default();
     }

@@ -1,8 +1,7 @@
 //! Streams that fill up, compressed while they are still warm.
 //!
-//! A stream's entries are compressed block by block ([`crate::snappy`]) as they are written, while they are in the cache, and laid
-//! side by side at the end under one length: what waits for a push is a quarter of the size and the whole body is never there
-//! uncompressed (ADR 0008).
+//! A stream's entries are compressed block by block ([`crate::snappy`]) as they are written, while they are in the cache, and appended side by side
+//! at the end under one length: what waits for a push is a quarter of the size and the whole body is never there uncompressed (ADR 0008).
 
 use crate::snappy::{BLOCK, Snappy};
 use crate::wire::{put_varint, varint_len};

@@ -1,8 +1,8 @@
 //! An OTLP value as text.
 //!
-//! A string is itself, a number is written as Go's and JavaScript's JSON would write it, bytes are base64 (as in OTLP/JSON
-//! and in the collector's string form), lists and maps are compact JSON with sorted keys. The walk follows the nesting of
-//! the input, which [`crate::otlp::check`] bounds, and stops early once more has been written than anybody will keep.
+//! A string is itself, a number is written as Go's and JavaScript's JSON would write it, bytes are base64 (as in OTLP/JSON and in the collector's
+//! string form), lists and maps are compact JSON with sorted keys. The walk follows the nesting of the input, which [`crate::otlp::check`] bounds,
+//! and stops early once the output exceeds the limit.
 //!
 //! Limitation: protobuf allows a singular field to appear twice, and then the two are merged. No encoder does it; here
 //! it is only noticed ([`EncodeError::DuplicateField`]) and the caller takes the slow path, which merges first.
@@ -19,7 +19,7 @@ pub(crate) enum EncodeError {
 }
 
 impl EncodeError {
-    /// For people.
+    /// For users.
     pub(crate) fn text(self) -> &'static str {
         match self {
             EncodeError::Fault(fault) => fault.text(),
@@ -105,7 +105,7 @@ pub(crate) fn text(out: &mut Vec<u8>, any: Any, max: usize) -> Result<(), Encode
 
 /// Appends compact JSON. `html`: also escape `<`, `>` and `&`, as Go's `json.Marshal` does.
 ///
-/// Once more than `max` bytes are written the rest is left out; the caller cuts there anyway.
+/// Again than `max` bytes are written the rest is left out; the caller cuts there anyway.
 pub(crate) fn json(out: &mut Vec<u8>, any: Any, max: usize, html: bool) -> Result<(), EncodeError> {
     let stop_at = out.len().saturating_add(max);
     Json { out, stop_at, html }.value(any, NESTING_MAX)
@@ -296,16 +296,7 @@ pub(crate) fn hex(out: &mut Vec<u8>, b: &[u8]) {
 
 /// Standard alphabet, padded.
 pub(crate) fn base64(out: &mut Vec<u8>, b: &[u8]) {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    out.reserve(b.len().div_ceil(3) * 4);
-    for chunk in b.chunks(3) {
-        let [x, y, z] = [0, 1, 2].map(|i| u32::from(chunk.get(i).copied().unwrap_or(0)));
-        let bits = x << 16 | y << 8 | z;
-        let digit = |shift: u32| DIGITS[(bits >> shift & 63) as usize];
-        let third = if chunk.len() > 1 { digit(6) } else { b'=' };
-        let fourth = if chunk.len() > 2 { digit(0) } else { b'=' };
-        out.extend_from_slice(&[digit(18), digit(12), third, fourth]);
-    }
+    out.extend_from_slice(crate::base64::encode(b).as_bytes());
 }
 
 #[cfg(test)]
@@ -381,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn json_stops_soon_after_what_anybody_will_keep() {
+    fn json_stops_soon_after_the_limit() {
         let many = AnyValue { value: Some(list(vec![s("\u{1}\u{1}\u{1}\u{1}\u{1}"); 100_000])) }.encode_to_vec();
         let mut out = Vec::new();
         text(&mut out, Any::parse(&many).unwrap(), 1_000).unwrap();

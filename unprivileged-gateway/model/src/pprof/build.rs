@@ -73,7 +73,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// What Pyroscope takes unless it is told otherwise: 16,000 samples and 4 MiB.
+    /// What Pyroscope takes by default: 16,000 samples and 4 MiB.
     fn default() -> Limits {
         Limits { samples: 16_000, bytes: 4 << 20 }
     }
@@ -98,8 +98,8 @@ const LOCATION_ID_BYTES_MAX: usize = 5;
 
 /// The stacks of one window as pprofs: normally one, more where one would be too large; none if there is no stack.
 ///
-/// Shape: one sample a stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period.
-/// Errors: an index points nowhere, or the period is 0: a fault of whoever made the tables.
+/// Shape: one sample a stack, in the order given; sample and period type `cpu`/`nanoseconds`, value = count x period. Errors: an index points
+/// nowhere, or the period is 0: a fault of the caller.
 pub fn build<'a>(
     shape: &ProfileHeader<'_>,
     tables: Tables<'_>,
@@ -395,7 +395,7 @@ fn label(sample: &mut Vec<u8>, key: u64, value: u32) {
     put_bytes(sample, 3, &label);
 }
 
-/// A number field; 0 is what a reader finds where nothing stands.
+/// A number field; 0 is the default.
 fn number(out: &mut Vec<u8>, field: u8, value: u64) {
     if value > 0 {
         out.reserve(1 + varint_len(value));

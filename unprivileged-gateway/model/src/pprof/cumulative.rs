@@ -35,7 +35,7 @@ impl PreviousProfile {
         let place = |name: &&str| types.iter().position(|known| *known == name.as_bytes());
         let places: Vec<usize> = summed.iter().take(SUMMED_MAX).filter_map(place).collect();
         if places.len() != summed.len() {
-            return Err(bad("it has not the values that were asked for"));
+            return Err(bad("it has not the values that were requested"));
         }
         let locations = profile.location_hashes()?;
         let (mut now, mut hashes, mut own) = (Vec::new(), Vec::new(), Vec::new());
@@ -48,7 +48,7 @@ impl PreviousProfile {
             now.push((hash, values));
         }
         now.sort_unstable_by_key(|(hash, _)| *hash);
-        // One stack may stand there several times; together they are one line.
+        // One stack may occur several times; together they are one line.
         now.dedup_by(|next, kept| {
             let same = next.0 == kept.0;
             if same {
@@ -76,14 +76,15 @@ impl PreviousProfile {
         let end = before.last().filter(|_| before.len() >= STACKS_MAX).map_or(u64::MAX, |(hash, _)| *hash);
         let known = now.get(..now.partition_point(|(hash, _)| *hash <= end)).unwrap_or_default();
         let total = |all: &[(u64, Values)]| all.iter().fold(0_i64, |sum, (_, values)| sum.saturating_add(values[0]));
-        let anew = total(known) < total(before);
+        let was_reset = total(known) < total(before);
         let mut before = before.iter().peekable();
         known
             .iter()
             .map(|(hash, values)| {
                 while before.next_if(|(earlier, _)| earlier < hash).is_some() {}
-                let then = before.peek().filter(|(same, _)| same == hash && !anew).map_or(Values::default(), |b| b.1);
-                // A profiler's estimates may fall by a little; nothing is given back.
+                let then =
+                    before.peek().filter(|(same, _)| same == hash && !was_reset).map_or(Values::default(), |b| b.1);
+                // A profiler's estimates may decrease by a little; nothing is given back.
                 (*hash, std::array::from_fn(|at| values[at].saturating_sub(then[at]).max(0)))
             })
             .collect()

@@ -75,7 +75,7 @@ impl<'a> ExternalProfile<'a> {
             }
         }
         if it.types.is_empty() || it.strings.first().is_none_or(|empty| !empty.is_empty()) {
-            return Err(bad("it says nothing of its values, or its first string is not empty"));
+            return Err(bad("it declares no sample types, or its first string is not empty"));
         }
         Ok(it)
     }
@@ -151,8 +151,8 @@ impl<'a> ExternalProfile<'a> {
         Ok(hash_of(&words))
     }
 
-    /// Writes samples again, in as many profiles as the limits ask for. `values(i, v)` may change the values of sample `i`; a sample
-    /// without any value but 0 is left out. No profile if nothing is left.
+    /// Writes samples again, in as many profiles as the limits require. `values(i, v)` may change the values of sample `i`; a sample without any
+    /// value but 0 is left out. No profile if nothing is left.
     pub fn write(
         &self,
         limits: Limits,
@@ -472,7 +472,7 @@ fn put_entry(section: &mut Vec<u8>, field: u8, id: u32, renamed: &[u8]) {
     section.extend_from_slice(renamed);
 }
 
-/// 0 is what a reader finds where nothing stands. No message of the form has a field beyond 15; one that has is a later version's.
+/// 0 is the default. No message of the form has a field beyond 15; one that has is a later version's.
 fn put_number(out: &mut Vec<u8>, field: u32, value: u64) {
     if value > 0 && field <= 15 {
         out.push((field as u8) << 3 | VARINT);

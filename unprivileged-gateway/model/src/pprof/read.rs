@@ -1,4 +1,4 @@
-//! pprof to frames and counts, for whoever shows them.
+//! pprof to frames and counts, for display.
 
 use super::{END, KERNEL, Kind, PID, PROCESS, PYTHON, TRUNCATED, bad, fault, repeated};
 use crate::Malformed;
@@ -9,7 +9,7 @@ use std::collections::HashMap;
 pub const PROFILE_BYTES_MAX: usize = 16 << 20;
 /// The most distinct stacks, locations, functions, mappings and names that are read of one profile, each.
 const ENTRIES_MAX: usize = 1 << 18;
-/// The deepest stack that is read; what lies further out is left off.
+/// The deepest stack that is read; what is further out is left off.
 const DEPTH_MAX: usize = 2_048;
 
 /// A frame as it is shown.
@@ -24,7 +24,7 @@ pub struct Frame<'a> {
 /// One stack of one process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// 0: not said.
+    /// 0: not set.
     pub pid: u32,
     /// How often it was met.
     pub count: u64,
@@ -87,7 +87,7 @@ fn process(comment: &str) -> Option<(u32, &str)> {
     Some((pid.parse().ok()?, name))
 }
 
-/// The sections as they lie there: names come last, so nothing can be looked up before the end.
+/// The sections as they are there: names come last, so nothing can be looked up before the end.
 #[derive(Default)]
 struct Raw<'a> {
     time: u64,
@@ -152,7 +152,7 @@ impl<'a> Raw<'a> {
     fn text(&self, i: u64) -> Result<&'a str, Malformed> {
         let bytes =
             usize::try_from(i).ok().and_then(|i| self.strings.get(i)).ok_or(bad("a name is not in the strings"));
-        // A name that is not UTF-8 is a stranger's; the frame stays, its name does not.
+        // A name that is not UTF-8 is invalid; the frame stays, its name does not.
         Ok(std::str::from_utf8(bytes?).unwrap_or("[not UTF-8]"))
     }
 

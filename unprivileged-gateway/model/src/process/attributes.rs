@@ -91,10 +91,10 @@ pub(super) enum AttributeEdit {
     Name(String),
 }
 
-type Ask<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
+type Visitor<'f> = dyn FnMut(&[u8], &[u8]) -> Result<AttributeEdit, EditError> + 'f;
 
-/// Asks about each attribute of a message, by name and value; None: nothing changes.
-pub(super) fn change(message: &[u8], number: u8, ask: &mut Ask<'_>) -> Result<Option<Vec<u8>>, EditError> {
+/// Calls the visitor for each attribute of a message, by name and value; None: nothing changes.
+pub(super) fn change(message: &[u8], number: u8, visit: &mut Visitor<'_>) -> Result<Option<Vec<u8>>, EditError> {
     edit(message, |found, pair| {
         if found != number {
             return Ok(FieldEdit::Keep);
@@ -106,7 +106,7 @@ pub(super) fn change(message: &[u8], number: u8, ask: &mut Ask<'_>) -> Result<Op
                 put_bytes(&mut pair, 2, value);
                 FieldEdit::Put(pair)
             };
-            Ok(match ask(name, value)? {
+            Ok(match visit(name, value)? {
                 AttributeEdit::Keep => FieldEdit::Keep,
                 AttributeEdit::Drop => FieldEdit::Drop,
                 AttributeEdit::Value(text) => pair(name, &any_text(&text)),

@@ -1,7 +1,7 @@
 //! Edits a protobuf message without decoding it.
 //!
-//! [`edit`] asks about each field; what is kept is copied in long stretches, and a message in which everything was kept is not copied
-//! at all. Limitation: a change deep inside is copied once for each message around it.
+//! [`edit`] calls a visitor for each field; what is kept is copied in long stretches, and a message in which everything was kept is not copied at
+//! all. Limitation: a change deep inside is copied once for each message around it.
 
 use crate::loki::value::EncodeError;
 use crate::wire::{Fields, Value, WireError, put_bytes};
@@ -48,10 +48,10 @@ impl From<Option<Vec<u8>>> for FieldEdit {
     }
 }
 
-/// Asks about each length-delimited field of a message; the others stay. None: nothing changes.
+/// Calls the visitor for each length-delimited field of a message; the others stay. None: nothing changes.
 pub(super) fn edit<'a>(
     message: &'a [u8],
-    mut ask: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
+    mut visit: impl FnMut(u8, &'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {
     let mut fields = Fields(message);
     let (mut out, mut copied): (Option<Vec<u8>>, usize) = (None, 0);
@@ -59,9 +59,9 @@ pub(super) fn edit<'a>(
         let from = message.len() - fields.0.len();
         let Some(field) = fields.next() else { break };
         let (number, Value::Bytes(content)) = field? else { continue };
-        // No field of OTLP or remote write that anybody asks about has a number beyond 15.
+        // No field of OTLP or remote write that is edited has a number beyond 15.
         let Some(number) = u8::try_from(number).ok().filter(|number| *number < 16) else { continue };
-        let change = ask(number, content)?;
+        let change = visit(number, content)?;
         if matches!(change, FieldEdit::Keep) {
             continue;
         }
@@ -80,13 +80,13 @@ pub(super) fn edit<'a>(
     Ok(out)
 }
 
-/// Asks about the fields with this number alone.
+/// Calls the visitor for the fields with this number alone.
 pub(super) fn edit_each<'a>(
     message: &'a [u8],
     wanted: u8,
-    mut ask: impl FnMut(&'a [u8]) -> Result<FieldEdit, EditError>,
+    mut visit: impl FnMut(&'a [u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<Option<Vec<u8>>, EditError> {
-    edit(message, |number, content| if number == wanted { ask(content) } else { Ok(FieldEdit::Keep) })
+    edit(message, |number, content| if number == wanted { visit(content) } else { Ok(FieldEdit::Keep) })
 }
 
 /// The length-delimited fields with this number.

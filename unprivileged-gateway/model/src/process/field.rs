@@ -58,10 +58,10 @@ impl Field {
     }
 
     /// Whether records of a signal have it.
-    pub(super) fn is_of(&self, over: StageSignal) -> bool {
+    pub(super) fn is_of(&self, signal: StageSignal) -> bool {
         match self {
-            Field::Line | Field::Level => over == StageSignal::Logs,
-            Field::Name => over != StageSignal::Logs,
+            Field::Line | Field::Level => signal == StageSignal::Logs,
+            Field::Name => signal != StageSignal::Logs,
             Field::Known { .. } => true,
         }
     }
@@ -90,10 +90,6 @@ enum Expression {
 pub(super) struct Conditions(Vec<(Field, Expression)>);
 
 impl Conditions {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// `Err`: why the expression cannot be used, without its subject.
     pub(super) fn add(&mut self, field: Field, expression: &str, budget: &mut Budget) -> Result<(), String> {
         let expression = match field {
@@ -104,7 +100,7 @@ impl Conditions {
         Ok(())
     }
 
-    /// Whether all match. `get` is asked for a field only if those before it matched.
+    /// Whether all match. `get` is requested a field only if those before it matched.
     pub(super) fn pass<'a, E>(&self, mut get: impl FnMut(&Field) -> Result<Cow<'a, [u8]>, E>) -> Result<bool, E> {
         for (field, expression) in &self.0 {
             let value = get(field)?;

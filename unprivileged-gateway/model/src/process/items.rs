@@ -23,13 +23,13 @@ pub(super) struct Shared<'a> {
 
 /// A log record, a span or a data point.
 pub(super) struct RecordView<'a> {
-    pub(super) over: StageSignal,
+    pub(super) signal: StageSignal,
     pub(super) content: &'a [u8],
     /// The number of its attributes.
     pub(super) attributes: u8,
     /// Of a data point: its metric.
     pub(super) metric: &'a [u8],
-    /// False: a later variant of its metric takes its place, and nobody will see it.
+    /// False: a later variant of its metric takes its place, and no receiver will see it.
     pub(super) counts: bool,
     pub(super) shared: Shared<'a>,
 }
@@ -38,7 +38,7 @@ pub(super) struct RecordView<'a> {
 pub(super) enum EditResult {
     Same,
     New(Vec<u8>),
-    /// The last record in it has fallen.
+    /// The last record in it has been dropped.
     Gone,
 }
 
@@ -46,7 +46,7 @@ impl<'a> RecordView<'a> {
     pub(super) fn get(&self, field: &Field) -> Result<Cow<'a, [u8]>, EditError> {
         Ok(match field {
             Field::Line => return body(self.content),
-            Field::Name if self.over == StageSignal::Metrics => last(self.metric, 1).into(),
+            Field::Name if self.signal == StageSignal::Metrics => last(self.metric, 1).into(),
             Field::Name => last(self.content, 5).into(),
             Field::Level => severity(self.content)?.as_bytes().into(),
             Field::Known { attribute, also, .. } => {
@@ -73,7 +73,7 @@ impl<'a> RecordView<'a> {
 
     /// Of spans: the same for all of a trace. Of data points: the same for all of a series. Of a log record: its own.
     pub(super) fn hash(&self) -> u64 {
-        match self.over {
+        match self.signal {
             StageSignal::Logs => xxh3_64(self.content),
             StageSignal::Traces => xxh3_64(last(self.content, 1)),
             StageSignal::Metrics => {
@@ -89,7 +89,7 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// The text of a log record. A body that stands there in pieces is one.
+/// The text of a log record. A body that is there in pieces is one.
 fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     let mut parts = all(record, 5);
     match (parts.next(), parts.next()) {
@@ -102,7 +102,7 @@ fn body(record: &[u8]) -> Result<Cow<'_, [u8]>, EditError> {
     }
 }
 
-/// Empty: the record says nothing of it.
+/// Empty: the record does not have it.
 fn severity(record: &[u8]) -> Result<&'static str, EditError> {
     let (mut number, mut text): (i32, &[u8]) = (0, &[]);
     for field in Fields(record) {
@@ -115,19 +115,24 @@ fn severity(record: &[u8]) -> Result<&'static str, EditError> {
     Ok(if number == 0 && text.is_empty() { "" } else { level(number, text) })
 }
 
-type Ask<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>;
+type Visitor<'f> = &'f mut dyn FnMut(&RecordView<'_>) -> Result<FieldEdit, EditError>;
 
-/// Asks about every record of a `Resource{Logs,Spans,Metrics}`. What is emptied by it goes too.
-pub(super) fn walk(over: StageSignal, content: &[u8], known: &[u8], ask: Ask<'_>) -> Result<EditResult, EditError> {
+/// Calls the visitor for every record of a `Resource{Logs,Spans,Metrics}`. What is emptied by it goes too.
+pub(super) fn walk(
+    signal: StageSignal,
+    content: &[u8],
+    known: &[u8],
+    visit: Visitor<'_>,
+) -> Result<EditResult, EditError> {
     let shared = Shared::of(content, known);
     inside(content, 2, &mut |scope| {
         let shared = Shared { scope: last(scope, 1), ..shared };
         inside(scope, 2, &mut |record| {
-            if over == StageSignal::Metrics {
-                return metric(record, shared, ask);
+            if signal == StageSignal::Metrics {
+                return metric(record, shared, visit);
             }
-            let attributes = if over == StageSignal::Logs { 6 } else { 9 };
-            ask(&RecordView { over, content: record, attributes, metric: &[], counts: true, shared })
+            let attributes = if signal == StageSignal::Logs { 6 } else { 9 };
+            visit(&RecordView { signal, content: record, attributes, metric: &[], counts: true, shared })
         })
         .map(change)
     })
@@ -141,20 +146,20 @@ fn change(edited: EditResult) -> FieldEdit {
     }
 }
 
-/// Asks about the parts of a message that have this number; it goes when the last of them does.
+/// Calls the visitor for the parts of a message that have this number; it goes when the last of them does.
 fn inside(
     message: &[u8],
     wanted: u8,
-    ask: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
+    visit: &mut dyn FnMut(&[u8]) -> Result<FieldEdit, EditError>,
 ) -> Result<EditResult, EditError> {
     let (mut kept, mut gone) = (false, false);
     let new = edit(message, |number, part| {
         if number != wanted {
             return Ok(FieldEdit::Keep);
         }
-        let change = ask(part)?;
-        let falls = matches!(change, FieldEdit::Drop);
-        (kept, gone) = (kept | !falls, gone | falls);
+        let change = visit(part)?;
+        let is_dropped = matches!(change, FieldEdit::Drop);
+        (kept, gone) = (kept | !is_dropped, gone | is_dropped);
         Ok(change)
     })?;
     Ok(match new {
@@ -164,7 +169,7 @@ fn inside(
     })
 }
 
-/// Where the data points of a metric lie, and the number of their attributes.
+/// Where the data points of a metric are, and the number of their attributes.
 fn points(number: u8) -> Option<u8> {
     match number {
         5 | 7 | 11 => Some(7),
@@ -174,14 +179,14 @@ fn points(number: u8) -> Option<u8> {
     }
 }
 
-fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<FieldEdit, EditError> {
+fn metric(metric: &[u8], shared: Shared<'_>, visit: Visitor<'_>) -> Result<FieldEdit, EditError> {
     // What came last is what the metric is, together with the run of the same before it.
     let (mut chosen, mut run) = (0, 0);
-    let asked = Fields(metric).filter_map(|field| match field {
+    let requested = Fields(metric).filter_map(|field| match field {
         Ok((number @ 1..16, Value::Bytes(data))) => Some((number as u8, data)),
         _ => None,
     });
-    for (at, (number, data)) in asked.enumerate() {
+    for (at, (number, data)) in requested.enumerate() {
         if points(number).is_some() && number != chosen && all(data, 1).next().is_some() {
             (chosen, run) = (number, at);
         }
@@ -193,8 +198,8 @@ fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<FieldEdit, 
         at += 1;
         let Some(attributes) = points(number) else { return Ok(FieldEdit::Keep) };
         let edited = inside(data, 1, &mut |point| {
-            let item = RecordView { over: StageSignal::Metrics, content: point, attributes, metric, counts, shared };
-            Ok(match ask(&item)? {
+            let item = RecordView { signal: StageSignal::Metrics, content: point, attributes, metric, counts, shared };
+            Ok(match visit(&item)? {
                 FieldEdit::Moved(name, point) => {
                     if counts {
                         moved.push((number, name, point));
@@ -202,8 +207,8 @@ fn metric(metric: &[u8], shared: Shared<'_>, ask: Ask<'_>) -> Result<FieldEdit, 
                     FieldEdit::Drop
                 }
                 change => {
-                    let falls = matches!(change, FieldEdit::Drop);
-                    (kept, gone) = (kept | counts & !falls, gone | counts & falls);
+                    let is_dropped = matches!(change, FieldEdit::Drop);
+                    (kept, gone) = (kept | counts & !is_dropped, gone | counts & is_dropped);
                     change
                 }
             })

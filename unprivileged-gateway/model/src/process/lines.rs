@@ -7,17 +7,14 @@
 //! Limitation: a secret that spans two chunks is not redacted.
 
 use super::edit::EditError;
-use super::field::Field;
-use super::{Compiled, DropCounts, Pairs, StagePipeline, StageSignal, Work, add};
+use super::field::{Conditions, Field};
+use super::{Compiled, DropCounts, Pairs, StagePipeline, StageSignal, add};
 use crate::chunk::level;
 use crate::cri::{self, Stream};
-use crate::labels::Labels;
-use crate::metric_names::label;
 use std::borrow::Cow;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::convert::Infallible;
 use std::ops::Range;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Bytes of a file with what is known of them.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +30,7 @@ pub struct FileChunk<'a> {
     pub open: ContinuedLines,
 }
 
-/// What was decided of a line that goes on in the next piece: the one without a line end, and that of each output of a container.
+/// What was decided of a line that continues in the next piece: the one without a line end, and that of each output of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContinuedLines {
     raw: Option<LineDecision>,
@@ -42,11 +39,11 @@ pub struct ContinuedLines {
 
 impl ContinuedLines {
     /// In the file that a rotation puts in the place of this one: a line without its end has none there.
-    pub fn handed_on(self) -> ContinuedLines {
+    pub fn after_rotation(self) -> ContinuedLines {
         ContinuedLines { raw: None, ..self }
     }
 
-    /// Nothing goes on.
+    /// Nothing continues.
     pub fn is_none(&self) -> bool {
         *self == ContinuedLines::default()
     }
@@ -56,7 +53,7 @@ impl ContinuedLines {
 enum LineDecision {
     Kept,
     /// By this stage.
-    Fallen(usize),
+    Dropped(usize),
 }
 
 /// What a piece has become.
@@ -75,7 +72,7 @@ pub struct ProcessedLines {
 struct Record {
     /// With its line end.
     whole: Range<usize>,
-    /// What it says.
+    /// The content.
     text: Range<usize>,
 }
 
@@ -85,7 +82,7 @@ type Edit = (Range<usize>, Vec<u8>);
 impl StagePipeline {
     /// Sends bytes of a log file through the stages for logs. Errors: they would grow beyond `max` bytes.
     pub fn lines(&self, piece: &FileChunk<'_>, max: usize) -> Result<ProcessedLines, EditError> {
-        let (views, labels) = self.headings(piece.known);
+        let (views, labels) = self.labels_by_stage(piece.known);
         let mut context = LineProcessor {
             chain: self,
             piece,
@@ -93,7 +90,7 @@ impl StagePipeline {
             max,
             edits: Vec::new(),
             passed: ProcessedLines::default(),
-            relabelled: RefCell::default(),
+            is_stream_kept: vec![Default::default(); self.stages.len()],
             grown: 0,
         };
         context.read()?;
@@ -114,12 +111,12 @@ impl StagePipeline {
     }
 
     /// What each stage sees above the lines, and what all of them wrote there.
-    fn headings(&self, known: &[(String, String)]) -> (Vec<Pairs>, Pairs) {
+    fn labels_by_stage(&self, known: &[(String, String)]) -> (Vec<Pairs>, Pairs) {
         let (mut now, mut written) = (known.to_vec(), Pairs::new());
         let mut views = Vec::with_capacity(self.stages.len());
         for stage in &self.stages {
             views.push(now.clone());
-            if stage.over != StageSignal::Logs {
+            if stage.signal != StageSignal::Logs {
                 continue;
             }
             for (name, value) in stage.file_labels(&now) {
@@ -133,8 +130,8 @@ impl StagePipeline {
     }
 }
 
-/// A field above the lines; empty if it is not there.
-fn known<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &'a str)> {
+/// The name and value of a field among a file's labels.
+pub(super) fn file_label<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &'a str)> {
     let Field::Known { attribute, also, .. } = field else { return None };
     let names = [Some(attribute.as_str()), *also];
     let find =
@@ -143,61 +140,43 @@ fn known<'a>(pairs: &'a [(String, String)], field: &Field) -> Option<(&'a str, &
 }
 
 impl Compiled {
-    /// What this stage writes above the lines.
-    fn file_labels(&self, now: &[(String, String)]) -> Pairs {
-        let value = |field: &Field| Cow::Borrowed(known(now, field).map_or("", |(_, value)| value).as_bytes());
-        let look = |field: &Field| Ok::<_, std::convert::Infallible>(value(field));
-        let writes = match &self.work {
-            Work::Redact(redaction) => !redaction.fields.is_empty(),
-            work => matches!(work, Work::Set(_) | Work::Delete(_) | Work::Rename(_) | Work::Relabel(_)),
-        };
-        if !writes || !matches!(self.selector.pass(look), Ok(true)) {
-            return Pairs::new();
-        }
-        let named = |name: &str| known(now, &Field::new(name)).map(|(name, value)| (name.to_owned(), value.to_owned()));
-        match &self.work {
-            Work::Set(names) => names
-                .iter()
-                .map(|new| (named(&new.attribute).map_or(new.attribute.clone(), |(name, _)| name), new.value.clone()))
-                .collect(),
-            Work::Delete(names) => {
-                names.iter().filter_map(|name| named(&name.attribute)).map(|(name, _)| (name, String::new())).collect()
-            }
-            Work::Rename(names) => {
-                let moved = |name: &super::Name| {
-                    let (old, value) = named(&name.attribute).filter(|(_, value)| !value.is_empty())?;
-                    Some([(old, String::new()), (name.value.clone(), value)])
-                };
-                names.iter().filter_map(moved).flatten().collect()
-            }
-            Work::Redact(redaction) => now
-                .iter()
-                .filter_map(|(name, value)| {
-                    let new = redaction.value(value.as_bytes(), |field| field.is(name.as_bytes()))?;
-                    Some((name.clone(), String::from_utf8_lossy(&new).into_owned()))
-                })
-                .collect(),
-            Work::Relabel(rules) => {
-                let (before, names) = labels_of(now, None);
-                let mut after = before.edit();
-                rules.apply(&mut after);
-                let gone = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
-                let written = after.iter().filter(|(name, value)| before.get(name) != *value);
-                let own = |name: &str| names.get(name).map_or(name, |name| name).to_owned();
-                written.chain(gone).map(|(name, value)| (own(name), value.to_owned())).collect()
-            }
-            Work::Drop(_) | Work::Sample(_) => Pairs::new(),
-        }
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let value = |field: &Field| file_label(labels, field).map_or("", |(_, value)| value).as_bytes();
+        let is_selected = self.selector.pass(|field| Ok::<_, Infallible>(value(field).into())) == Ok(true);
+        if is_selected { self.kind.file_labels(labels) } else { Pairs::new() }
     }
 }
 
-/// Known things as labels, and what each was called before.
-fn labels_of(known: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
-    let names = known.iter().map(|(name, _)| (label(name), name.as_str())).collect();
-    let mut labels = Labels::default().edit();
-    known.iter().for_each(|(name, value)| labels.set(&label(name), value));
-    stream.iter().for_each(|stream| labels.set("stream", stream.name()));
-    (labels.finish(), names)
+/// One line as a stage sees it.
+pub(super) struct LineView<'a> {
+    pub(super) text: &'a [u8],
+    pub(super) stream: Option<Stream>,
+    /// In the file.
+    pub(super) offset: u64,
+    pub(super) labels: &'a [(String, String)],
+    /// Caches a decision that is the same for all lines of this stream in the chunk.
+    pub(super) is_stream_kept: &'a OnceCell<bool>,
+    /// The length that a replacement may have.
+    pub(super) max: usize,
+}
+
+impl LineView<'_> {
+    pub(super) fn matches(&self, conditions: &Conditions) -> bool {
+        let value = |field: &Field| match field {
+            Field::Line => self.text,
+            Field::Level => level::detect(self.text).unwrap_or_default().as_bytes(),
+            field if field.is(b"stream") => self.stream.map_or("", Stream::name).as_bytes(),
+            field => file_label(self.labels, field).map_or("", |(_, value)| value).as_bytes(),
+        };
+        conditions.pass(|field| Ok::<_, Infallible>(value(field).into())) == Ok(true)
+    }
+}
+
+/// The effect of one stage on one line.
+pub(super) enum LineEdit {
+    Keep,
+    Replace(Vec<u8>),
+    Drop,
 }
 
 struct LineProcessor<'a> {
@@ -208,8 +187,8 @@ struct LineProcessor<'a> {
     max: usize,
     edits: Vec<Edit>,
     passed: ProcessedLines,
-    /// By stage and output: whether relabelling keeps its lines. It sees nothing of the line itself.
-    relabelled: RefCell<BTreeMap<(usize, Option<Stream>), bool>>,
+    /// By stage, for stdout, stderr and lines without a stream.
+    is_stream_kept: Vec<[OnceCell<bool>; 3]>,
     /// Bytes of what was put in.
     grown: usize,
 }
@@ -228,17 +207,17 @@ impl LineProcessor<'_> {
             if end.is_some() && raw.get(text.clone()).is_some_and(|text| text.ends_with(b"\r")) {
                 text.end -= 1;
             }
-            if let Some(fate) = open.raw {
-                // The rest of a line whose beginning lies in the piece before.
-                self.decide(&[Record { whole, text }], None, Some(fate))?;
-                open.raw = Some(fate).filter(|_| end.is_none());
+            if let Some(decision) = open.raw {
+                // The rest of a line whose beginning is in the piece before.
+                self.decide(&[Record { whole, text }], None, Some(decision))?;
+                open.raw = Some(decision).filter(|_| end.is_none());
                 continue;
             }
             let line = raw.get(text.clone()).unwrap_or_default();
             let record = if self.piece.is_pods { cri::parse(line) } else { None };
             let Some(record) = record else {
-                let fate = self.decide(&[Record { whole, text }], None, None)?;
-                open.raw = Some(fate).filter(|_| end.is_none());
+                let decision = self.decide(&[Record { whole, text }], None, None)?;
+                open.raw = Some(decision).filter(|_| end.is_none());
                 continue;
             };
             text.start = text.end - record.content.len();
@@ -246,8 +225,8 @@ impl LineProcessor<'_> {
             waiting[stream].push(Record { whole, text });
             if end.is_none() || !record.partial {
                 let pieces = std::mem::take(&mut waiting[stream]);
-                let fate = self.decide(&pieces, Some(record.stream), open.parts[stream].take())?;
-                open.raw = Some(fate).filter(|_| end.is_none());
+                let decision = self.decide(&pieces, Some(record.stream), open.parts[stream].take())?;
+                open.raw = Some(decision).filter(|_| end.is_none());
             }
         }
         for (stream, pieces) in [Stream::Stdout, Stream::Stderr].into_iter().zip(&waiting) {
@@ -273,10 +252,10 @@ impl LineProcessor<'_> {
             [only] => Cow::Borrowed(slice(&only.text)),
             several => Cow::Owned(several.iter().flat_map(|piece| slice(&piece.text)).copied().collect()),
         };
-        let place = pieces.first().map_or(0, |piece| piece.whole.start) as u64;
+        let offset = pieces.first().map_or(0, |piece| piece.whole.start) as u64;
         let new = match before {
-            Some(LineDecision::Fallen(stage)) => Err(stage),
-            _ => self.through(&text, stream, self.piece.offset.wrapping_add(place), before.is_some())?,
+            Some(LineDecision::Dropped(stage)) => Err(stage),
+            _ => self.apply_stages(&text, stream, self.piece.offset.wrapping_add(offset), before.is_some())?,
         };
         match new {
             Err(stage) => {
@@ -285,7 +264,7 @@ impl LineProcessor<'_> {
                 let alone = ended == 0 && memchr::memchr(b'\n', raw).is_none();
                 add(&mut self.passed.dropped, stage, u32::try_from(ended.max(alone.into())).unwrap_or(u32::MAX));
                 self.edits.extend(pieces.iter().map(|piece| (piece.whole.clone(), Vec::new())));
-                return Ok(LineDecision::Fallen(stage));
+                return Ok(LineDecision::Dropped(stage));
             }
             Ok(None) => {}
             Ok(Some(new)) => {
@@ -305,46 +284,25 @@ impl LineProcessor<'_> {
         Ok(LineDecision::Kept)
     }
 
-    /// `Err`: it falls, by this stage. `begun`: the line's beginning is written down, so it can only be blacked out.
-    fn through(
+    /// The inner `Err` is the stage that drops the line. `begun`: its beginning is already stored, so it cannot be dropped.
+    fn apply_stages(
         &self,
         text: &[u8],
         stream: Option<Stream>,
-        place: u64,
+        offset: u64,
         begun: bool,
     ) -> Result<Result<Option<Vec<u8>>, usize>, EditError> {
         let mut now = Cow::Borrowed(text);
         for (at, stage) in self.chain.stages(StageSignal::Logs) {
-            let view = self.views.get(at).map_or(&[][..], Vec::as_slice);
-            let new = {
-                let get = |field: &Field| {
-                    Ok::<_, EditError>(Cow::Borrowed(match field {
-                        Field::Line => &now[..],
-                        Field::Level => level::detect(&now).unwrap_or_default().as_bytes(),
-                        field if field.is(b"stream") => stream.map_or("", Stream::name).as_bytes(),
-                        field => known(view, field).map_or("", |(_, value)| value).as_bytes(),
-                    }))
-                };
-                let falls = match &stage.work {
-                    _ if !stage.selector.pass(get)? => continue,
-                    Work::Drop(tests) => !begun && tests.pass(get)?,
-                    Work::Sample(below) => !begun && xxh3_64_with_seed(&now, place) >= *below,
-                    Work::Relabel(rules) => {
-                        let judge = || rules.apply(&mut labels_of(view, stream).0.edit());
-                        !begun && !*self.relabelled.borrow_mut().entry((at, stream)).or_insert_with(judge)
-                    }
-                    _ => false,
-                };
-                if falls {
-                    return Ok(Err(at));
-                }
-                match &stage.work {
-                    Work::Redact(redaction) => redaction.line(&now, self.max)?,
-                    _ => None,
-                }
-            };
-            if let Some(new) = new {
-                now = Cow::Owned(new);
+            let is_stream_kept = &self.is_stream_kept[at][stream.map_or(2, |stream| stream as usize)];
+            let line = LineView { text: &now, stream, offset, labels: &self.views[at], is_stream_kept, max: self.max };
+            if !line.matches(&stage.selector) {
+                continue;
+            }
+            match stage.kind.line(&line)? {
+                LineEdit::Drop if !begun => return Ok(Err(at)),
+                LineEdit::Drop | LineEdit::Keep => {}
+                LineEdit::Replace(new) => now = Cow::Owned(new),
             }
         }
         Ok(Ok(match now {

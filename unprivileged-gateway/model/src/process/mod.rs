@@ -2,8 +2,8 @@
 //!
 //! Stages run in order and count their drops. An unchanged request is not copied.
 //!
-//! [`StagePipeline::new`] compiles the stages or says all that is wrong with them; [`otlp`], [`lines`] and [`series`] send the three forms of
-//! records through. Pure: the same bytes and the same stages give the same bytes, on every node.
+//! [`StagePipeline::new`] compiles the stages or returns all their errors. [`otlp`], [`lines`] and [`series`] walk the three forms of
+//! records; [`kinds`] has one file for each kind of stage. The same bytes and stages give the same result on every node.
 //!
 //! Limitation: each stage walks the request again, so ten stages cost ten walks.
 
@@ -12,20 +12,20 @@ mod check;
 mod edit;
 mod field;
 mod items;
+mod kinds;
 pub mod lines;
 pub mod otlp;
-mod redact;
-mod relabel;
 pub mod series;
 
 pub use check::StageError;
 pub use edit::EditError;
-pub use redact::{Hasher, Replacement};
+pub use kinds::redact::{Hasher, Replacement};
 
-use crate::relabel::{Rule, Rules};
+use crate::relabel::Rule;
 use field::Conditions;
 pub(crate) use field::{as_attribute, is_same};
-use redact::Redaction;
+use kinds::Kind;
+use std::sync::Arc;
 
 /// Whose records a stage is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -51,7 +51,7 @@ pub type Pairs = Vec<(String, String)>;
 #[derive(Clone, Debug)]
 pub struct Stage {
     pub name: String,
-    pub over: StageSignal,
+    pub signal: StageSignal,
     /// Field and expression; all must match. Empty: every record.
     pub selector: Pairs,
     pub action: Action,
@@ -60,7 +60,7 @@ pub struct Stage {
 /// What a stage does to the records that it is for.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Lets fall what matches all of these.
+    /// Drops records that match all of these.
     Drop(Pairs),
     /// Puts something else where these match.
     Redact(Pairs, Replacement),
@@ -88,7 +88,7 @@ impl Action {
     }
 }
 
-/// Compiled stages, in order. Cheap to use, dear to make.
+/// Compiled stages, in order. Expensive to build.
 #[derive(Clone, Debug, Default)]
 pub struct StagePipeline {
     stages: Vec<Compiled>,
@@ -97,41 +97,9 @@ pub struct StagePipeline {
 #[derive(Clone, Debug)]
 struct Compiled {
     name: String,
-    over: StageSignal,
+    signal: StageSignal,
     selector: Conditions,
-    work: Work,
-}
-
-#[derive(Clone, Debug)]
-enum Work {
-    Drop(Conditions),
-    /// Kept is whose hash is below this.
-    Sample(u64),
-    Redact(Redaction),
-    Set(Vec<Name>),
-    Delete(Vec<Name>),
-    Rename(Vec<Name>),
-    Relabel(Rules),
-}
-
-/// A name as attributes and as labels have it, with what goes with it: a value or a new name.
-#[derive(Clone, Debug)]
-struct Name {
-    attribute: String,
-    label: String,
-    value: String,
-    /// The value as the name of a label.
-    value_label: String,
-}
-
-impl Name {
-    fn new(name: &str, value: &str) -> Name {
-        let label = |name: &str| match name {
-            crate::labels::NAME => name.to_owned(),
-            _ => crate::metric_names::label(name),
-        };
-        Name { attribute: name.to_owned(), label: label(name), value: value.to_owned(), value_label: label(value) }
-    }
+    kind: Arc<dyn Kind>,
 }
 
 /// Records that fell into the bins: by number of the stage, in order of the stages.
@@ -144,8 +112,8 @@ impl StagePipeline {
     }
 
     /// Whether any stage is for this signal.
-    pub fn is_for(&self, over: StageSignal) -> bool {
-        self.stages.iter().any(|stage| stage.over == over)
+    pub fn is_for(&self, signal: StageSignal) -> bool {
+        self.stages.iter().any(|stage| stage.signal == signal)
     }
 
     /// The name of a stage.
@@ -153,14 +121,13 @@ impl StagePipeline {
         self.stages.get(stage).map_or("", |stage| &stage.name)
     }
 
-    /// Names of the stages that let records fall.
+    /// Names of the stages that can drop records.
     pub fn dropping_stages(&self) -> impl Iterator<Item = (StageSignal, &str)> {
-        let drops = |stage: &&Compiled| matches!(stage.work, Work::Drop(_) | Work::Sample(_) | Work::Relabel(_));
-        self.stages.iter().filter(drops).map(|stage| (stage.over, stage.name.as_str()))
+        self.stages.iter().filter(|stage| stage.kind.can_drop()).map(|stage| (stage.signal, stage.name.as_str()))
     }
 
-    fn stages(&self, over: StageSignal) -> impl Iterator<Item = (usize, &Compiled)> {
-        self.stages.iter().enumerate().filter(move |(_, stage)| stage.over == over)
+    fn stages(&self, signal: StageSignal) -> impl Iterator<Item = (usize, &Compiled)> {
+        self.stages.iter().enumerate().filter(move |(_, stage)| stage.signal == signal)
     }
 }
 

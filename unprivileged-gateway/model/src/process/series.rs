@@ -3,13 +3,12 @@
 //! Limitation: series whose labels become equal conflict at the receiver.
 
 use super::edit::{EditError, FieldEdit, all, edit};
-use super::field::Field;
-use super::{Compiled, DropCounts, StagePipeline, StageSignal, Work, add};
+use super::field::{Conditions, Field};
+use super::{DropCounts, StagePipeline, StageSignal, add};
 use crate::labels::{LabelsBuilder, NAME};
 use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire::{Fields, Value};
 use std::borrow::Cow;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// What a request of remote write has become.
 #[derive(Debug, Default, PartialEq)]
@@ -53,13 +52,17 @@ impl StagePipeline {
         }
         let mut changed = false;
         for (at, stage) in self.stages(StageSignal::Metrics) {
-            match stage.series(labels) {
-                None => {
+            if !series_matches(labels, &stage.selector) {
+                continue;
+            }
+            match stage.kind.series(labels) {
+                SeriesEdit::Drop => {
                     let samples = all(series, 2).count() + all(series, 4).count();
                     add(dropped, at, u32::try_from(samples).unwrap_or(u32::MAX));
                     return Ok(FieldEdit::Drop);
                 }
-                Some(wrote) => changed |= wrote,
+                SeriesEdit::Changed => changed = true,
+                SeriesEdit::Keep => {}
             }
         }
         if !changed {
@@ -67,7 +70,7 @@ impl StagePipeline {
         }
         let mut out = Vec::with_capacity(series.len() + 64);
         labels.iter().for_each(|(name, value)| put_label(&mut out, name, value));
-        // Everything but the labels, as it lies.
+        // Everything but the labels, unchanged.
         let rest = edit(series, |number, _| Ok(if number == 1 { FieldEdit::Drop } else { FieldEdit::Keep }))?;
         out.extend_from_slice(rest.as_deref().unwrap_or(series));
         Ok(FieldEdit::Put(out))
@@ -85,73 +88,33 @@ fn get<'a>(labels: &'a LabelsBuilder, field: &Field) -> Cow<'a, [u8]> {
 }
 
 /// The label that a field means, if the series has one.
-fn label_of<'a>(labels: &'a LabelsBuilder, field: &Field) -> Option<(&'a str, &'a str)> {
+pub(super) fn label_of<'a>(labels: &'a LabelsBuilder, field: &Field) -> Option<(&'a str, &'a str)> {
     let Field::Known { attribute, label, also } = field else { return None };
     let names = [Some(attribute.as_str()), Some(label.as_str()), *also];
     names.into_iter().flatten().find_map(|name| labels.iter().find(|(found, _)| *found == name))
 }
 
-impl Compiled {
-    /// None: the series falls. Else whether its labels changed.
-    fn series(&self, labels: &mut LabelsBuilder) -> Option<bool> {
-        let look = |field: &Field| Ok::<_, std::convert::Infallible>(get(labels, field));
-        if !self.selector.is_empty() && !matches!(self.selector.pass(look), Ok(true)) {
-            return Some(false);
-        }
-        match &self.work {
-            Work::Drop(tests) => return if matches!(tests.pass(look), Ok(true)) { None } else { Some(false) },
-            Work::Sample(below) => return if hash(labels) < *below { Some(false) } else { None },
-            _ => {}
-        }
-        let before = labels.clone();
-        match &self.work {
-            Work::Set(names) => names.iter().for_each(|name| labels.set(&name.label, &name.value)),
-            Work::Delete(names) => names.iter().for_each(|name| labels.remove(&name.label)),
-            Work::Rename(names) => {
-                for name in names {
-                    let value = labels.get(&name.label).to_owned();
-                    if !value.is_empty() {
-                        labels.remove(&name.label);
-                        labels.set(&name.value_label, &value);
-                    }
-                }
-            }
-            Work::Relabel(rules) => {
-                if !rules.apply(labels) {
-                    return None;
-                }
-            }
-            Work::Redact(redaction) => {
-                let secret = |name: &str, value: &str| {
-                    redaction.value(value.as_bytes(), |field| match field {
-                        Field::Name => name == NAME,
-                        _ => label_of(&before, field).is_some_and(|(found, _)| found == name),
-                    })
-                };
-                for (name, value) in before.iter() {
-                    if let Some(new) = secret(name, value) {
-                        labels.set(name, &String::from_utf8_lossy(&new));
-                    }
-                }
-            }
-            Work::Drop(_) | Work::Sample(_) => {}
-        }
-        // What no receiver would read is not written.
-        let sound = labels.len() <= LABELS_MAX && labels.iter().all(|(n, v)| n.len() + v.len() <= LABEL_BYTES_MAX);
-        if !sound {
-            *labels = before;
-            return Some(false);
-        }
-        Some(before != *labels)
-    }
+/// The effect of one stage on one series.
+pub(super) enum SeriesEdit {
+    Keep,
+    Changed,
+    Drop,
 }
 
-fn hash(labels: &LabelsBuilder) -> u64 {
-    let text: Vec<u8> = labels
-        .iter()
-        .flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]])
-        .flatten()
-        .copied()
-        .collect();
-    xxh3_64(&text)
+pub(super) fn series_matches(labels: &LabelsBuilder, conditions: &Conditions) -> bool {
+    conditions.pass(|field| Ok::<_, std::convert::Infallible>(get(labels, field))) == Ok(true)
+}
+
+/// Calls `change` with the labels and a copy of them, and undoes it if the result exceeds the limits of a series.
+pub(super) fn edit_labels(
+    labels: &mut LabelsBuilder,
+    change: impl FnOnce(&mut LabelsBuilder, &LabelsBuilder),
+) -> SeriesEdit {
+    let before = labels.clone();
+    change(labels, &before);
+    if labels.len() > LABELS_MAX || labels.iter().any(|(name, value)| name.len() + value.len() > LABEL_BYTES_MAX) {
+        *labels = before;
+        return SeriesEdit::Keep;
+    }
+    if before == *labels { SeriesEdit::Keep } else { SeriesEdit::Changed }
 }

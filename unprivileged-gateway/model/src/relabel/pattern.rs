@@ -38,7 +38,7 @@ impl Budget {
                     return Ok(regex);
                 }
                 Err(regex::Error::CompiledTooBig(_)) => {}
-                // What the translation lets through and the compiler refuses, such as a script that nobody knows.
+                // What the translation lets through and the compiler refuses, such as an unknown script.
                 Err(e) => {
                     let text = e.to_string();
                     let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
@@ -88,7 +88,7 @@ enum Shape {
         words: Box<[Box<str>]>,
         grouped: bool,
     },
-    /// `prefix.*suffix`; group 1, if there is one, is the whole or what lies between.
+    /// `prefix.*suffix`; group 1, if there is one, is the whole or what is between.
     Around {
         prefix: Box<str>,
         suffix: Box<str>,
@@ -153,7 +153,7 @@ impl Pattern {
         }
     }
 
-    /// None if it does not match. `wanted`: whether any group but the whole will be asked for.
+    /// None if it does not match. `wanted`: whether any group but the whole will be requested.
     pub(super) fn groups<'t>(&self, text: &'t str, wanted: bool) -> Option<Groups<'t>> {
         match &self.0 {
             Shape::Compiled { regex, .. } if wanted => regex.captures(text).map(Groups::Captured),
@@ -173,7 +173,7 @@ impl Pattern {
     }
 }
 
-/// What lies between prefix and suffix.
+/// What is between prefix and suffix.
 fn middle<'t>(text: &'t str, prefix: &str, suffix: &str, least: usize) -> Option<&'t str> {
     text.strip_prefix(prefix)?.strip_suffix(suffix).filter(|middle| middle.len() >= least)
 }
@@ -231,7 +231,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is told by its letters is what the compiler would have made of it.
+        /// The literal fast paths match what the compiled expression would.
         #[test]
         fn simple_expressions_mean_what_the_compiled_ones_do(
             expression in r"\(?[ab;]{0,2}(\|[ab]{0,2}|\(?\.[*+]\)?|)[ab]{0,2}\)?",

@@ -7,8 +7,8 @@
 //! - `\Q...\E`, octal `\077`, `a{,5}` (plain text), `(?)`, `(?ii)` are taken, as are group names that begin with a digit.
 //! - `a**`, `a{1001}` and `(a{100}){11}` are refused.
 //!
-//! Limitation: an expression must be whole by itself. Prometheus would take `a)|(b`, because it puts it between brackets first, and would
-//! then match half of it without anchors.
+//! Limitation: an expression must be whole on its own. Prometheus would take `a)|(b`, because it puts it between brackets first, and would then match
+//! half of it without anchors.
 
 use std::fmt::Write;
 
@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 200;
 /// An expression in the dialect of the crate `regex`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Translated {
-    /// Not anchored; `.` is as the surroundings say.
+    /// Not anchored; `.` follows the enclosing flags.
     pub(super) text: String,
     /// Names of the groups by number; the first is the whole match and has none.
     pub(super) names: Vec<Option<String>>,
@@ -187,7 +187,7 @@ impl PatternTranslator<'_> {
             self.out.names.push(Some(name.to_owned()));
             self.out.text.push('(');
         } else if !self.flags()? {
-            // What follows repeats nothing that stands before the flags: Go would, but who would read it so?
+            // What follows repeats nothing that is before the flags: Go would, but who would read it so?
             self.note(Last::Nothing);
             return Ok(());
         }

@@ -78,7 +78,7 @@ impl Template {
     }
 }
 
-/// The name after a `$`, in braces or as long as letters, digits and `_` go on, and what follows it.
+/// The name after a `$`, in braces or as long as letters, digits and `_` continue, and what follows it.
 fn name(text: &str) -> Option<(&str, &str)> {
     let (braced, text) = text.strip_prefix('{').map_or((false, text), |inside| (true, inside));
     let end = text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());

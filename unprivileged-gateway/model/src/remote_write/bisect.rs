@@ -79,7 +79,7 @@ impl Part {
         Part { packed, raw_bytes: kept.len(), tally, series: Vec::new(), doubt: self.doubt }
     }
 
-    /// As `prometheus.WriteRequest`, whatever the protocol, and the labels of its first series as text: for people.
+    /// As `prometheus.WriteRequest`, whatever the protocol, and the labels of its first series as text: for users.
     pub fn as_text(&self, protocol: Protocol) -> (Vec<u8>, String) {
         let raw = self.raw();
         let plain = match protocol {

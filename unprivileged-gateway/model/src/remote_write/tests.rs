@@ -1,4 +1,4 @@
-//! Against generated decoders of both protocols: what went in comes out, under the labels that were asked for.
+//! Against generated decoders of both protocols: what went in comes out, under the labels that were requested.
 
 use super::*;
 use crate::relabel::Rule;

@@ -1,7 +1,7 @@
 //! From what a target wrote to what is sent, once per series.
 //!
-//! The target's labels ([`TargetLabels`]) are encoded once a scrape; a series remembers its own labels and, where the target's belong
-//! between them, a mark that says which ([`encode`]). [`TargetLabels::write`] puts both together.
+//! The target's labels ([`TargetLabels`]) are encoded once a scrape; a series remembers its own labels and, where the target's belong between them, a
+//! mark that specifies which ([`encode`]). [`TargetLabels::write`] puts both together.
 
 use super::{Limits, ScrapeError, ScrapeOptions};
 use crate::labels::{Labels, LabelsBuilder, NAME};
@@ -9,7 +9,7 @@ use crate::series::{LABEL_BYTES_MAX, LABELS_MAX, put_label};
 use crate::wire;
 use std::borrow::Cow;
 
-/// Stands where labels of the target do; two bytes follow: from which to before which. No encoded label begins with it.
+/// A placeholder for labels of the target; two bytes follow: from which to before which. No encoded label begins with it.
 const FORM: u8 = 0;
 /// Labels of a target that one byte can count; further ones are written out for every series.
 const FORM_LABELS_MAX: usize = 255;
@@ -20,7 +20,7 @@ pub(super) struct TargetLabels {
     encoded: Vec<u8>,
     /// Where each label begins; one more for the end.
     begins: Vec<usize>,
-    /// How many stand before a series' name.
+    /// How many are before a series' name.
     before_name: u8,
 }
 
@@ -122,7 +122,7 @@ fn join<'a>(
     let (mut names, mut clashes): (Vec<Cow<'a, str>>, _) = (Vec::with_capacity(16), Vec::new());
     for (name, value) in scraped {
         if names.contains(&name) {
-            let text = format!("the label {name:?} stands twice in a series of {:?}", labels.get(NAME));
+            let text = format!("the label {name:?} occurs twice in a series of {:?}", labels.get(NAME));
             return Err(ScrapeError { reason: "malformed", text });
         }
         if honor {
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wins_when_series_and_target_name_a_label_alike() {
+    fn label_conflicts_between_series_and_target_are_resolved() {
         let target = Labels::new([("job", "j"), ("instance", "i"), ("exported_job", "e"), ("Zone", "z")]);
         let table = [
             (false, vec![("job", "x")], "Zone=z __name__=m exported_exported_job=x exported_job=e instance=i job=j"),

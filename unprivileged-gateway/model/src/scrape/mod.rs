@@ -51,7 +51,7 @@ pub struct ScrapeOptions {
     pub native_histograms: bool,
     /// Keep the classic buckets of a histogram that has native ones.
     pub classic_histograms: bool,
-    /// Say with each value when counting began, if the target does: a field that only remote write 2.0 knows.
+    /// Send with each value when counting began, if the target does: a field that only remote write 2.0 knows.
     pub beginnings: bool,
 }
 
@@ -108,7 +108,7 @@ pub struct ScrapeCounts {
     pub added: u32,
     /// Written; those of the last scrape are not written again.
     pub exemplars: u32,
-    /// Left out: a series stands twice in the body.
+    /// Left out: a series occurs twice in the body.
     pub duplicates: u32,
     /// Left out: older than what was written of the series before.
     pub out_of_order: u32,
@@ -122,7 +122,7 @@ pub struct ScrapeCounts {
 pub struct ScrapeError {
     /// `malformed`, `body_limit`, `sample_limit`, `label_limit`, `bucket_limit` or `record_limit`: a label for counters.
     pub reason: &'static str,
-    /// For people: what, where, what to do.
+    /// For users: what, where, what to do.
     pub text: String,
 }
 
@@ -130,12 +130,12 @@ pub struct ScrapeError {
 /// has [`TargetCache::end_series`] and begins with a new one.
 #[derive(Debug, Default)]
 pub struct TargetCache {
-    /// Keeps strangers from making up two series that look alike.
+    /// Keeps untrusted targets from making up two series that look alike.
     seed: u64,
     cache: SeriesCache,
-    /// Times and exemplars of the cards; empty as long as the target has neither.
+    /// Times and exemplars of the cached series; empty as long as the target has neither.
     extra: Vec<SeriesTimestamps>,
-    /// The cards at the right end that were not in the last body: kept in case the log refuses its record.
+    /// The trailing cache entries that were not in the last body: kept in case the log refuses its record.
     gone: usize,
     /// What the labels were made with: other rules, other labels.
     made_with: Option<(Arc<Rules>, Limits, bool)>,
@@ -148,7 +148,7 @@ pub struct TargetCache {
 }
 
 impl TargetCache {
-    /// `seed`: any number that strangers do not know; one for the whole process will do.
+    /// `seed`: a secret random number; one for the whole process will do.
     pub fn new(seed: u64) -> TargetCache {
         TargetCache { seed, ..TargetCache::default() }
     }

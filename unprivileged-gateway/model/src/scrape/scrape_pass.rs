@@ -4,8 +4,8 @@
 //! [`ScrapePass::add_series`] adds a new one. [`ScrapePass::finish`] writes staleness markers and stores the new order;
 //! [`ScrapePass::give_up`] discards the pass.
 //!
-//! As long as everybody sits where he sat, there is no table of faces: [`SeriesLookup`] is made at the first surprise and lives until the end
-//! of the walk.
+//! While the series come in the order of the last scrape, no hash table is needed: [`SeriesLookup`] is built at the first deviation and dropped after
+//! the pass.
 
 mod finish;
 mod lines;
@@ -27,7 +27,7 @@ pub const AHEAD_MAX_MS: i64 = 10 * 60 * 1000;
 /// The series of a scrape may take so many times the size of its body, or [`OUT_BYTES_MIN`]: each carries the labels of its target.
 const GROWTH_MAX: usize = 6;
 const OUT_BYTES_MIN: usize = 60 << 20;
-/// What is said of every scrape, beside what the target says.
+/// What is reported of every scrape, in addition to the target's series.
 pub const REPORT: [&str; 5] = [
     "up",
     "scrape_duration_seconds",
@@ -38,7 +38,7 @@ pub const REPORT: [&str; 5] = [
 /// An exemplar's names and values together; longer ones are left out, as OpenMetrics has it. Unit: characters.
 const EXEMPLAR_CHARS_MAX: usize = 128;
 
-/// Marks of a card. The series has a value in the log and needs a staleness marker when it is gone; and had so before this record.
+/// Flags of a cache entry. The series has a value in the log and needs a staleness marker when it is gone; and had so before this record.
 const LIVE: u8 = 1;
 const WAS_LIVE: u8 = 2;
 /// A rule drops it.
@@ -95,15 +95,15 @@ type ByHash = BuildHasherDefault<PassthroughHasher>;
 /// The table of faces.
 struct SeriesLookup {
     places: HashMap<u64, u32, ByHash>,
-    /// Of each card: it was in this body.
+    /// Of each cache entry: it was in this body.
     seen: Vec<bool>,
-    /// Cards in the order of this body.
+    /// Cache entries in the order of this body.
     order: Vec<u32>,
     /// Hashes of the label sets that this record has.
     written: HashSet<u64, ByHash>,
     /// Marks as they were.
     marks: Vec<u8>,
-    /// What the card at the right end says.
+    /// The labels of the last cache entry.
     last: Vec<u8>,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct ScrapePass<'a> {
     end: CacheLength,
     extra: Vec<SeriesTimestamps>,
     walk: CacheCursor,
-    /// The card that should come next.
+    /// The cache entry that should come next.
     next: usize,
     loose: Option<SeriesLookup>,
     /// Samples that rules and order let through.
@@ -134,7 +134,7 @@ pub(super) struct ScrapePass<'a> {
     /// The clock went back: nothing of this scrape can be written.
     late: bool,
     sums: ScrapeCounts,
-    /// A sample of this scrape: its value lies at [`SAMPLE_VALUE`].
+    /// A sample of this scrape: its value is at [`SAMPLE_VALUE`].
     sample: Vec<u8>,
     /// Labels of an exemplar.
     scratch: Vec<u8>,
@@ -197,7 +197,7 @@ impl<'a> ScrapePass<'a> {
         (length > 0 && !seen).then(|| (usize::from(length), self.memory.cache.keys[self.next]))
     }
 
-    /// The card of a series, if there is one.
+    /// The cache entry of a series, if there is one.
     fn find(&mut self, key: u64) -> Option<usize> {
         if self.memory.cache.keys.get(self.next) == Some(&key)
             && self.loose.as_ref().is_none_or(|loose| !loose.seen[self.next])
@@ -213,16 +213,16 @@ impl<'a> ScrapePass<'a> {
             let (cache, next) = (&self.memory.cache, self.next);
             let mut walk = CacheCursor::default();
             let mut written: HashSet<u64, ByHash> = REPORT.iter().map(|name| xxh3_64(&self.form.named(name))).collect();
-            for card in (0..next).filter(|card| cache.marks[*card] & (DROPPED | DUPLICATE) == 0) {
-                cache.read(&mut walk, card);
+            for slot in (0..next).filter(|slot| cache.marks[*slot] & (DROPPED | DUPLICATE) == 0) {
+                cache.read(&mut walk, slot);
                 written.insert(xxh3_64(&walk.labels));
             }
             if let Some(last) = cache.len().checked_sub(1) {
                 cache.read(&mut walk, last);
             }
             SeriesLookup {
-                places: cache.keys.iter().zip(0..).map(|(key, card)| (*key, card)).collect(),
-                seen: (0..cache.len()).map(|card| card < next).collect(),
+                places: cache.keys.iter().zip(0..).map(|(key, slot)| (*key, slot)).collect(),
+                seen: (0..cache.len()).map(|slot| slot < next).collect(),
                 order: (0..next as u32).collect(),
                 written,
                 marks: cache.marks.clone(),
@@ -231,7 +231,7 @@ impl<'a> ScrapePass<'a> {
         })
     }
 
-    /// A card for a series that was never seen. `length`: of its text; 0: it has none. Errors: the whole scrape fails.
+    /// A cache entry for a series that was never seen. `length`: of its text; 0: it has none. Errors: the whole scrape fails.
     fn add_series<'b>(
         &mut self,
         key: u64,
@@ -240,30 +240,30 @@ impl<'a> ScrapePass<'a> {
     ) -> Result<usize, ScrapeError> {
         let labels = resolve(self.how, self.target, scraped)?;
         self.build_lookup();
-        let card = self.memory.cache.len();
-        let Some(loose) = &mut self.loose else { return Ok(card) };
+        let slot = self.memory.cache.len();
+        let Some(loose) = &mut self.loose else { return Ok(slot) };
         let mark = if labels.is_some() { 0 } else { DROPPED };
-        // A dropped one says what its neighbour says, which costs two bytes.
+        // A dropped one repeats the previous entry's labels, which costs two bytes.
         let labels = labels.unwrap_or_else(|| loose.last.clone());
         let length = u16::try_from(length).unwrap_or_default();
         self.memory.cache.push(key, length, mark, &labels, &mut loose.last);
         if !self.memory.extra.is_empty() {
             self.memory.extra.push(SeriesTimestamps::default());
         }
-        loose.places.insert(key, card as u32);
+        loose.places.insert(key, slot as u32);
         loose.seen.push(false);
-        Ok(card)
+        Ok(slot)
     }
 
     /// Writes the labels of a series that has a sample at `at_ms`, or now. None: the sample is left out, and counted if that is wrong.
     #[inline]
-    fn open(&mut self, card: usize, at_ms: Option<i64>) -> Option<Opened> {
+    fn open(&mut self, slot: usize, at_ms: Option<i64>) -> Option<Opened> {
         let at_ms = at_ms.filter(|_| self.how.honor_timestamps);
         self.sums.scraped += 1;
-        self.next = card + 1;
-        self.memory.cache.read(&mut self.walk, card);
-        let again = self.loose.is_some() && self.mark_seen(card);
-        let mark = self.memory.cache.marks[card];
+        self.next = slot + 1;
+        self.memory.cache.read(&mut self.walk, slot);
+        let again = self.loose.is_some() && self.mark_seen(slot);
+        let mark = self.memory.cache.marks[slot];
         if mark & DROPPED != 0 {
             return None;
         }
@@ -277,13 +277,13 @@ impl<'a> ScrapePass<'a> {
             self.sums.out_of_order += 1;
             return None;
         }
-        if (at_ms.is_some() || !self.memory.extra.is_empty()) && !self.in_time(card, when) {
+        if (at_ms.is_some() || !self.memory.extra.is_empty()) && !self.in_time(slot, when) {
             return None;
         }
         let live = at_ms.is_none() || self.how.track_timestamps_staleness;
-        self.memory.cache.marks[card] = if live { mark | LIVE } else { mark & !LIVE };
+        self.memory.cache.marks[slot] = if live { mark | LIVE } else { mark & !LIVE };
         self.passed += 1;
-        self.sums.added += u32::from(card >= self.end.cards && !again);
+        self.sums.added += u32::from(slot >= self.end.slots && !again);
         let limit = self.how.limits.samples;
         if (limit > 0 && self.passed > limit) || self.out.len() - self.begin > self.out_max {
             return None;
@@ -298,14 +298,14 @@ impl<'a> ScrapePass<'a> {
         wire::close(self.out, opened.message);
     }
 
-    /// Where nobody sits in his seat: ticks a card off. True: it was ticked off already.
-    fn mark_seen(&mut self, card: usize) -> bool {
+    /// Marks a cache entry as seen, once the order has deviated. True: it was marked as delivered already.
+    fn mark_seen(&mut self, slot: usize) -> bool {
         let Some(loose) = &mut self.loose else { return false };
-        if std::mem::replace(&mut loose.seen[card], true) {
+        if std::mem::replace(&mut loose.seen[slot], true) {
             return true;
         }
-        loose.order.push(card as u32);
-        let mark = &mut self.memory.cache.marks[card];
+        loose.order.push(slot as u32);
+        let mark = &mut self.memory.cache.marks[slot];
         if *mark & DROPPED == 0 {
             let first = loose.written.insert(xxh3_64(&self.walk.labels));
             *mark = if first { *mark & !DUPLICATE } else { *mark | DUPLICATE };
@@ -314,26 +314,26 @@ impl<'a> ScrapePass<'a> {
     }
 
     /// Is this newer than what was written of the series, and not of the future?
-    fn in_time(&mut self, card: usize, when: i64) -> bool {
+    fn in_time(&mut self, slot: usize, when: i64) -> bool {
         if when > self.stamp.at_ms.saturating_add(AHEAD_MAX_MS) {
             self.sums.too_far_ahead += 1;
             return false;
         }
-        let before = &mut self.extra(card).at_ms;
+        let before = &mut self.extra(slot).at_ms;
         if when > *before {
             *before = when;
             return true;
         }
-        // The same time again is the same sample again: a target that counts less often than it is asked.
+        // The same time again is the same sample again: a target that counts less often than it is scraped.
         self.sums.out_of_order += u32::from(when < *before);
         false
     }
 
-    fn extra(&mut self, card: usize) -> &mut SeriesTimestamps {
+    fn extra(&mut self, slot: usize) -> &mut SeriesTimestamps {
         if self.memory.extra.is_empty() {
             self.memory.extra.resize(self.memory.cache.len(), SeriesTimestamps::default());
         }
-        &mut self.memory.extra[card]
+        &mut self.memory.extra[slot]
     }
 
     #[inline]
@@ -348,7 +348,7 @@ impl<'a> ScrapePass<'a> {
     /// Adds an exemplar to the open series, unless the last scrape had it. `at_ms`: its own time; `when`: its sample's.
     fn exemplar<'b>(
         &mut self,
-        card: usize,
+        slot: usize,
         labels: impl Iterator<Item = (Cow<'b, str>, Cow<'b, str>)>,
         value: f64,
         at_ms: Option<i64>,
@@ -365,7 +365,7 @@ impl<'a> ScrapePass<'a> {
         }
         let hash = xxh3_64_with_seed(&self.scratch, value.to_bits());
         let id = at_ms.unwrap_or(-1 - (hash >> 1) as i64);
-        let before = &mut self.extra(card).exemplar;
+        let before = &mut self.extra(slot).exemplar;
         if id == *before || (at_ms.is_some() && id < *before) {
             return;
         }

@@ -5,12 +5,12 @@
 
 use crate::wire;
 
-/// Cards between two that are written out.
+/// Entries between two that are written out.
 const BLOCK: usize = 16;
-/// Bytes that a card may take from its neighbour: one byte says how many.
+/// Length of the prefix that an entry may share with the previous one; it is stored in one byte.
 const SHARED_MAX: usize = u8::MAX as usize;
 
-/// Cards, column by column.
+/// Entries, column by column.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeriesCache {
     /// Hash of the series as it was written.
@@ -20,24 +20,24 @@ pub(super) struct SeriesCache {
     pub(super) marks: Vec<u8>,
     /// A byte for what is shared, a varint for the length of the rest, the rest.
     coded: Vec<u8>,
-    /// Where every sixteenth card begins.
+    /// Where every sixteenth entry begins.
     blocks: Vec<u32>,
 }
 
 /// A reader in front of the cache.
 #[derive(Debug, Default)]
 pub(super) struct CacheCursor {
-    /// The card to be read next, and where it begins.
+    /// The entry to be read next, and where it begins.
     index: usize,
     offset: usize,
-    /// What the last card said.
+    /// The labels of the last entry.
     pub(super) labels: Vec<u8>,
 }
 
 /// Where the cache ended once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CacheLength {
-    pub(super) cards: usize,
+    pub(super) slots: usize,
     coded: usize,
 }
 
@@ -47,7 +47,7 @@ impl SeriesCache {
     }
 
     pub(super) fn end(&self) -> CacheLength {
-        CacheLength { cards: self.len(), coded: self.coded.len() }
+        CacheLength { slots: self.len(), coded: self.coded.len() }
     }
 
     /// Bytes on the heap.
@@ -59,11 +59,11 @@ impl SeriesCache {
             + self.blocks.capacity() * size_of::<u32>()
     }
 
-    /// Puts a card at the right end; `before` is what the last one says, and says afterwards what this one does.
+    /// Appends an entry; `before` has the previous entry's labels and is updated to this one's.
     pub(super) fn push(&mut self, key: u64, length: u16, mark: u8, labels: &[u8], before: &mut Vec<u8>) {
         let mut shared = 0;
         if self.len().is_multiple_of(BLOCK) {
-            // A target's record is far below 4 GiB, and its cards are smaller.
+            // A target's record is far below 4 GiB, and its entries are smaller.
             self.blocks.push(u32::try_from(self.coded.len()).unwrap_or(u32::MAX));
         } else {
             shared = before.iter().zip(labels).take(SHARED_MAX).take_while(|(a, b)| a == b).count();
@@ -78,7 +78,7 @@ impl SeriesCache {
         self.marks.push(mark);
     }
 
-    /// Reads the next card. There must be one.
+    /// Reads the next entry. There must be one.
     #[inline]
     pub(super) fn step(&self, walk: &mut CacheCursor) {
         let mut rest = &self.coded[walk.offset..];
@@ -92,7 +92,7 @@ impl SeriesCache {
         walk.index += 1;
     }
 
-    /// Reads the card at `index`, wherever the reader stands.
+    /// Reads the entry at `index`, wherever the reader is.
     #[inline]
     pub(super) fn read(&self, walk: &mut CacheCursor, index: usize) {
         if walk.index != index {
@@ -115,21 +115,21 @@ impl SeriesCache {
 
     /// Takes away what was put behind `end`.
     pub(super) fn truncate(&mut self, end: CacheLength) {
-        self.keys.truncate(end.cards);
-        self.lengths.truncate(end.cards);
-        self.marks.truncate(end.cards);
+        self.keys.truncate(end.slots);
+        self.lengths.truncate(end.slots);
+        self.marks.truncate(end.slots);
         self.coded.truncate(end.coded);
-        self.blocks.truncate(end.cards.div_ceil(BLOCK));
+        self.blocks.truncate(end.slots.div_ceil(BLOCK));
     }
 
-    /// Takes away the last `count` cards.
+    /// Takes away the last `count` entries.
     pub(super) fn drop_last(&mut self, count: usize) {
-        let cards = self.len() - count;
+        let slots = self.len() - count;
         let mut walk = CacheCursor::default();
-        if cards > 0 {
-            self.read(&mut walk, cards - 1);
+        if slots > 0 {
+            self.read(&mut walk, slots - 1);
         }
-        self.truncate(CacheLength { cards, coded: walk.offset });
+        self.truncate(CacheLength { slots, coded: walk.offset });
     }
 
     /// Gives back what was reserved for growth.
@@ -150,25 +150,25 @@ mod tests {
     proptest! {
         #[test]
         fn every_card_says_what_was_written_from_wherever_one_comes(
-            cards in prop::collection::vec("[ab]{0,6}(x{250,300})?[ab]{0,3}", 1..60),
+            slots in prop::collection::vec("[ab]{0,6}(x{250,300})?[ab]{0,3}", 1..60),
             path in prop::collection::vec(any::<prop::sample::Index>(), 1..40),
             cut in any::<prop::sample::Index>(),
         ) {
             let mut cache = SeriesCache::default();
             let mut before = Vec::new();
-            let cut = cut.index(cards.len());
+            let cut = cut.index(slots.len());
             let mut end = CacheLength::default();
-            for (at, card) in cards.iter().enumerate() {
+            for (at, slot) in slots.iter().enumerate() {
                 if at == cut {
                     end = cache.end();
                 }
-                cache.push(at as u64, 1, 2, card.as_bytes(), &mut before);
-                prop_assert_eq!(&before[..], card.as_bytes());
+                cache.push(at as u64, 1, 2, slot.as_bytes(), &mut before);
+                prop_assert_eq!(&before[..], slot.as_bytes());
             }
             let mut walk = CacheCursor::default();
-            for index in path.iter().map(|index| index.index(cards.len())) {
+            for index in path.iter().map(|index| index.index(slots.len())) {
                 cache.read(&mut walk, index);
-                prop_assert_eq!(&walk.labels[..], cards[index].as_bytes(), "card {}", index);
+                prop_assert_eq!(&walk.labels[..], slots[index].as_bytes(), "card {}", index);
             }
             // Cut and written again, it is the same cache.
             let whole = cache.clone();
@@ -178,8 +178,8 @@ mod tests {
                 cache.read(&mut walk, cut - 1);
                 before.clone_from(&walk.labels);
             }
-            for (at, card) in cards.iter().enumerate().skip(cut) {
-                cache.push(at as u64, 1, 2, card.as_bytes(), &mut before);
+            for (at, slot) in slots.iter().enumerate().skip(cut) {
+                cache.push(at as u64, 1, 2, slot.as_bytes(), &mut before);
             }
             prop_assert_eq!((cache.coded, cache.blocks), (whole.coded, whole.blocks));
         }

@@ -82,7 +82,7 @@ impl Target {
     }
 }
 
-/// What a scrape says of itself.
+/// The series that report on the scrape itself.
 fn report(up: u32, [scraped, kept, added]: [u32; 3], seconds: f64) -> Vec<String> {
     let values = [f64::from(up), seconds, scraped.into(), kept.into(), added.into()];
     REPORT.iter().zip(values).map(|(name, value)| format!("{name}{{}} {value}")).collect()
@@ -143,7 +143,7 @@ fn order_does_not_matter_and_a_series_counts_once() {
     let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
     assert_eq!(rows, with(&["c{} 3", "a{} 3", "b{x=1,y=2} 3"], 1, [5, 5, 1]));
     assert_eq!((sums.duplicates, sums.items), (2, 8));
-    // The same body again takes the short way and must say the same.
+    // The same body again takes the short way and must yield the same.
     let (sums, rows) = target.scrape("c 3\na 3\na 4\nb{y=\"2\",x=\"1\"} 3\nb{x=\"1\",y=\"2\"} 4\n").unwrap();
     assert_eq!((sums.duplicates, &rows[2]), (2, &"b{x=1,y=2} 3".to_owned()));
     // The first of the twins is gone: the other takes over, and nothing ends.
@@ -267,7 +267,7 @@ fn family(name: &str, kind: u8, field: u8, value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_time_at_which_counting_began_is_written_where_somebody_wants_it() {
+fn the_time_at_which_counting_began_is_written_where_requested() {
     let mut began = vec![1 << 3 | wire::VARINT];
     wire::put_varint(&mut began, 1_600_000_000);
     began.push(2 << 3 | wire::VARINT);

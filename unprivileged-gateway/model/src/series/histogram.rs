@@ -47,7 +47,7 @@ pub struct Span {
     pub length: u32,
 }
 
-/// The buckets of one sign. One of the two lists is in use: whole counts are told as differences, fractions as they are.
+/// The buckets of one sign. One of the two lists is in use: whole counts are encoded as differences, fractions as they are.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Buckets {
     pub spans: Vec<Span>,
@@ -156,7 +156,7 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
     counts: &[T],
     shift: u32,
 ) -> Vec<T> {
-    let mut poured: Vec<T> = Vec::with_capacity(counts.len());
+    let mut merged: Vec<T> = Vec::with_capacity(counts.len());
     let mut rows: Vec<Span> = Vec::with_capacity(spans.len());
     let (mut counts, mut index, mut last) = (counts.iter(), 0i32, None);
     for span in spans.iter() {
@@ -170,7 +170,7 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
                 continue;
             }
             if last == Some(target)
-                && let Some(into) = poured.last_mut()
+                && let Some(into) = merged.last_mut()
             {
                 *into += *count;
                 continue;
@@ -184,12 +184,12 @@ fn regrouped<T: Copy + Default + PartialEq + std::ops::AddAssign>(
                 let offset = next.map_or(target, |next| target.wrapping_sub(next));
                 rows.push(Span { offset, length: 1 });
             }
-            poured.push(*count);
+            merged.push(*count);
             last = Some(target);
         }
     }
     *spans = rows;
-    poured
+    merged
 }
 
 impl Histogram {
@@ -226,7 +226,7 @@ impl Histogram {
         if count < 0.0 || self.zero_count.value() < 0.0 {
             return Err("a histogram has a count below zero");
         }
-        // Observations that are no number count, but lie in no bucket.
+        // Observations that are no number count, but are in no bucket.
         let fits = float || if self.sum.is_nan() { buckets <= count } else { buckets == count };
         if fits { Ok(()) } else { Err("a histogram's buckets do not add up to its count") }
     }

@@ -44,7 +44,7 @@ pub struct Exemplar<'a> {
     pub value: f64,
 }
 
-/// A native histogram as it is written: whoever only passes it on has no need to look into it.
+/// A native histogram as it is written: a caller that only passes it on has no need to look into it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NativeHistogram<'a> {
     /// A `prometheus.Histogram` of remote write 1.0; 2.0 has the same fields.
@@ -105,7 +105,7 @@ fn read_series(raw: &[u8]) -> Result<Series<'_>, &'static str> {
             (1, Value::Bytes(label)) if series.labels.len() < LABELS_MAX => {
                 let label = read_label(label)?;
                 if series.labels.last().is_some_and(|(before, _)| *before >= label.0) {
-                    return Err("labels are not sorted, or one stands twice");
+                    return Err("labels are not sorted, or one occurs twice");
                 }
                 series.labels.push(label);
             }
@@ -159,7 +159,7 @@ fn read_exemplar(raw: &[u8]) -> Result<Exemplar<'_>, &'static str> {
     Ok(exemplar)
 }
 
-/// What is asked for most; the buckets are left alone.
+/// What is requested most; the buckets are left alone.
 fn read_histogram(raw: &[u8]) -> Result<NativeHistogram<'_>, &'static str> {
     let mut it = NativeHistogram { raw, at_ms: 0, count: 0.0, sum: 0.0, schema: 0 };
     for field in Fields(raw) {

@@ -45,38 +45,38 @@ impl ExplicitHistogram {
     /// Writes `_bucket`, `_count` and `_sum`. An exemplar goes with the lowest bucket that counts its value.
     pub(super) fn put(
         &self,
-        pen: &mut TimeSeriesWriter<'_, '_>,
+        writer: &mut TimeSeriesWriter<'_, '_>,
         name: &str,
         point: &Common<'_>,
     ) -> Result<(), EncodeError> {
         let (mut floor, mut below) = (f64::NEG_INFINITY, 0_u64);
         for (bound, count) in self.bounds.iter().zip(&self.counts) {
             below = below.saturating_add(*count);
-            // One bound twice, or one out of order, would be one series twice. The last bucket is written below, whoever names it.
+            // One bound twice, or one out of order, would be one series twice. The last bucket is written below, even if the sender lists it.
             if *bound > floor && bound.is_finite() {
                 let le = bound.to_string();
-                bucket(pen, name, &le, below, point, (floor, *bound))?;
+                bucket(writer, name, &le, below, point, (floor, *bound))?;
                 floor = *bound;
             }
         }
-        bucket(pen, name, "+Inf", self.count, point, (floor, f64::INFINITY))?;
-        pen.totals(name, self.count, self.sum, point);
+        bucket(writer, name, "+Inf", self.count, point, (floor, f64::INFINITY))?;
+        writer.totals(name, self.count, self.sum, point);
         Ok(())
     }
 }
 
 fn bucket(
-    pen: &mut TimeSeriesWriter<'_, '_>,
+    writer: &mut TimeSeriesWriter<'_, '_>,
     name: &str,
     le: &str,
     count: u64,
     point: &Common<'_>,
     (above, up_to): (f64, f64),
 ) -> Result<(), EncodeError> {
-    let begun = pen.begin((name, "_bucket"), Some(("le", le)));
-    pen.value(point.unless_ended(count as f64), point.at_ms);
-    pen.exemplars(point, |value| value > above && value <= up_to)?;
-    pen.end(begun);
+    let begun = writer.begin((name, "_bucket"), Some(("le", le)));
+    writer.value(point.unless_ended(count as f64), point.at_ms);
+    writer.exemplars(point, |value| value > above && value <= up_to)?;
+    writer.end(begun);
     Ok(())
 }
 

@@ -57,7 +57,7 @@ impl LabelBuilder {
         self.text.extend_from_slice(name.as_bytes());
         let middle = self.text.len();
         self.text.extend_from_slice(value);
-        self.lay(from, middle);
+        self.place(from, middle);
     }
 
     /// An OTLP `KeyValue`: its name is made a label's, its value a text.
@@ -78,11 +78,11 @@ impl LabelBuilder {
             self.text.truncate(from);
             return written;
         }
-        self.lay(from, middle);
+        self.place(from, middle);
         Ok(())
     }
 
-    fn lay(&mut self, from: usize, middle: usize) {
+    fn place(&mut self, from: usize, middle: usize) {
         // Requests are capped far below 4 GiB.
         let [name, value, end] = [from, middle, self.text.len()].map(|at| u32::try_from(at).unwrap_or(u32::MAX));
         self.pairs.push(Pair { name, value, end });
@@ -101,7 +101,7 @@ impl LabelBuilder {
         let mut settled = std::mem::take(&mut self.settled);
         settled.clear();
         settled.extend_from_slice(&self.pairs);
-        // Stable: of equal names the one laid last stays behind the others.
+        // Stable: of equal names the one appended last stays behind the others.
         settled.sort_by(|a, b| self.name(*a).cmp(self.name(*b)));
         let mut kept = 0;
         for at in 0..settled.len() {

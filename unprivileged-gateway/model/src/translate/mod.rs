@@ -2,9 +2,9 @@
 //!
 //! The mapping is that of the collector's Prometheus exporter. Deltas become running sums ([`series_state`]).
 //!
-//! **Deltas.** A running sum must survive a restart, or the receiver sees a reset that never was; and a request that is made a second time
-//! must have the same bytes. So the state is a function of the records read, in their order, and of nothing else: no clock, no answer of
-//! the backend, no chance. Whoever reads the log keeps to three rules:
+//! **Deltas.** A running sum must survive a restart, or the receiver sees a reset that never was; and a request that is made a second time must have
+//! the same bytes. So the state is a function of the records read, in their order, and of nothing else: no clock, no answer of the backend, no
+//! chance. A reader of the WAL follows three rules:
 //! 1. each record goes through [`Translator::request`] once and in log order, sent or not; what is sent again is the bytes made then;
 //! 2. in front of the first record of a segment, [`Translator::checkpoint`] is written to the disk together with that record's number,
 //!    before the cursor may enter the segment; older ones go when the synced cursor has passed that number;
@@ -59,7 +59,7 @@ pub struct TranslateCounts {
     /// Bytes at the end of the output with the series of points that are older than the last one of their series, but no deltas. A receiver
     /// may refuse them, so they belong into requests of their own.
     pub late_bytes: usize,
-    /// Points that no series can express. Nothing of them was written: whoever promised to keep them lays the record aside.
+    /// Points that no series can express. Nothing of them was written: the caller quarantines the record.
     pub unfit: u32,
     /// Of the first of them.
     pub why: Option<&'static str>,
@@ -84,11 +84,11 @@ pub struct Translator {
     native: ExponentialHistogram,
     /// Series of late points, until the round ends.
     late: Vec<u8>,
-    /// Whether the request at hand came before, once a delta has asked; kept from round to round.
+    /// Whether the request at hand came before, computed at the first delta; kept from round to round.
     is_retry: Option<bool>,
 }
 
-/// Says which layout, and which rules for names, a checkpoint was made with.
+/// Identifies which layout, and which rules for names, a checkpoint was made with.
 const CHECKPOINT: &[u8; 8] = b"bhsums\x00\x01";
 
 impl Default for Translator {
@@ -138,7 +138,7 @@ impl Translator {
         out
     }
 
-    /// The translator that [`Translator::checkpoint`] was asked of. Errors: damaged, or written by another version.
+    /// Restores a translator from [`Translator::checkpoint`]. Errors: damaged, or written by another version.
     pub fn restore(checkpoint: &[u8]) -> Result<Translator, Malformed> {
         let bad = |what| Malformed { part: "checkpoint of running sums", what, at: 0 };
         let (content, sum) = checkpoint.split_last_chunk().ok_or(bad("it is cut off"))?;

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 /// Prometheus' range of schemas.
 const SCHEMA_MAX: i32 = 8;
 const SCHEMA_MIN: i32 = -4;
-/// What counts as zero if the sender does not say.
+/// What counts as zero if the sender does not specify it.
 const ZERO_THRESHOLD: f64 = 1e-128;
 /// Filled buckets of one side of one point.
 const BUCKETS_MAX: usize = 16 << 10;
 /// Filled buckets of one side of a running sum; with more, pairs of them are put together.
 const SUMMED_MAX: usize = 640;
-/// No 64-bit number lies in a bucket further out, at any schema.
+/// No 64-bit number is in a bucket further out, at any schema.
 const INDEX_MAX: i64 = 1100 << SCHEMA_MAX;
 /// Empty buckets that are written as zeros rather than by a new span.
 const GAP_MAX: i64 = 2;
@@ -118,7 +118,7 @@ impl ExponentialHistogram {
         wire::close(out, whole);
     }
 
-    /// What says that a native histogram has ended.
+    /// The stale marker of a native histogram.
     pub(super) fn put_stale(out: &mut Vec<u8>, at_ms: i64) {
         let whole = wire::open(out, 4);
         put_number(out, 1, 0);

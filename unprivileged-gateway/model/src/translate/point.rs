@@ -1,4 +1,4 @@
-//! Data points, one function a kind: read where they lie, held against what is remembered of their series, written.
+//! Data points, one function a kind: read in place, compared with what is remembered of their series, written.
 
 use super::classic::{ExplicitHistogram, numbers};
 use super::native::{ExponentialHistogram, Reset, unzigzag};
@@ -18,7 +18,7 @@ pub(super) struct Family<'a> {
     pub(super) name: &'a str,
     /// Field of `Metric` that held it.
     pub(super) kind: u32,
-    /// Points say what was added since the one before.
+    /// Points carry what was added since the one before.
     pub(super) delta: bool,
     /// Counters and histograms have exemplars.
     pub(super) exemplars: bool,
@@ -39,8 +39,8 @@ struct Places {
 }
 
 impl Walk<'_, '_> {
-    /// Lays the point's attributes on the row and hands the fields of its kind to `other`. None: no receiver takes its labels, its time
-    /// is too far ahead, or it is a delta that was added before.
+    /// Puts the point's attributes on the row and hands the fields of its kind to `other`. None: no receiver takes its labels, its time is too far
+    /// ahead, or it is a delta that was added before.
     fn common<'a>(
         &mut self,
         family: &Family<'_>,
@@ -53,7 +53,7 @@ impl Walk<'_, '_> {
         for field in Fields(point) {
             match field? {
                 (3, Value::Fixed64(ns)) => time = milliseconds(ns),
-                (n, Value::Bytes(attribute)) if n == at.attributes => self.pen.row.attribute(attribute)?,
+                (n, Value::Bytes(attribute)) if n == at.attributes => self.writer.row.attribute(attribute)?,
                 (n, Value::Varint(flags)) if n == at.flags => common.ended = flags & NO_RECORDED_VALUE != 0,
                 (n, Value::Bytes(exemplar)) if n == at.exemplars => {
                     if family.exemplars {
@@ -66,14 +66,14 @@ impl Walk<'_, '_> {
         common.at_ms = time.unwrap_or(self.received_ms);
         // Without a time, the next delta of the same size has the same bytes.
         if family.delta && time.is_some() && self.is_retry() {
-            return self.pen.repeated().map(|()| None);
+            return self.writer.repeated().map(|()| None);
         }
         // Without a time of receipt there is nothing to compare with.
         if self.received_ms > 0 && common.at_ms > self.received_ms.saturating_add(AHEAD_MAX_MS) {
-            self.pen.sums.too_far_ahead += 1;
+            self.writer.sums.too_far_ahead += 1;
             return Ok(None);
         }
-        if !self.pen.row.sort_and_dedup() {
+        if !self.writer.row.sort_and_dedup() {
             self.unfit("a series would have more than 128 labels, or one longer than 16 KiB");
             return Ok(None);
         }
@@ -82,28 +82,28 @@ impl Walk<'_, '_> {
 
     /// What the point's series are remembered by.
     fn key(&mut self, family: &Family<'_>) -> Key {
-        let begun = self.pen.begin((family.name, ""), None);
-        let key = self.pen.key(&begun, family.kind);
-        self.pen.discard(begun);
+        let begun = self.writer.begin((family.name, ""), None);
+        let key = self.writer.key(&begun, family.kind);
+        self.writer.discard(begun);
         key
     }
 
     /// Whether a point that is not a delta is to be written: a late one is, apart from the others; one that was there before is not.
     fn is_new(&mut self, key: Key, at_ms: i64) -> bool {
         let order = self.memory.meet(key, at_ms);
-        self.pen.is_late = order == Order::Late;
+        self.writer.is_late = order == Order::Late;
         order != Order::Repeated
     }
 
     /// A point gives no sample: a delta is in the next one of its sum, any other was there before.
     fn unwritten(&mut self, family: &Family<'_>) -> Result<(), EncodeError> {
-        self.pen.sums.points += u32::from(family.delta);
-        if family.delta { Ok(()) } else { self.pen.repeated() }
+        self.writer.sums.points += u32::from(family.delta);
+        if family.delta { Ok(()) } else { self.writer.repeated() }
     }
 
     pub(super) fn unfit(&mut self, why: &'static str) {
-        self.pen.sums.unfit += 1;
-        self.pen.sums.why.get_or_insert(why);
+        self.writer.sums.unfit += 1;
+        self.writer.sums.why.get_or_insert(why);
     }
 
     /// Gauges and sums.
@@ -119,30 +119,30 @@ impl Walk<'_, '_> {
             Ok(())
         })?;
         let Some(mut common) = common else { return Ok(()) };
-        // A point that says neither that it has a value nor that it has none has none.
+        // A point with neither a value nor the no-value flag has no value.
         let value = value.filter(|_| !common.ended);
-        let begun = self.pen.begin((family.name, ""), None);
+        let begun = self.writer.begin((family.name, ""), None);
         // Gauges and sums of one name are one series.
-        let key = self.pen.key(&begun, 0);
+        let key = self.writer.key(&begun, 0);
         let shown = if family.delta {
             let add = |before| match (before, value) {
                 (_, None) => CumulativeSum::Ended,
                 (Some(CumulativeSum::Number(sum)), Some(value)) => CumulativeSum::Number(sum + value),
                 (_, Some(value)) => CumulativeSum::Number(value),
             };
-            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
+            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.writer.sums.restarted, add);
             sum.map(|sum| if let CumulativeSum::Number(sum) = sum { *sum } else { STALE })
         } else {
             self.is_new(key, common.at_ms).then(|| value.unwrap_or(STALE))
         };
         let Some(shown) = shown else {
-            self.pen.discard(begun);
+            self.writer.discard(begun);
             return self.unwritten(family);
         };
-        self.pen.value(shown, common.at_ms);
-        self.pen.exemplars(&common, |_| true)?;
-        self.pen.end(begun);
-        self.pen.sums.points += 1;
+        self.writer.value(shown, common.at_ms);
+        self.writer.exemplars(&common, |_| true)?;
+        self.writer.end(begun);
+        self.writer.sums.points += 1;
         Ok(())
     }
 
@@ -174,15 +174,15 @@ impl Walk<'_, '_> {
             Ok(())
         })?;
         let Some(mut common) = common else { return Ok(()) };
-        if !fits || self.pen.row.bytes().saturating_mul(now.bounds.len()) > POINT_BYTES_MAX {
+        if !fits || self.writer.row.bytes().saturating_mul(now.bounds.len()) > POINT_BYTES_MAX {
             self.unfit("a histogram has too many bounds, or too many for its labels");
             return Ok(());
         }
         let key = self.key(family);
         if !family.delta {
             return match self.is_new(key, common.at_ms) {
-                true => now.put(&mut self.pen, family.name, &common),
-                false => self.pen.repeated(),
+                true => now.put(&mut self.writer, family.name, &common),
+                false => self.writer.repeated(),
             };
         }
         let mut restarted = 0;
@@ -197,11 +197,11 @@ impl Walk<'_, '_> {
             }
             _ => CumulativeSum::Classic(Box::new(now.clone())),
         };
-        let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
-        self.pen.sums.restarted += restarted;
+        let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.writer.sums.restarted, add);
+        self.writer.sums.restarted += restarted;
         match sum {
-            Some(CumulativeSum::Classic(sum)) => sum.put(&mut self.pen, family.name, &common),
-            Some(_) => now.put(&mut self.pen, family.name, &common),
+            Some(CumulativeSum::Classic(sum)) => sum.put(&mut self.writer, family.name, &common),
+            Some(_) => now.put(&mut self.writer, family.name, &common),
             None => self.unwritten(family),
         }
     }
@@ -228,7 +228,7 @@ impl Walk<'_, '_> {
                 (5, Value::Fixed64(bits)) => now.sum = f64::from_bits(bits),
                 (6, Value::Varint(zigzagged)) => scale = unzigzag(zigzagged),
                 (7, Value::Fixed64(count)) => now.zero = count,
-                // Two messages laid end to end are one.
+                // Two messages appended end to end are one.
                 (8, Value::Bytes(buckets)) => positive.push(buckets),
                 (9, Value::Bytes(buckets)) => negative.push(buckets),
                 (14, Value::Fixed64(bits)) => now.zero_threshold = f64::from_bits(bits),
@@ -241,8 +241,8 @@ impl Walk<'_, '_> {
             self.unfit(why);
             return Ok(());
         }
-        let begun = self.pen.begin((family.name, ""), None);
-        let key = self.pen.key(&begun, family.kind);
+        let begun = self.writer.begin((family.name, ""), None);
+        let key = self.writer.key(&begun, family.kind);
         let mut reset = Reset::Unknown;
         let shown = if family.delta {
             let mut restarted = 0;
@@ -260,23 +260,23 @@ impl Walk<'_, '_> {
                     CumulativeSum::Native(Box::new(now.clone()))
                 }
             };
-            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.pen.sums.restarted, add);
-            self.pen.sums.restarted += restarted;
+            let sum = self.memory.add(key, (&mut common.at_ms, self.received_ms), &mut self.writer.sums.restarted, add);
+            self.writer.sums.restarted += restarted;
             sum.map(|sum| if let CumulativeSum::Native(sum) = sum { &**sum } else { &*now })
         } else {
             self.is_new(key, common.at_ms).then_some(&*now)
         };
         let Some(shown) = shown else {
-            self.pen.discard(begun);
+            self.writer.discard(begun);
             return self.unwritten(family);
         };
         match common.ended {
-            true => ExponentialHistogram::put_stale(self.pen.out, common.at_ms),
-            false => shown.put(self.pen.out, reset, common.at_ms),
+            true => ExponentialHistogram::put_stale(self.writer.out, common.at_ms),
+            false => shown.put(self.writer.out, reset, common.at_ms),
         }
-        self.pen.exemplars(&common, |_| true)?;
-        self.pen.end(begun);
-        self.pen.sums.points += 1;
+        self.writer.exemplars(&common, |_| true)?;
+        self.writer.end(begun);
+        self.writer.sums.points += 1;
         Ok(())
     }
 
@@ -293,22 +293,22 @@ impl Walk<'_, '_> {
             Ok(())
         })?;
         let Some(common) = common else { return Ok(()) };
-        if self.pen.row.bytes().saturating_add(64).saturating_mul(quantiles.len()) > POINT_BYTES_MAX {
+        if self.writer.row.bytes().saturating_add(64).saturating_mul(quantiles.len()) > POINT_BYTES_MAX {
             self.unfit("a summary has too many quantiles for its labels");
             return Ok(());
         }
         let key = self.key(family);
         if !self.is_new(key, common.at_ms) {
-            return self.pen.repeated();
+            return self.writer.repeated();
         }
         // One quantile twice would be one series twice.
         quantiles.sort_by(|a: &(f64, f64), b| a.0.total_cmp(&b.0));
         quantiles.dedup_by_key(|quantile| quantile.0);
         for (which, value) in quantiles {
             let which = which.to_string();
-            self.pen.sample((family.name, ""), Some(("quantile", &which)), common.unless_ended(value), common.at_ms);
+            self.writer.sample((family.name, ""), Some(("quantile", &which)), common.unless_ended(value), common.at_ms);
         }
-        self.pen.totals(family.name, count, Some(sum), &common);
+        self.writer.totals(family.name, count, Some(sum), &common);
         Ok(())
     }
 }

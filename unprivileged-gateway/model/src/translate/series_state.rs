@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_times_are_told_from_repeated_ones() {
+    fn late_times_are_distinguished_from_repeated_ones() {
         let mut times = Times::of(100);
         let orders: Vec<Order> =
             [100, 160, 220, 160, 100, 130, 130, 40, 40, 280].into_iter().map(|at_ms| times.meet(at_ms)).collect();

@@ -85,7 +85,7 @@ impl TimeSeriesWriter<'_, '_> {
     /// `_count` and `_sum` of a histogram or a summary; with them the point is written.
     pub(super) fn totals(&mut self, name: &str, count: u64, sum: Option<f64>, point: &Common<'_>) {
         self.sample((name, "_count"), None, point.unless_ended(count as f64), point.at_ms);
-        // Of a series that has ended nobody says whether it had a sum.
+        // A stale point does not show whether its series had a sum.
         if sum.is_some() || point.ended {
             self.sample((name, "_sum"), None, point.unless_ended(sum.unwrap_or(0.0)), point.at_ms);
         }
@@ -174,7 +174,7 @@ impl<'a> Exemplar<'a> {
     }
 }
 
-/// Of unix nanoseconds; none for zero, which says that there is no time.
+/// Of unix nanoseconds; none for zero, which means that there is no time.
 pub(super) fn milliseconds(ns: u64) -> Option<i64> {
     (ns != 0).then_some((ns / 1_000_000) as i64)
 }

@@ -1,7 +1,7 @@
 //! The walk through a request, from resources down to points.
 //!
-//! A message's fields may come in any order, and what decides about its points (name, unit, temporality) may lie behind them. So each
-//! message is looked over once for its short fields and walked a second time for its points; lengths make the first look cheap.
+//! A message's fields may come in any order, and what decides about its points (name, unit, temporality) may come behind them. So each message is
+//! looked over once for its short fields and walked a second time for its points; lengths make the first look cheap.
 
 use super::classic::ExplicitHistogram;
 use super::label_builder::{LabelBuilder, LayerEnd};
@@ -24,7 +24,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 const DELTA: u64 = 1;
 const CUMULATIVE: u64 = 2;
 
-/// Fields of `Metric` that say what kind it is.
+/// Fields of `Metric` that determine what kind it is.
 const GAUGE: u32 = 5;
 const SUM: u32 = 7;
 const HISTOGRAM: u32 = 9;
@@ -44,14 +44,14 @@ pub(super) fn request(
     let Translator { memory, row, beside, classic, native, late, is_retry } = translator;
     is_retry.take_if(|_| from == ResumePoint::default());
     late.clear();
-    let pen = TimeSeriesWriter { row, beside, out, late, is_late: false, sums: TranslateCounts::default() };
+    let writer = TimeSeriesWriter { row, beside, out, late, is_late: false, sums: TranslateCounts::default() };
     let mut walk = Walk {
         request: (raw, intake_meta),
         is_retry,
         memory,
         classic,
         native,
-        pen,
+        writer,
         until,
         received_ms,
         skip: from.0,
@@ -69,12 +69,12 @@ pub(super) fn request(
             return Err(Malformed { part: "ExportMetricsServiceRequest", what: odd.text(), at });
         }
         if walk.full {
-            walk.pen.sums.next = Some(ResumePoint(walk.done));
+            walk.writer.sums.next = Some(ResumePoint(walk.done));
             break;
         }
         at = raw.len() - fields.0.len();
     }
-    let TimeSeriesWriter { out, late, mut sums, .. } = walk.pen;
+    let TimeSeriesWriter { out, late, mut sums, .. } = walk.writer;
     out.extend_from_slice(late);
     sums.late_bytes = late.len();
     Ok(sums)
@@ -87,7 +87,7 @@ pub(super) struct Walk<'t, 'o> {
     /// Room for the point at hand.
     pub(super) classic: &'t mut ExplicitHistogram,
     pub(super) native: &'t mut ExponentialHistogram,
-    pub(super) pen: TimeSeriesWriter<'t, 'o>,
+    pub(super) writer: TimeSeriesWriter<'t, 'o>,
     pub(super) received_ms: i64,
     /// Length of the output at which the round ends.
     until: usize,
@@ -98,7 +98,7 @@ pub(super) struct Walk<'t, 'o> {
     full: bool,
 }
 
-/// A singular message that is there twice is the two laid end to end.
+/// A singular message that is there twice is the two appended end to end.
 fn merge<'a>(before: &mut Option<Cow<'a, [u8]>>, more: &'a [u8]) {
     match before {
         None => *before = Some(Cow::Borrowed(more)),
@@ -118,7 +118,7 @@ fn head(message: &[u8]) -> Result<Cow<'_, [u8]>, WireError> {
 }
 
 impl Walk<'_, '_> {
-    /// Whether the same request came before: its sender did not see the answer. Times cannot tell, since those of workers cross.
+    /// Whether the same request came before: its sender did not see the answer. Times cannot decide, since those of workers cross.
     pub(super) fn is_retry(&mut self) -> bool {
         let (raw, intake_meta) = self.request;
         *self.is_retry.get_or_insert_with(|| {
@@ -128,7 +128,7 @@ impl Walk<'_, '_> {
     }
 
     fn is_full(&mut self) -> bool {
-        self.full |= self.pen.out.len() + self.pen.late.len() >= self.until;
+        self.full |= self.writer.out.len() + self.writer.late.len() >= self.until;
         self.full
     }
 
@@ -138,17 +138,17 @@ impl Walk<'_, '_> {
         }
         let [job, instance] = self.describe(&head(metrics)?, known)?;
         if self.skip == 0 {
-            self.pen.row.set("job", &job);
-            self.pen.row.set("instance", &instance);
+            self.writer.row.set("job", &job);
+            self.writer.row.set("instance", &instance);
             self.target_info();
         }
-        self.pen.row.back_to(LayerEnd::default());
-        self.pen.row.set("job", &job);
-        self.pen.row.set("instance", &instance);
-        let base = self.pen.row.mark();
+        self.writer.row.back_to(LayerEnd::default());
+        self.writer.row.set("job", &job);
+        self.writer.row.set("instance", &instance);
+        let base = self.writer.row.mark();
         for field in Fields(metrics) {
             if let (2, Value::Bytes(scope)) = field? {
-                self.pen.row.back_to(base);
+                self.writer.row.back_to(base);
                 self.scope(scope)?;
             }
             if self.full {
@@ -158,13 +158,13 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    /// Lays the resource's attributes on the empty row, but for those that become job and instance.
+    /// Puts the resource's attributes on the empty row, but for those that become job and instance.
     fn describe(
         &mut self,
         resource: &[u8],
         (intake_meta, at): (&IntakeMetadata, usize),
     ) -> Result<[Vec<u8>; 2], EncodeError> {
-        let row = &mut *self.pen.row;
+        let row = &mut *self.writer.row;
         row.back_to(LayerEnd::default());
         let mut service = Service::default();
         for (name, value) in intake_meta.known_of(at) {
@@ -188,28 +188,28 @@ impl Walk<'_, '_> {
 
     fn target_info(&mut self) {
         let name = ("target_info", "");
-        if !self.pen.row.sort_and_dedup() {
+        if !self.writer.row.sort_and_dedup() {
             return;
         }
-        let begun = self.pen.begin(name, None);
-        let key = self.pen.key(&begun, 0);
-        self.pen.discard(begun);
+        let begun = self.writer.begin(name, None);
+        let key = self.writer.key(&begun, 0);
+        self.writer.discard(begun);
         // Once a time of receipt, however many rounds and resources.
         if self.memory.meet(key, self.received_ms) == Order::Newer {
-            self.pen.metadata(name.0, Type::Gauge, b"Target metadata", b"");
-            self.pen.sample(name, None, 1.0, self.received_ms);
+            self.writer.metadata(name.0, Type::Gauge, b"Target metadata", b"");
+            self.writer.sample(name, None, 1.0, self.received_ms);
         }
     }
 
     fn scope(&mut self, metrics: &[u8]) -> Result<(), EncodeError> {
         for field in Fields(&head(metrics)?) {
             match field? {
-                (1, Value::Bytes(name)) => self.pen.row.set("otel_scope_name", name),
-                (2, Value::Bytes(version)) => self.pen.row.set("otel_scope_version", version),
+                (1, Value::Bytes(name)) => self.writer.row.set("otel_scope_name", name),
+                (2, Value::Bytes(version)) => self.writer.row.set("otel_scope_version", version),
                 _ => {}
             }
         }
-        let base = self.pen.row.mark();
+        let base = self.writer.row.mark();
         for field in Fields(metrics) {
             if let (2, Value::Bytes(metric)) = field? {
                 self.metric(&Metric::read(metric)?, base)?;
@@ -239,7 +239,7 @@ impl Walk<'_, '_> {
         let text = |bytes| std::str::from_utf8(bytes).map_err(|_| WireError::Text);
         let name = names::metric(text(metric.name)?, text(metric.unit)?, shape);
         if self.skip == 0 {
-            self.pen.metadata(&name, kind, metric.help, metric.unit);
+            self.writer.metadata(&name, kind, metric.help, metric.unit);
         }
         let summed = matches!(metric.kind, SUM | HISTOGRAM | EXPONENTIAL);
         let family = Family {
@@ -258,8 +258,8 @@ impl Walk<'_, '_> {
                 break;
             }
             self.done += 1;
-            self.pen.row.back_to(base);
-            let from = self.pen.out.len();
+            self.writer.row.back_to(base);
+            let from = self.writer.out.len();
             match metric.kind {
                 _ if summed && !matches!(metric.temporality, DELTA | CUMULATIVE) => {
                     self.unfit("a metric is neither cumulative nor delta");
@@ -269,7 +269,7 @@ impl Walk<'_, '_> {
                 SUMMARY => self.summary(&family, point)?,
                 _ => self.number(&family, point)?,
             }
-            self.pen.sort(from);
+            self.writer.sort(from);
         }
         Ok(())
     }
@@ -285,7 +285,7 @@ struct Service {
     origin: [Vec<u8>; ORIGIN.len()],
 }
 
-/// Attributes that tell instances apart where `service.instance.id` is missing.
+/// Attributes that distinguish instances where `service.instance.id` is missing.
 const ORIGIN: [&str; 6] =
     ["k8s.namespace.name", "k8s.pod.name", "k8s.container.name", "k8s.pod.uid", "host.name", "container.id"];
 
@@ -316,7 +316,7 @@ impl Service {
         }
     }
 
-    /// Takes a `KeyValue`, or lays it on the row.
+    /// Takes a `KeyValue`, or puts it on the row.
     fn take(&mut self, attribute: &[u8], row: &mut LabelBuilder) -> Result<(), EncodeError> {
         let (name, value) = key_value(attribute)?;
         if let Some(part) = self.origin(name) {

@@ -43,7 +43,7 @@ pub(crate) struct Pair {
     pub(crate) value: String,
 }
 
-/// Decodes a push and checks what it says of itself.
+/// Decodes a push and checks its counts.
 pub(crate) fn open(push: &Push) -> PushRequest {
     let raw = snap::raw::Decoder::new().decompress_vec(&push.body).expect("one snappy block");
     assert_eq!(raw.len(), push.raw_bytes);

@@ -1,4 +1,4 @@
-//! The rules of the interface's "OTLP logs" row once more: slow, owned, from prost's structs, sharing no code with the encoder.
+//! The rules of the interface's "OTLP logs" row again: slow, owned, from prost's structs, sharing no code with the encoder.
 
 use super::push::Entry;
 use model::envelope::IntakeMetadata;
@@ -117,7 +117,9 @@ fn fit(metadata: &mut BTreeMap<String, String>, options: &Options) {
     }
     let own = ["trace_id", "span_id", "detected_level", "event_name", "severity_text", "severity_number"];
     let mut names: Vec<String> = metadata.keys().cloned().collect();
-    names.sort_by_key(|k| (!own.contains(&k.as_str()), k.len() + metadata[k].len().min(limits.metadata_bytes), k.clone()));
+    names.sort_by_key(|k| {
+        (!own.contains(&k.as_str()), k.len() + metadata[k].len().min(limits.metadata_bytes), k.clone())
+    });
     names.truncate(limits.metadata_entries);
     let mut left = limits.metadata_bytes;
     names.retain(|name| {
@@ -299,7 +301,7 @@ fn json(any: &AnyValue) -> String {
     }
 }
 
-/// Shortest digits, laid out as JavaScript lays them out.
+/// Shortest digits, formatted as JavaScript does.
 fn double(v: f64) -> String {
     if v.is_nan() {
         return "NaN".into();

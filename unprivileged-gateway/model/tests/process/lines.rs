@@ -17,10 +17,10 @@ fn file() -> FileRef {
     FileRef { root: "pods".into(), path: format!("shop_cart-1_{UID}/web/0.log"), id: [1; 16], ..FileRef::default() }
 }
 
-/// Feeds pieces as the gateway lays them; gives the lines as people see them, how many records fell, and how many are left.
+/// Feeds pieces as the gateway appends them; gives the lines as users see them, how many records were dropped, and how many are left.
 fn through(chain: Option<&StagePipeline>, pieces: &[Vec<u8>]) -> (Vec<String>, usize, usize) {
     let (mut joiner, mut open, mut offset) = (LineAssembler::new(1 << 20, 64 << 20), ContinuedLines::default(), 0);
-    let (mut lines, mut fallen, mut left) = (Vec::new(), 0, 0);
+    let (mut lines, mut dropped_count, mut left) = (Vec::new(), 0, 0);
     let known = {
         let (labels, metadata) = FileLabels::default().of(&LogFileInfo::new(&file(), &[]), None);
         [labels, metadata].concat()
@@ -32,7 +32,7 @@ fn through(chain: Option<&StagePipeline>, pieces: &[Vec<u8>]) -> (Vec<String>, u
             let piece = FileChunk { raw, offset, is_pods: true, known: &known, open };
             let passed = chain.lines(&piece, MAX).unwrap();
             open = passed.open;
-            fallen += passed.dropped.iter().map(|(_, records)| *records as usize).sum::<usize>();
+            dropped_count += passed.dropped.iter().map(|(_, records)| *records as usize).sum::<usize>();
             if let Some(body) = passed.body {
                 (now, place.len) = (body, Some(raw.len() as u64));
             }
@@ -50,7 +50,7 @@ fn through(chain: Option<&StagePipeline>, pieces: &[Vec<u8>]) -> (Vec<String>, u
     while let Some(line) = joiner.closed() {
         lines.push(String::from_utf8_lossy(&line.text).into_owned());
     }
-    (lines, fallen, left)
+    (lines, dropped_count, left)
 }
 
 /// Lines of both outputs, some in pieces, cut into chunks behind any record.
@@ -87,9 +87,9 @@ proptest! {
         let (plain, _, before) = through(None, &pieces);
         let expected: Vec<String> =
             plain.iter().filter(|line| !line.starts_with("noise")).map(|line| line.replace("1234", "***")).collect();
-        let (lines, fallen, left) = through(Some(&chain(&stages)), &pieces);
+        let (lines, dropped_count, left) = through(Some(&chain(&stages)), &pieces);
         prop_assert_eq!(lines, expected);
-        prop_assert_eq!(left + fallen, before);
+        prop_assert_eq!(left + dropped_count, before);
     }
 
     #[test]
@@ -117,10 +117,10 @@ proptest! {
             let passed = chain(&stages).lines(&FileChunk { raw: half, offset: 0, is_pods, known: &[], open }, MAX).unwrap();
             let records = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
             let before = if half.is_empty() { 0 } else { records(half).max(1) };
-            let fallen: usize = passed.dropped.iter().map(|(_, n)| *n as usize).sum();
-            prop_assert!(fallen <= before);
+            let dropped_count: usize = passed.dropped.iter().map(|(_, n)| *n as usize).sum();
+            prop_assert!(dropped_count <= before);
             if let Some(body) = &passed.body && records(half) > 0 {
-                prop_assert_eq!(records(body) + fallen, before);
+                prop_assert_eq!(records(body) + dropped_count, before);
             }
             open = passed.open;
         }

@@ -1,4 +1,4 @@
-//! The stages of `process` against what prost decodes: what falls is what should fall, what stays is untouched, and the numbers add up.
+//! The stages of `process` against what prost decodes: the right records are dropped, what stays is untouched, and the numbers add up.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -31,8 +31,8 @@ pub(crate) fn own(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-pub(crate) fn stage(over: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
-    Stage { name: format!("{}-{}", over.name(), action.name()), over, selector: own(chosen), action }
+pub(crate) fn stage(signal: StageSignal, chosen: &[(&str, &str)], action: Action) -> Stage {
+    Stage { name: format!("{}-{}", signal.name(), action.name()), signal, selector: own(chosen), action }
 }
 
 pub(crate) fn chain(stages: &[Stage]) -> StagePipeline {
@@ -43,8 +43,8 @@ fn stars() -> Replacement {
     Replacement::Text("***".to_owned())
 }
 
-fn encoded(over: StageSignal, d: &mut Prng) -> Vec<u8> {
-    match over {
+fn encoded(signal: StageSignal, d: &mut Prng) -> Vec<u8> {
+    match signal {
         StageSignal::Logs => common::logs(d).encode_to_vec(),
         StageSignal::Traces => common::traces(d).encode_to_vec(),
         StageSignal::Metrics => common::metrics(d).encode_to_vec(),
@@ -52,8 +52,8 @@ fn encoded(over: StageSignal, d: &mut Prng) -> Vec<u8> {
 }
 
 /// One stage of every kind that changes something often enough.
-fn any_stage(over: StageSignal, d: &mut Prng) -> Stage {
-    let field = match over {
+fn any_stage(signal: StageSignal, d: &mut Prng) -> Stage {
+    let field = match signal {
         StageSignal::Logs => d.pick(&["line", "level", "http.method", "service.name"]),
         _ => d.pick(&["name", "http.method", "service.name", "k8s.namespace.name"]),
     };
@@ -73,8 +73,8 @@ fn any_stage(over: StageSignal, d: &mut Prng) -> Stage {
     };
     let chosen = [("service.name", "shop|cart|"), ("http.method", ".*")];
     let by_record =
-        matches!(action, Action::Drop(_) | Action::Sample(_) | Action::Relabel(_)) || over != StageSignal::Logs;
-    stage(over, if by_record { &chosen[..d.below(3)] } else { &chosen[..1] }, action)
+        matches!(action, Action::Drop(_) | Action::Sample(_) | Action::Relabel(_)) || signal != StageSignal::Logs;
+    stage(signal, if by_record { &chosen[..d.below(3)] } else { &chosen[..1] }, action)
 }
 
 fn named(target: &str) -> model::relabel::Rule {
@@ -96,7 +96,7 @@ fn known() -> ResourceAttributes {
     table.finish()
 }
 
-fn fallen(passed: &ProcessedRequest) -> usize {
+fn dropped_count(passed: &ProcessedRequest) -> usize {
     passed.dropped.iter().map(|(_, records)| *records as usize).sum()
 }
 
@@ -106,18 +106,18 @@ proptest! {
     #[test]
     fn what_no_stage_touches_comes_out_as_the_bytes_that_went_in(seed in any::<u64>()) {
         let d = &mut Prng(seed);
-        let never = |over| {
+        let never = |signal| {
             let nothing = [("service.name", "no such thing")];
             [Action::Drop(own(&nothing)), Action::Redact(own(&nothing), stars()), Action::Delete(vec!["absent".to_owned()])]
-                .map(|action| stage(over, &[], action))
+                .map(|action| stage(signal, &[], action))
                 .into_iter()
-                .chain([stage(over, &nothing, Action::Set(own(&[("a", "b")]))), stage(over, &nothing, Action::Sample(0.0))])
+                .chain([stage(signal, &nothing, Action::Set(own(&[("a", "b")]))), stage(signal, &nothing, Action::Sample(0.0))])
                 .collect::<Vec<_>>()
         };
-        for (over, _) in KINDS {
-            let bytes = encoded(over, d);
-            for stages in [Vec::new(), never(over)] {
-                let passed = chain(&stages).otlp(over, &bytes, &known(), MAX);
+        for (signal, _) in KINDS {
+            let bytes = encoded(signal, d);
+            for stages in [Vec::new(), never(signal)] {
+                let passed = chain(&stages).otlp(signal, &bytes, &known(), MAX);
                 prop_assert_eq!(passed, Ok(ProcessedRequest::default()));
             }
         }
@@ -126,16 +126,16 @@ proptest! {
     #[test]
     fn whatever_the_stages_the_result_is_a_request_and_its_records_add_up(seed in any::<u64>()) {
         let d = &mut Prng(seed);
-        for (over, kind) in KINDS {
-            let bytes = encoded(over, d);
-            let stages = d.many(4, |d| any_stage(over, d));
-            let passed = chain(&stages).otlp(over, &bytes, &known(), MAX).unwrap();
+        for (signal, kind) in KINDS {
+            let bytes = encoded(signal, d);
+            let stages = d.many(4, |d| any_stage(signal, d));
+            let passed = chain(&stages).otlp(signal, &bytes, &known(), MAX).unwrap();
             let before = check(kind, &bytes).unwrap().items as usize;
             let left = passed.body.as_ref().map_or(&bytes, |body| body);
             let after = check(kind, left).map(|counts| counts.items as usize);
-            prop_assert_eq!(after, Ok(before - fallen(&passed)), "{:?}", stages);
+            prop_assert_eq!(after, Ok(before - dropped_count(&passed)), "{:?}", stages);
             prop_assert!(left.len() <= MAX);
-            let again = chain(&stages).otlp(over, &bytes, &known(), MAX).unwrap();
+            let again = chain(&stages).otlp(signal, &bytes, &known(), MAX).unwrap();
             prop_assert_eq!(again, passed, "the same bytes give the same bytes");
         }
     }
@@ -143,18 +143,18 @@ proptest! {
     #[test]
     fn hostile_bytes_never_panic(seed in any::<u64>()) {
         let d = &mut Prng(seed);
-        for (over, _) in KINDS {
+        for (signal, _) in KINDS {
             let mut bytes = encoded(d.pick(&KINDS).0, d);
             for _ in 0..3 {
-                bytes = damage(d, &bytes, &encoded(over, &mut Prng(seed ^ 1)));
-                let stages = d.many(4, |d| any_stage(over, d));
+                bytes = damage(d, &bytes, &encoded(signal, &mut Prng(seed ^ 1)));
+                let stages = d.many(4, |d| any_stage(signal, d));
                 let chain = chain(&stages);
-                let _ = (chain.otlp(over, &bytes, &known(), MAX), chain.series(&bytes, MAX));
+                let _ = (chain.otlp(signal, &bytes, &known(), MAX), chain.series(&bytes, MAX));
             }
         }
     }
 
-    /// The same question asked of the decoded structs.
+    /// The same computed from the decoded structs.
     #[test]
     fn what_falls_is_what_an_independent_reader_would_let_fall(seed in any::<u64>()) {
         let request = common::logs(&mut Prng(seed));
@@ -176,7 +176,7 @@ proptest! {
                 }
             }
         }
-        prop_assert_eq!(fallen(&passed), expected);
+        prop_assert_eq!(dropped_count(&passed), expected);
     }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Asks a real Prometheus what it makes of every case in cases.json, and writes its answers there.
+"""Queries a real Prometheus what it makes of every case in cases.json, and writes its answers there.
 
     apt-get download prometheus && dpkg-deb -x prometheus_*.deb /tmp/prometheus
     ./regenerate.py /tmp/prometheus/usr/bin
@@ -55,12 +55,12 @@ def refusal(tools, folder, number, case):
     done = subprocess.run([tools / "promtool", "check", "config", path], capture_output=True, text=True)
     if done.returncode == 0:
         return None
-    said = done.stderr.strip().splitlines()[-1].split("%s: " % path)[-1]
-    return said.replace("^(?:(?s:", "").replace("))$", "")
+    output = done.stderr.strip().splitlines()[-1].split("%s: " % path)[-1]
+    return output.replace("^(?:(?s:", "").replace("))$", "")
 
 
 def answers(tools, folder, cases):
-    """Labels after relabelling by the number of the case; whoever is missing was dropped."""
+    """Labels after relabelling by the number of the case; a target that is missing was dropped."""
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         address = "127.0.0.1:%d" % free.getsockname()[1]

@@ -9,7 +9,7 @@ use common::{Prng, damage, key_value, metrics, resource, scope};
 use model::attributes::{self, ResourceAttributesBuilder};
 use model::envelope::IntakeMetadata;
 use model::translate::{ResumePoint, TranslateCounts, Translator};
-use naive::{Labels, Row, Said};
+use naive::{Labels, Reported, Row};
 use official::WriteRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value as V};
@@ -52,7 +52,7 @@ fn translated(
         rounds.push(sums);
         match sums.next {
             Some(next) => from = next,
-            None => return Ok((WriteRequest::decode(&out[..]).expect("rounds laid end to end"), rounds)),
+            None => return Ok((WriteRequest::decode(&out[..]).expect("rounds put end to end"), rounds)),
         }
     }
 }
@@ -285,9 +285,9 @@ fn shown(row: &Row) -> String {
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     let value = match &row.value {
-        Said::Number(0x7ff0_0000_0000_0002) => "stale".to_owned(),
-        Said::Number(bits) => f64::from_bits(*bits).to_string(),
-        Said::Native(h) => format!(
+        Reported::Number(0x7ff0_0000_0000_0002) => "stale".to_owned(),
+        Reported::Number(bits) => f64::from_bits(*bits).to_string(),
+        Reported::Native(h) => format!(
             "schema {} zero {} count {} sum {} {:?}{}",
             h.schema,
             h.zero,

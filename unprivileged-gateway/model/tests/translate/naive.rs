@@ -1,4 +1,4 @@
-//! The rules of the collector's Prometheus exporter once more: slow, owned, from the published structs, with a map for everything.
+//! The rules of the collector's Prometheus exporter again: slow, owned, from the published structs, with a map for everything.
 
 use crate::common::reference::text;
 use crate::official::{Exemplar, Histogram, TimeSeries, buckets};
@@ -11,17 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
-/// A series with what was said of it. Values are bits, so that a stale marker is itself.
+/// A series with what was reported of it. Values are bits, so that a stale marker is itself.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) labels: Labels,
     pub(crate) at_ms: i64,
-    pub(crate) value: Said,
+    pub(crate) value: Reported,
     pub(crate) exemplars: Vec<(Labels, u64, i64)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Said {
+pub(crate) enum Reported {
     Number(u64),
     Native(Native),
 }
@@ -40,7 +40,7 @@ pub(crate) struct Native {
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
-/// What a request says, in the words of the oracle.
+/// A request in the oracle's form.
 pub(crate) fn read(series: &TimeSeries) -> Row {
     let labels = |labels: &[crate::official::Label]| {
         assert!(labels.is_sorted_by(|a, b| a.name < b.name), "{labels:?}");
@@ -48,8 +48,8 @@ pub(crate) fn read(series: &TimeSeries) -> Row {
         labels.iter().map(|label| (label.name.clone(), label.value.clone())).collect()
     };
     let (at_ms, value) = match (&series.samples[..], &series.histograms[..]) {
-        ([sample], []) => (sample.timestamp, Said::Number(sample.value.to_bits())),
-        ([], [histogram]) => (histogram.timestamp, Said::Native(native(histogram))),
+        ([sample], []) => (sample.timestamp, Reported::Number(sample.value.to_bits())),
+        ([], [histogram]) => (histogram.timestamp, Reported::Native(native(histogram))),
         other => panic!("one sample or one histogram a series: {other:?}"),
     };
     let exemplar = |e: &Exemplar| (labels(&e.labels), e.value.to_bits(), e.timestamp);
@@ -152,7 +152,7 @@ impl Translator {
         info.extend(base.clone());
         let now = self.now_ms;
         if self.newer("number", "target_info", &info, now) && !self.is_late {
-            self.say("target_info", &info, 1.0_f64.to_bits(), now, vec![]);
+            self.emit("target_info", &info, 1.0_f64.to_bits(), now, vec![]);
         }
         for scope in &metrics.scope_metrics {
             let mut base = base.clone();
@@ -202,8 +202,8 @@ impl Translator {
         if self.is_late { self.late.push(row) } else { self.out.push(row) }
     }
 
-    fn say(&mut self, name: &str, labels: &Labels, bits: u64, at_ms: i64, exemplars: Vec<(Labels, u64, i64)>) {
-        self.push(Row { labels: named(name, labels), at_ms, value: Said::Number(bits), exemplars });
+    fn emit(&mut self, name: &str, labels: &Labels, bits: u64, at_ms: i64, exemplars: Vec<(Labels, u64, i64)>) {
+        self.push(Row { labels: named(name, labels), at_ms, value: Reported::Number(bits), exemplars });
     }
 
     fn at(&self, ns: u64) -> i64 {
@@ -274,7 +274,7 @@ impl Translator {
             value
         };
         let exemplars = if counter { exemplars(&point.exemplars, at_ms, |_| true) } else { vec![] };
-        self.say(name, &labels, value.map_or(STALE, f64::to_bits), at_ms, exemplars);
+        self.emit(name, &labels, value.map_or(STALE, f64::to_bits), at_ms, exemplars);
     }
 
     fn classic(&mut self, name: &str, labels: Labels, point: &m::HistogramDataPoint, delta: bool) {
@@ -311,12 +311,12 @@ impl Translator {
             let mut labels = labels.clone();
             labels.insert("le".to_owned(), if bound.is_finite() { format!("{bound}") } else { "+Inf".to_owned() });
             let own = exemplars(&point.exemplars, at_ms, |value| value > above && value <= bound);
-            self.say(&format!("{name}_bucket"), &labels, bits(count as f64), at_ms, own);
+            self.emit(&format!("{name}_bucket"), &labels, bits(count as f64), at_ms, own);
             above = bound;
         }
-        self.say(&format!("{name}_count"), &labels, bits(all.count as f64), at_ms, vec![]);
+        self.emit(&format!("{name}_count"), &labels, bits(all.count as f64), at_ms, vec![]);
         if all.sum.is_some() || ended {
-            self.say(&format!("{name}_sum"), &labels, bits(all.sum.unwrap_or(0.0)), at_ms, vec![]);
+            self.emit(&format!("{name}_sum"), &labels, bits(all.sum.unwrap_or(0.0)), at_ms, vec![]);
         }
     }
 
@@ -375,7 +375,7 @@ impl Translator {
             };
         }
         let exemplars = exemplars(&point.exemplars, at_ms, |_| true);
-        self.push(Row { labels: named(name, &labels), at_ms, value: Said::Native(all), exemplars });
+        self.push(Row { labels: named(name, &labels), at_ms, value: Reported::Native(all), exemplars });
     }
 
     fn summary(&mut self, name: &str, labels: Labels, point: &m::SummaryDataPoint) {
@@ -387,10 +387,10 @@ impl Translator {
         for quantile in &point.quantile_values {
             let mut labels = labels.clone();
             labels.insert("quantile".to_owned(), format!("{}", quantile.quantile));
-            self.say(name, &labels, bits(quantile.value), at_ms, vec![]);
+            self.emit(name, &labels, bits(quantile.value), at_ms, vec![]);
         }
-        self.say(&format!("{name}_count"), &labels, bits(point.count as f64), at_ms, vec![]);
-        self.say(&format!("{name}_sum"), &labels, bits(point.sum), at_ms, vec![]);
+        self.emit(&format!("{name}_count"), &labels, bits(point.count as f64), at_ms, vec![]);
+        self.emit(&format!("{name}_sum"), &labels, bits(point.sum), at_ms, vec![]);
     }
 }
 

@@ -6,13 +6,13 @@ use super::OpenError;
 use config::Advertise;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Set by Kubernetes' downward API where a chart asks for it.
+/// Set by Kubernetes' downward API where a chart requests it.
 const POD_IP: &str = "POD_IP";
-/// Addresses for documentation (RFC 5737, RFC 3849): nobody is there, but there is a way.
+/// Addresses for documentation (RFC 5737, RFC 3849): unassigned, but covered by the default route.
 const ANYWHERE: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1))];
 
-/// `bound`: what we listen on; `peers`: addresses of others, as far as they are written down.
+/// `bound`: what we listen on; `peers`: addresses of others, as far as they are recorded.
 pub(super) fn advertised(
     config: &config::Cluster,
     bound: SocketAddr,

@@ -51,7 +51,7 @@ impl ResolvesClientCert for ClientCertificate {
         if state.looked.elapsed() >= CHECK_EVERY {
             state.looked = Instant::now();
             let now = stamps(&self.files);
-            // Who serves the files says what is wrong with them; until it is cured the old ones do.
+            // The listener reports invalid files; the old certificate stays in use meanwhile.
             if state.seen != now
                 && let Ok(key) = identity(&self.files)
             {

@@ -17,15 +17,15 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Time between two looks at `cluster.join`: while nobody is known, while somebody is missing, and otherwise.
+/// Time between two looks at `cluster.join`: while no peer is known, while a peer is missing, and otherwise.
 const LOOK_ALONE: Duration = Duration::from_secs(3);
 const LOOK_MISSING: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_secs(60);
-/// Most strangers that one look asks; those that answer know the others.
-const ASKED_MAX: usize = 8;
+/// Maximum number of unknown addresses contacted at a time; those that answer know the others.
+const QUERIED_MAX: usize = 8;
 /// How often the watchdog looks.
 const WATCH: Duration = Duration::from_secs(1);
-/// Time for the word that this member ends, before it says goodbye; and for its goodbyes, which are repeated.
+/// Time to gossip the terminating state, and then the departure, which is repeated.
 const TERMINATING: Duration = Duration::from_millis(200);
 const GOODBYE: Duration = Duration::from_millis(300);
 
@@ -40,9 +40,9 @@ pub struct Engine {
     calls: JoinSet<(SocketAddr, Result<Vec<u8>, String>)>,
     looks: JoinSet<BTreeSet<SocketAddr>>,
     next_look: Instant,
-    /// Somebody was asked, or there is nobody to ask: from then on this member knows whether it is alone.
+    /// A seed was contacted, or there is none: from then on this member knows whether it is alone.
     introduced: bool,
-    asked: bool,
+    requested: bool,
     watchdog: Watchdog,
     next_watch: Instant,
     state: MemberState,
@@ -66,7 +66,7 @@ impl Engine {
             looks: JoinSet::new(),
             next_look: now,
             introduced: seeds.is_empty(),
-            asked: false,
+            requested: false,
             seeds,
             watchdog: Watchdog::default(),
             next_watch: now,
@@ -74,7 +74,7 @@ impl Engine {
         }
     }
 
-    /// Until `stopped` says true; then this member says goodbye, which takes half a second.
+    /// Until `stopped` is true; then this member announces its departure, which takes half a second.
     pub async fn run(mut self, mut stopped: watch::Receiver<bool>) {
         let cluster = self.cluster.clone();
         let Some(membership) = &cluster.0.membership else { return };
@@ -88,7 +88,7 @@ impl Engine {
             self.carry_out(membership);
             self.update_role(membership);
             tokio::select! {
-                // A sender that is gone says the same as true.
+                // A sender that is gone means the same as true.
                 changed = stopped.changed() => if changed.is_err() { break },
                 () = self.step(membership, &mut buffer) => {}
             }
@@ -106,10 +106,10 @@ impl Engine {
             (length, from) = self.wire.receive(buffer) => self.cluster.packet(from, &buffer[..length]),
             Some(Ok((to, answer))) = self.calls.join_next(), if !self.calls.is_empty() => {
                 if let Err(why) = &answer {
-                    tracing::debug!("cluster: {to} was asked in vain: {why}");
+                    tracing::debug!("cluster: exchange with {to} failed: {why}");
                 }
                 lock(node).exchanged(origin.elapsed(), to, answer.as_deref().map_err(Clone::clone));
-                membership.heard.send_modify(|count| *count += 1);
+                membership.received.send_modify(|count| *count += 1);
             }
             Some(Ok(found)) = self.looks.join_next(), if !self.looks.is_empty() => self.contact_seeds(membership, found),
             () = sleep_until(self.next_look), if self.looks.is_empty() && !self.seeds.is_empty() => {
@@ -150,30 +150,30 @@ impl Engine {
         self.cluster.0.table.load().members.len() < 2
     }
 
-    /// Whoever is behind `cluster.join` and no member is asked.
+    /// Contacts every address of `cluster.join` that is not a member.
     fn contact_seeds(&mut self, membership: &Membership, found: BTreeSet<SocketAddr>) {
         let table = self.cluster.0.table.load();
         let others: BTreeSet<SocketAddr> = found.into_iter().filter(|at| *at != self.addr).collect();
-        let known = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
-        let mut strangers: Vec<SocketAddr> = others.iter().filter(|at| !known(at)).copied().collect();
+        let known = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
+        let mut unknown_peers: Vec<SocketAddr> = others.iter().filter(|at| !known(at)).copied().collect();
         *lock(&membership.expected) = others;
-        let pace = match strangers.is_empty() {
+        let pace = match unknown_peers.is_empty() {
             _ if table.members.len() < 2 => LOOK_ALONE,
             true => LOOK,
             false => LOOK_MISSING,
         };
         self.next_look = Instant::now() + pace;
-        self.asked = true;
-        if !strangers.is_empty() {
-            fastrand::shuffle(&mut strangers);
-            strangers.truncate(ASKED_MAX);
-            lock(&membership.node).join(membership.origin.elapsed(), &strangers);
+        self.requested = true;
+        if !unknown_peers.is_empty() {
+            fastrand::shuffle(&mut unknown_peers);
+            unknown_peers.truncate(QUERIED_MAX);
+            lock(&membership.node).join(membership.origin.elapsed(), &unknown_peers);
         }
     }
 
     /// Participant while the configuration is served, the others know of us, and the scrape loop keeps up.
     fn update_role(&mut self, membership: &Membership) {
-        self.introduced |= !self.is_alone() || (self.asked && self.calls.is_empty());
+        self.introduced |= !self.is_alone() || (self.requested && self.calls.is_empty());
         let behind = lock(&self.cluster.0.rounds).iter().any(|(_, is_behind)| is_behind(Instant::now()));
         let unfit = self.watchdog.look(Instant::now(), behind);
         let fit = self.introduced && membership.serving.load(Ordering::SeqCst) && !unfit;

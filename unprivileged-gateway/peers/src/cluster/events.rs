@@ -25,7 +25,7 @@ pub(super) struct EventLog(VecDeque<Event>);
 impl EventLog {
     pub(super) fn compare(&mut self, before: &[Member], after: &[Member], now_ms: u64) {
         let by_name = |members: &[Member]| -> BTreeMap<Name, MemberState> {
-            members.iter().map(|member| (member.card.name.clone(), member.card.state)).collect()
+            members.iter().map(|member| (member.info.name.clone(), member.info.state)).collect()
         };
         let (before, after) = (by_name(before), by_name(after));
         for (name, state) in &after {

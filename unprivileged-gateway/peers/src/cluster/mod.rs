@@ -37,7 +37,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// A mistake of somebody's configuration is said again after this time, as long as it lasts.
+/// A mistake of a peer's configuration is reported again after this time, as long as it lasts.
 const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 
 /// Why this gateway does not join a cluster. The process ends.
@@ -63,14 +63,14 @@ pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     me: Name,
-    /// None: a gateway by itself.
+    /// None: a standalone gateway.
     membership: Option<Membership>,
     table: ArcSwap<MembershipTable>,
     changes: watch::Sender<u64>,
-    chronicle: Mutex<EventLog>,
+    event_log: Mutex<EventLog>,
     /// What is shared out, and who goes round.
     rounds: Mutex<Vec<(JobRegistry, IsBehind)>>,
-    /// None: a gateway by itself.
+    /// None: a standalone gateway.
     orphans: Option<OrphanedLogs>,
 }
 
@@ -85,10 +85,10 @@ pub struct HandOverInfo {
 struct Membership {
     config: config::Cluster,
     node: Mutex<Node>,
-    /// Somebody else than the engine has spoken to the node: there may be something to do.
+    /// The node was used outside the engine: there may be something to do.
     wakeup: Notify,
-    /// Counts answers of exchanges, for whoever waits for one.
-    heard: watch::Sender<u64>,
+    /// Counts answers of exchanges, for a task that waits for one.
+    received: watch::Sender<u64>,
     origin: Instant,
     /// The configuration is served: from now on this member may own something.
     serving: AtomicBool,
@@ -123,12 +123,12 @@ enum InactiveReason {
 
 impl MembershipTable {
     fn of(members: Vec<Member>, conflict: Option<SocketAddr>, size: u32, before: &MembershipTable) -> MembershipTable {
-        let at_work = members.iter().filter(|member| member.card.state == MemberState::Participant);
-        let names: Vec<Name> = at_work.map(|member| member.card.name.clone()).collect();
+        let at_work = members.iter().filter(|member| member.info.state == MemberState::Participant);
+        let names: Vec<Name> = at_work.map(|member| member.info.name.clone()).collect();
         let same = before.ring.participants() == names;
         let ring = if same { before.ring.clone() } else { Arc::new(Ring::new(names)) };
-        let apart = members.iter().any(|member| member.is_self && member.card.state != MemberState::Participant);
-        let there = members.iter().filter(|member| member.card.state != MemberState::Terminating).count();
+        let apart = members.iter().any(|member| member.is_self && member.info.state != MemberState::Participant);
+        let there = members.iter().filter(|member| member.info.state != MemberState::Terminating).count();
         let idle = match conflict {
             Some(other) => Some(InactiveReason::Conflict(other)),
             None if there < size as usize => Some(InactiveReason::Waiting { there }),
@@ -144,12 +144,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Cluster {
-    /// A gateway by itself: it owns every target. `http`: where its page is.
+    /// A standalone gateway: it owns every target. `http`: where its page is.
     pub fn alone(name: &str, http: SocketAddr) -> Cluster {
         let state = MemberState::Participant;
-        let card =
+        let info =
             MemberInfo { name: name.into(), addr: http, http, hand_over: 0, state, incarnation: 0, config_hash: 0 };
-        let myself = Member { card, is_self: true, rtt: None, since: Duration::ZERO };
+        let myself = Member { info, is_self: true, rtt: None, since: Duration::ZERO };
         Cluster::new(name.into(), None, MembershipTable::of(vec![myself], None, 0, &MembershipTable::default()), None)
     }
 
@@ -159,7 +159,7 @@ impl Cluster {
             membership,
             table: ArcSwap::from_pointee(table),
             changes: watch::Sender::new(0),
-            chronicle: Mutex::default(),
+            event_log: Mutex::default(),
             rounds: Mutex::default(),
             orphans,
         }))
@@ -187,7 +187,7 @@ impl Cluster {
         let seeds = seeds::Seeds::new(&cluster.join);
         let (wire, listener) = transport::GossipTransport::open(cluster, http, config.http.tls.as_ref())?;
         let addr = address::advertised(cluster, wire.bound(), &seeds.addresses())?;
-        let card = MemberInfo {
+        let info = MemberInfo {
             name: name.as_str().into(),
             addr,
             http: SocketAddr::new(if http.ip().is_unspecified() { addr.ip() } else { http.ip() }, http.port()),
@@ -197,13 +197,13 @@ impl Cluster {
             config_hash: shared_out(config),
         };
         let settings = Settings { name: cluster.name.clone(), key, ..Settings::default() };
-        let node = Node::new(settings, card.clone(), randomness()?, Duration::ZERO);
+        let node = Node::new(settings, info.clone(), randomness()?, Duration::ZERO);
         let table = MembershipTable::of(node.members(), None, cluster.wait_for_size, &MembershipTable::default());
         let membership = Membership {
             config: cluster.clone(),
             node: Mutex::new(node),
             wakeup: Notify::new(),
-            heard: watch::Sender::new(0),
+            received: watch::Sender::new(0),
             origin: Instant::now(),
             serving: AtomicBool::new(false),
             expected: Mutex::default(),
@@ -213,7 +213,7 @@ impl Cluster {
             last_warned: Mutex::default(),
         };
         let cluster =
-            Cluster::new(card.name, Some(membership), table, undelivered.map(|undelivered| undelivered.orphans));
+            Cluster::new(info.name, Some(membership), table, undelivered.map(|undelivered| undelivered.orphans));
         let engine = Engine::new(cluster.clone(), wire, listener, seeds, addr);
         Ok((cluster, Some(engine)))
     }
@@ -231,22 +231,22 @@ impl Cluster {
         }
     }
 
-    /// Which life of this member the others know; 0: a gateway by itself.
+    /// The incarnation that the other members know; 0 for a standalone gateway.
     pub fn incarnation(&self) -> u64 {
         let table = self.0.table.load();
-        table.members.iter().find(|member| member.is_self).map_or(0, |member| member.card.incarnation)
+        table.members.iter().find(|member| member.is_self).map_or(0, |member| member.info.incarnation)
     }
 
-    /// Other members that take over what somebody leaves behind: those at work first, in an order that each leaving node has for itself.
+    /// Other members that take over what a leaving node leaves behind: those at work first, in an order that each leaving node has for itself.
     pub fn successors(&self) -> Vec<(String, SocketAddr)> {
         let table = self.0.table.load();
         let takes = |member: &&Member| {
-            !member.is_self && member.card.hand_over != 0 && member.card.state != MemberState::Terminating
+            !member.is_self && member.info.hand_over != 0 && member.info.state != MemberState::Terminating
         };
-        let mut all: Vec<&MemberInfo> = table.members.iter().filter(takes).map(|member| &member.card).collect();
+        let mut all: Vec<&MemberInfo> = table.members.iter().filter(takes).map(|member| &member.info).collect();
         let lot = |name: &str| xxhash_rust::xxh3::xxh3_64(format!("{} {name}", self.0.me).as_bytes());
-        all.sort_by_cached_key(|card| (card.state != MemberState::Participant, lot(&card.name)));
-        all.iter().map(|card| (card.name.to_string(), SocketAddr::new(card.addr.ip(), card.hand_over))).collect()
+        all.sort_by_cached_key(|info| (info.state != MemberState::Participant, lot(&info.name)));
+        all.iter().map(|info| (info.name.to_string(), SocketAddr::new(info.addr.ip(), info.hand_over))).collect()
     }
 
     /// True if peers may connect to the HTTP port.
@@ -272,7 +272,7 @@ impl Cluster {
         membership.wakeup.notify_one();
     }
 
-    /// None: refused, and the other side is told nothing.
+    /// None: refused, and the other side gets no reason.
     fn exchange(&self, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
         let membership = self.0.membership.as_ref()?;
         let answer = lock(&membership.node).exchange(membership.origin.elapsed(), from, request);
@@ -280,7 +280,7 @@ impl Cluster {
         answer.map_err(|why| membership.refused(from, why)).ok()
     }
 
-    /// Reads the node's members again, after it said that they have changed.
+    /// Reads the node's members again, after it reported that they have changed.
     fn refresh(&self) {
         let Some(membership) = &self.0.membership else { return };
         let begun = Instant::now();
@@ -291,15 +291,15 @@ impl Cluster {
         let before = self.0.table.load_full();
         let table = MembershipTable::of(members, conflict, membership.config.wait_for_size, &before);
         if let Some(orphans) = &self.0.orphans {
-            table.members.iter().for_each(|member| orphans.is_back(&member.card.name, member.card.incarnation));
+            table.members.iter().for_each(|member| orphans.is_back(&member.info.name, member.info.incarnation));
         }
-        lock(&self.0.chronicle).compare(&before.members, &table.members, telemetry::unix_ms());
+        lock(&self.0.event_log).compare(&before.members, &table.members, telemetry::unix_ms());
         if let Some(InactiveReason::Conflict(other)) = &table.idle
             && before.idle != table.idle
         {
             let me = &self.0.me;
             tracing::error!(
-                "{other} is called {me} too, and was first: this gateway asks no clustered target; give each its own `node.name`"
+                "{other} is called {me} too, and was first: this gateway scrapes no clustered target; give each its own `node.name`"
             );
         }
         let moved = !Arc::ptr_eq(&before.ring, &table.ring) || before.idle.is_some() != table.idle.is_some();
@@ -327,13 +327,13 @@ impl TargetOwnership for Cluster {
 }
 
 impl Membership {
-    /// Somebody's mistake is said, but not with each packet.
+    /// A peer's mistake is reported, but not with each packet.
     fn refused(&self, from: SocketAddr, why: Refused) {
         let mistake = matches!(why, Refused::Cluster | Refused::Unsealed | Refused::Seal | Refused::Full);
         let now = Instant::now();
-        let mut nagged = lock(&self.last_warned);
-        if mistake && nagged.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
-            nagged.insert(why.reason(), now);
+        let mut last_warned = lock(&self.last_warned);
+        if mistake && last_warned.get(why.reason()).is_none_or(|last| now - *last >= REPEAT_WARNING_AFTER) {
+            last_warned.insert(why.reason(), now);
             tracing::warn!("gossip of {} is refused: {why}", from.ip());
         } else {
             tracing::debug!("gossip of {} is refused: {why}", from.ip());
@@ -341,7 +341,7 @@ impl Membership {
     }
 }
 
-/// Tells two members apart that do not share the same work out: a target that only one of them knows may be asked by nobody.
+/// Detects members with different scrape configurations: a target that only one of them knows may have no owner.
 fn shared_out(config: &Config) -> u64 {
     let pull = config.profiles.as_ref().and_then(|profiles| profiles.pull.as_ref());
     let text = serde_json::to_vec(&(&config.scrape, pull)).unwrap_or_default();

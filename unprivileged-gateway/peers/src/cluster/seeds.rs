@@ -37,7 +37,7 @@ impl Seeds {
         self.lines.iter().filter_map(|seed| seed.host.parse().ok()).collect()
     }
 
-    /// Everybody who can be asked now. `port`: where none is written and DNS names none.
+    /// All seed addresses that resolve now. `port`: where none is written and DNS names none.
     pub(super) async fn find(self, port: u16) -> BTreeSet<SocketAddr> {
         let mut found = BTreeSet::new();
         let all = async {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use telemetry::cluster::{ClusterSnapshot, OrphanedLog};
 use tokio::time::{Instant, timeout_at};
 
-/// How long the others may take to say whom they see.
+/// Timeout for the other members' views.
 const COMPARE_MAX: Duration = Duration::from_millis(2500);
 /// Targets that one question for an owner lists.
 const MATCHES_MAX: usize = 100;
@@ -65,7 +65,7 @@ pub struct ClusterStatus {
     pub me: Name,
     /// Clustered targets that this node knows.
     pub targets: usize,
-    /// False: a gateway by itself.
+    /// False: a standalone gateway.
     pub enabled: bool,
     /// `cluster.name`.
     pub name: String,
@@ -73,7 +73,7 @@ pub struct ClusterStatus {
     pub notice: Option<String>,
     /// The newest first.
     pub events: Vec<Event>,
-    /// Logs that members have left behind, as far as this one was told.
+    /// Logs that members have left behind, as far as this one knows.
     pub orphans: Vec<OrphanedLog>,
 }
 
@@ -91,7 +91,7 @@ pub struct PeerViewDiff {
     pub differs: Vec<(Name, &'static str, &'static str)>,
 }
 
-/// Who asks the targets with some labels.
+/// The owners of the targets with some labels.
 #[derive(Clone, Debug, Serialize)]
 pub struct Owners {
     pub matches: Vec<Match>,
@@ -103,7 +103,7 @@ pub struct Owners {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Match {
-    /// None: every member asks it, or nobody does now.
+    /// None: every member scrapes it, or none does now.
     pub owner: Option<Name>,
     pub clustered: bool,
     pub job: Arc<str>,
@@ -112,18 +112,18 @@ pub struct Match {
 }
 
 fn peer(member: &Member) -> Peer {
-    let card = &member.card;
-    Peer { name: card.name.clone(), addr: card.addr, is_self: member.is_self, state: card.state.as_str() }
+    let info = &member.info;
+    Peer { name: info.name.clone(), addr: info.addr, is_self: member.is_self, state: info.state.as_str() }
 }
 
 impl Cluster {
-    /// None: a gateway by itself.
+    /// None: a standalone gateway.
     pub fn look(&self) -> Option<ClusterSnapshot> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
-        let count = |state| table.members.iter().filter(|member| member.card.state == state).count() as u64;
+        let count = |state| table.members.iter().filter(|member| member.info.state == state).count() as u64;
         let counters = lock(&membership.node).counters().clone();
-        let state = table.members.iter().find(|member| member.is_self).map_or(MemberState::Viewer, |me| me.card.state);
+        let state = table.members.iter().find(|member| member.is_self).map_or(MemberState::Viewer, |me| me.info.state);
         Some(ClusterSnapshot {
             name: membership.config.name.clone(),
             state,
@@ -165,15 +165,15 @@ impl Cluster {
                 }
             }
         });
-        let work = members.iter().find(|member| member.is_self).map(|me| me.card.config_hash);
+        let work = members.iter().find(|member| member.is_self).map(|me| me.info.config_hash);
         let row = |member: &Member| Row {
             peer: peer(member),
-            http: member.card.http,
+            http: member.info.http,
             rtt_ms: member.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
-            incarnation: member.card.incarnation,
-            owned_targets: owned.get(&*member.card.name).copied().unwrap_or_default(),
-            share: ring.share(&member.card.name),
-            same_work: Some(member.card.config_hash) == work,
+            incarnation: member.info.incarnation,
+            owned_targets: owned.get(&*member.info.name).copied().unwrap_or_default(),
+            share: ring.share(&member.info.name),
+            same_work: Some(member.info.config_hash) == work,
         };
         ClusterStatus {
             peers: members.iter().map(row).collect(),
@@ -183,7 +183,7 @@ impl Cluster {
             enabled: self.0.membership.is_some(),
             name: self.0.membership.as_ref().map(|membership| membership.config.name.clone()).unwrap_or_default(),
             notice: self.notice(),
-            events: lock(&self.0.chronicle).events(),
+            events: lock(&self.0.event_log).events(),
             orphans: self.orphans(),
         }
     }
@@ -193,21 +193,21 @@ impl Cluster {
     }
 
     fn each_target(&self, mut look: impl FnMut(&Job, &Target)) {
-        let boards: Vec<_> = lock(&self.0.rounds).iter().map(|(board, _)| board.clone()).collect();
-        for job in boards.iter().flat_map(|board| board.jobs().into_values()) {
+        let registries: Vec<_> = lock(&self.0.rounds).iter().map(|(registry, _)| registry.clone()).collect();
+        for job in registries.iter().flat_map(|registry| registry.jobs().into_values()) {
             job.targets.iter().for_each(|target| look(&job, target));
         }
     }
 
-    /// What stands between this member and its work, or makes it doubtful. It is ready all the same: OTLP is never shared out.
+    /// What is between this member and its work, or makes it doubtful. It is ready all the same: OTLP is never shared out.
     pub fn notice(&self) -> Option<String> {
         let membership = self.0.membership.as_ref()?;
         let table = self.0.table.load();
-        let there = |at: &SocketAddr| table.members.iter().any(|member| member.card.addr == *at);
+        let there = |at: &SocketAddr| table.members.iter().any(|member| member.info.addr == *at);
         let absent = lock(&membership.expected).iter().filter(|at| !there(at)).count();
         match &table.idle {
             Some(InactiveReason::Conflict(other)) => Some(format!(
-                "{other} is called {} too: this gateway asks no clustered target; give each its own node.name",
+                "{other} is called {} too: this gateway scrapes no clustered target; give each its own node.name",
                 self.0.me
             )),
             Some(InactiveReason::Waiting { there }) => Some(format!(
@@ -220,7 +220,7 @@ impl Cluster {
             Some(InactiveReason::NotReady) => Some("this member takes no clustered targets at the moment".to_owned()),
             None if absent > 0 => Some(format!(
                 "{absent} of the addresses behind cluster.join did not answer: if a gateway runs there, the network between is cut, \
-                 and both sides ask every target"
+                 and both sides scrape every target"
             )),
             None => self.orphans().first().map(|one| {
                 format!(
@@ -231,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// Who asks the targets that carry these labels (and may carry more).
+    /// The owners of the targets that carry these labels (and may carry more).
     pub fn owners(&self, labels: &Labels) -> Owners {
         let table = self.0.table.load_full();
         let owner = |key| table.ring.owner(key).map(Name::from);
@@ -255,32 +255,32 @@ impl Cluster {
         Owners { matches, total, would }
     }
 
-    /// Asks every member at once whom it sees. Takes as long as the slowest, at most [`COMPARE_MAX`].
+    /// Queries the views of all members concurrently. Takes as long as the slowest, at most [`COMPARE_MAX`].
     pub async fn compare(&self) -> Vec<PeerViewDiff> {
         let Some(membership) = &self.0.membership else { return Vec::new() };
-        let mut heard = membership.heard.subscribe();
-        let (asked, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
-        lock(&membership.node).request_views(asked);
+        let mut received = membership.received.subscribe();
+        let (requested, end) = (membership.origin.elapsed(), Instant::now() + COMPARE_MAX);
+        lock(&membership.node).request_views(requested);
         membership.wakeup.notify_one();
         loop {
-            let opinions = self.opinions(membership, asked);
-            let all = opinions.iter().all(|opinion| opinion.answered);
-            if all || !matches!(timeout_at(end, heard.changed()).await, Ok(Ok(()))) {
-                return opinions;
+            let peer_views = self.peer_views(membership, requested);
+            let all = peer_views.iter().all(|opinion| opinion.answered);
+            if all || !matches!(timeout_at(end, received.changed()).await, Ok(Ok(()))) {
+                return peer_views;
             }
         }
     }
 
-    fn opinions(&self, membership: &Membership, asked: Duration) -> Vec<PeerViewDiff> {
+    fn peer_views(&self, membership: &Membership, requested: Duration) -> Vec<PeerViewDiff> {
         let (members, views) = {
             let node = lock(&membership.node);
             (node.members(), node.views())
         };
         let ours: BTreeMap<Name, MemberState> =
-            members.iter().map(|member| (member.card.name.clone(), member.card.state)).collect();
+            members.iter().map(|member| (member.info.name.clone(), member.info.state)).collect();
         let one = |member: &Member| {
-            let of = member.card.name.clone();
-            let view = views.iter().find(|view| view.of == of && view.at >= asked);
+            let of = member.info.name.clone();
+            let view = views.iter().find(|view| view.of == of && view.at >= requested);
             compare(of, &ours, view.map(|view| view.members.as_slice()))
         };
         members.iter().filter(|member| !member.is_self).map(one).collect()

@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// Far more than any of these needs; a scenario that is stuck ends by it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const TARGETS: usize = 1000;
 
 struct TestMember {
@@ -29,21 +29,21 @@ fn config(name: &str, more: &str) -> Config {
     load(&Request { files: vec![file], ..Request::default() }, &FakeEnvironment::default()).unwrap().config
 }
 
-fn board() -> JobRegistry {
+fn registry() -> JobRegistry {
     let settings = JobSettings::default();
     let found = (0..TARGETS).map(|n| Labels::new([("__address__", format!("10.0.0.1:{}", n + 1).as_str())]));
     let job =
         relabel::job("static/a", settings.clone(), TargetDefaults::new("a", &settings), &Default::default(), found);
-    let board = JobRegistry::default();
-    board.replace_jobs("static", Jobs::from([(job.id.clone(), Arc::new(job))]));
-    board
+    let registry = JobRegistry::default();
+    registry.replace_jobs("static", Jobs::from([(job.id.clone(), Arc::new(job))]));
+    registry
 }
 
 fn start_member(name: &str, join: &[&TestMember], more: &str) -> TestMember {
     let join: Vec<String> = join.iter().map(|other| format!("'{}'", other.address())).collect();
     let config = config(name, &format!(", join: [ {} ]{more}", join.join(", ")));
     let (cluster, engine) = Cluster::open(&config, SocketAddr::from(([127, 0, 0, 1], 12345)), None).unwrap();
-    cluster.watch(board(), Box::new(|_| false));
+    cluster.watch(registry(), Box::new(|_| false));
     let (stop, stopped) = watch::channel(false);
     let engine = tokio::spawn(engine.unwrap().run(stopped));
     cluster.activate();
@@ -64,16 +64,16 @@ impl TestMember {
             }
         };
         let late = || panic!("{} does not see {participants}: {:?}", self.cluster.0.me, self.cluster.peers());
-        timeout(PATIENCE, seen).await.unwrap_or_else(|_| late());
+        timeout(TIMEOUT, seen).await.unwrap_or_else(|_| late());
     }
 }
 
 #[tokio::test]
-async fn every_target_has_one_owner_whoever_comes_and_goes() {
+async fn every_target_has_one_owner_as_members_change() {
     let first = start_member("n1", &[], "");
     first.sees(1).await;
-    let board = board();
-    let keys: Vec<u64> = board.jobs().values().flat_map(|job| job.targets.iter().map(|t| t.key)).collect();
+    let registry = registry();
+    let keys: Vec<u64> = registry.jobs().values().flat_map(|job| job.targets.iter().map(|t| t.key)).collect();
     assert!(keys.len() == TARGETS && keys.iter().all(|key| first.cluster.owns(*key)));
     let (second, third) = (start_member("n2", &[&first], ""), start_member("n3", &[&first], ""));
     let all = [&first, &second, &third];
@@ -97,7 +97,7 @@ async fn every_target_has_one_owner_whoever_comes_and_goes() {
 }
 
 #[tokio::test]
-async fn nobody_works_before_enough_are_there() {
+async fn no_member_works_before_enough_are_there() {
     let first = start_member("n1", &[], ", wait_for_size: 2");
     first.sees(1).await;
     assert!(!first.cluster.owns(7));
@@ -112,23 +112,23 @@ async fn nobody_works_before_enough_are_there() {
 }
 
 #[tokio::test]
-async fn of_two_with_one_name_the_older_works_and_the_newer_says_why_it_does_not() {
+async fn of_two_with_one_name_the_older_works_and_the_newer_gives_the_reason_it_does_not() {
     let older = start_member("n1", &[], "");
     older.sees(1).await;
     let newer = start_member("n1", &[&older], "");
-    let complaint = format!("{} is called n1 too", older.address());
+    let message = format!("{} is called n1 too", older.address());
     let mut changes = newer.cluster.changes();
-    let told = async {
-        while !newer.cluster.notice().is_some_and(|notice| notice.starts_with(&complaint)) {
+    let notified = async {
+        while !newer.cluster.notice().is_some_and(|notice| notice.starts_with(&message)) {
             changes.changed().await.unwrap();
         }
     };
-    timeout(PATIENCE, told).await.unwrap_or_else(|_| panic!("{:?}", newer.cluster.notice()));
+    timeout(TIMEOUT, notified).await.unwrap_or_else(|_| panic!("{:?}", newer.cluster.notice()));
     assert!(older.cluster.owns(7) && !newer.cluster.owns(7));
 }
 
 #[tokio::test]
-async fn a_member_that_finds_nobody_says_so_and_works() {
+async fn a_member_that_finds_no_peer_reports_it_and_works() {
     let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let config = config("n1", &format!(", join: [ '{gone}' ]"));
     let (cluster, engine) = Cluster::open(&config, gone, None).unwrap();
@@ -138,7 +138,7 @@ async fn a_member_that_finds_nobody_says_so_and_works() {
     cluster.activate();
     let mut changes = cluster.changes();
     while !cluster.owns(1) {
-        timeout(PATIENCE, changes.changed()).await.unwrap().unwrap();
+        timeout(TIMEOUT, changes.changed()).await.unwrap().unwrap();
     }
     assert_eq!(cluster.notice().as_deref(), Some("alone in the cluster, but 1 more expected (cluster.join)"));
 }
@@ -146,7 +146,7 @@ async fn a_member_that_finds_nobody_says_so_and_works() {
 #[test]
 fn an_owner_is_found_by_some_of_the_labels() {
     let cluster = Cluster::alone("n1", SocketAddr::from(([127, 0, 0, 1], 12345)));
-    cluster.watch(board(), Box::new(|_| false));
+    cluster.watch(registry(), Box::new(|_| false));
     let found = cluster.owners(&"{instance=\"10.0.0.1:7\"}".parse().unwrap());
     assert_eq!((found.total, found.would.as_deref()), (1, None));
     assert_eq!((found.matches[0].owner.as_deref(), &*found.matches[0].url), (Some("n1"), "http://10.0.0.1:7/metrics"));

@@ -23,13 +23,13 @@ use tokio::time::{sleep, timeout};
 pub const PACKET_PATH: &str = "/api/v1/cluster/packet";
 pub const EXCHANGE_PATH: &str = "/api/v1/cluster/exchange";
 
-/// Connecting, asking and hearing the answer; and the same on the answering side.
+/// Timeout of a whole exchange, on both sides.
 const CALL_MAX: Duration = Duration::from_secs(2);
 /// Calls under way, each direction.
 const CALLS_MAX: usize = 64;
 /// Datagrams under way as POSTs; more are lost, as datagrams are.
 const POSTS_MAX: usize = 128;
-/// Pause after a socket failed: no descriptors left is not cured by trying at once.
+/// Pause after a socket failed: an immediate retry does not help when descriptors are exhausted.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Tries to find a port that is free for UDP and TCP, where the configuration leaves it to the system.
 const PORT_TRIES: usize = 16;
@@ -119,14 +119,14 @@ impl GossipTransport {
         }
     }
 
-    /// Asks once. Errors: why there was no answer, for people.
+    /// One exchange, without retry. Errors: why there was no answer, for users.
     pub(super) async fn exchange(&self, to: SocketAddr, request: Vec<u8>) -> Result<Vec<u8>, String> {
-        let asked = async {
+        let requested = async {
             let _place = self.calls.acquire().await.map_err(|e| e.to_string())?;
             match &self.kind {
                 Kind::Sockets(_) => exchange_tcp(to, &request).await.map_err(|e| match e.kind() {
                     io::ErrorKind::UnexpectedEof => {
-                        "it hung up: another cluster name or key? Its log says why".to_owned()
+                        "it closed the connection: another cluster name or key? Its log has the reason".to_owned()
                     }
                     _ => e.to_string(),
                 }),
@@ -135,7 +135,7 @@ impl GossipTransport {
                 }
             }
         };
-        timeout(CALL_MAX, asked).await.unwrap_or_else(|_| Err(format!("no answer within {} s", CALL_MAX.as_secs())))
+        timeout(CALL_MAX, requested).await.unwrap_or_else(|_| Err(format!("no answer within {} s", CALL_MAX.as_secs())))
     }
 }
 
@@ -177,7 +177,7 @@ async fn exchange_tcp(to: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
 async fn post(client: &reqwest::Client, url: String, request: Vec<u8>) -> Result<Vec<u8>, String> {
     let mut answer = client.post(url).body(request).send().await.map_err(|e| chain(&e))?;
     if !answer.status().is_success() {
-        return Err(format!("it answers {}; its log says why", answer.status()));
+        return Err(format!("it answers {}; its log has the reason", answer.status()));
     }
     let mut bytes = Vec::new();
     while let Some(piece) = answer.chunk().await.map_err(|e| chain(&e))? {
@@ -225,7 +225,7 @@ pub(super) async fn answer(listener: TcpListener, cluster: Cluster) {
                     drop(place);
                 });
             }
-            (Ok((_, from)), Err(_)) => tracing::debug!(%from, "turned away: {CALLS_MAX} calls of the cluster are open"),
+            (Ok((_, from)), Err(_)) => tracing::debug!(%from, "rejected: {CALLS_MAX} calls of the cluster are open"),
             (Err(error), _) => {
                 tracing::warn!(%error, "cluster.listen: a connection could not be accepted");
                 sleep(PAUSE).await;

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_late_stays_out_until_it_kept_up_for_a_while() {
+    fn a_late_member_stays_out_until_it_kept_up_for_a_while() {
         let (mut watchdog, start) = (Watchdog::default(), Instant::now());
         let mut look = |seconds, behind| watchdog.look(start + Duration::from_secs(seconds), behind);
         assert_eq!([look(0, false), look(1, true), look(2, false), look(29, true)], [false, true, true, true]);

@@ -8,8 +8,8 @@ use bytes::{Buf, Bytes};
 use model::Malformed;
 
 /// What a frame takes in a bundle beside its payload. Unit: bytes.
-const SLIP_BYTES: usize = 64;
-/// A bundle that holds so much is full: more would save little, and whoever waits for its first frame would wait longer. Unit: bytes.
+const FRAME_OVERHEAD_BYTES: usize = 64;
+/// A bundle that holds so much is full: more would save little, and its first frame would wait longer. Unit: bytes.
 const FULL: usize = 1 << 20;
 /// zstd's own default. The next levels take four times as long for a twentieth less.
 const LEVEL: i32 = 3;
@@ -29,12 +29,12 @@ impl BundleBuilder {
 
     /// Whether a payload of so many bytes fits into a bundle that is empty.
     pub(super) fn takes(&self, raw: usize) -> bool {
-        raw.saturating_add(SLIP_BYTES) <= self.most
+        raw.saturating_add(FRAME_OVERHEAD_BYTES) <= self.most
     }
 
-    /// Whether it has to leave before such a payload is laid in.
+    /// Whether it has to leave before such a payload is appended in.
     pub(super) fn is_full_for(&self, raw: usize) -> bool {
-        !self.content.is_empty() && self.content.len() + raw + SLIP_BYTES > self.most.min(FULL)
+        !self.content.is_empty() && self.content.len() + raw + FRAME_OVERHEAD_BYTES > self.most.min(FULL)
     }
 
     /// `raw`: the payload as it was before it was stored.
@@ -44,12 +44,12 @@ impl BundleBuilder {
         self.content.extend(raw);
     }
 
-    /// Empties it. None: pressed together they take as many bytes as `apart`, or so few that the other side would not believe it.
+    /// Empties it. None: compressed together they take as many bytes as `apart`, or so few that the other side would refuse it.
     pub(super) fn compress(&mut self, apart: usize) -> Option<(Bundle, Bytes)> {
         let content = std::mem::take(&mut self.content);
-        let pressed = zstd::bulk::compress(&content, LEVEL).ok().filter(|pressed| pressed.len() < apart)?;
+        let compressed = zstd::bulk::compress(&content, LEVEL).ok().filter(|compressed| compressed.len() < apart)?;
         let bundle = Bundle { content: content.len() as u32 };
-        bundle.is_likely(pressed.len()).then(|| (bundle, pressed.into()))
+        bundle.is_likely(compressed.len()).then(|| (bundle, compressed.into()))
     }
 }
 
@@ -58,12 +58,12 @@ impl BundleBuilder {
 pub(super) struct BundleReader(Bytes);
 
 impl BundleReader {
-    /// Errors: it is not what it says. Takes as much memory as [`Bundle::content`] says, and no more.
-    pub(super) fn new(bundle: Bundle, pressed: &[u8]) -> Result<BundleReader, Malformed> {
+    /// Errors: it does not match its header. Takes as much memory as [`Bundle::content`] declares, and no more.
+    pub(super) fn new(bundle: Bundle, compressed: &[u8]) -> Result<BundleReader, Malformed> {
         let content = bundle.content as usize;
-        match zstd::bulk::decompress(pressed, content) {
+        match zstd::bulk::decompress(compressed, content) {
             Ok(opened) if opened.len() == content => Ok(BundleReader(opened.into())),
-            _ => bad("it cannot be decompressed to the length that it says"),
+            _ => bad("it cannot be decompressed to the length that it declares"),
         }
     }
 
@@ -87,7 +87,7 @@ impl BundleReader {
 }
 
 fn bad<T>(what: &'static str) -> Result<T, Malformed> {
-    Err(Malformed { part: "bundle of the hop", what, at: 0 })
+    Err(Malformed { part: "bundle of the edge protocol", what, at: 0 })
 }
 
 #[cfg(test)]
@@ -115,13 +115,13 @@ mod tests {
             apart += lz4_flex::block::compress(&raw(seq)).len();
             packer.add(frame(seq, if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw }), &raw(seq));
         }
-        let (bundle, pressed) = packer.compress(apart).expect("it pays");
-        assert!(pressed.len() * 3 < apart, "{} of {apart}", pressed.len());
-        let out = all(BundleReader::new(bundle, &pressed).expect("it opens")).expect("frames");
+        let (bundle, compressed) = packer.compress(apart).expect("it pays");
+        assert!(compressed.len() * 3 < apart, "{} of {apart}", compressed.len());
+        let out = all(BundleReader::new(bundle, &compressed).expect("it opens")).expect("frames");
         assert_eq!(out.len(), 50);
-        for (seq, (slip, payload)) in (0..).zip(&out) {
+        for (seq, (frame_header, payload)) in (0..).zip(&out) {
             let codec = if seq % 2 == 0 { Codec::Lz4 } else { Codec::Raw };
-            assert_eq!(*slip, Frame { raw_len: raw(seq).len() as u32, ..frame(seq, codec) });
+            assert_eq!(*frame_header, Frame { raw_len: raw(seq).len() as u32, ..frame(seq, codec) });
             assert_eq!(*payload, raw(seq));
         }
         assert!(!packer.is_full_for(FULL), "it is empty again");
@@ -133,7 +133,7 @@ mod tests {
         assert!(packer.takes(9_000) && !packer.takes(10_000) && !packer.is_full_for(9_000));
         packer.add(frame(1, Codec::Raw), &[7; 6_000]);
         assert!(packer.is_full_for(6_000) && !packer.is_full_for(3_000));
-        // So much of the same that nobody would believe it: it goes as it lies.
+        // A compression ratio that the receiver would refuse: it is sent unbundled.
         assert!(
             BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX / 2)
                 && !BundleBuilder::new(usize::MAX).takes(BUNDLE_BYTES_MAX)
@@ -149,10 +149,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_lies_is_refused() {
-        let open = |content: &[u8], says: usize| {
-            let pressed = zstd::bulk::compress(content, LEVEL).expect("it has room");
-            BundleReader::new(Bundle { content: says as u32 }, &pressed).and_then(all)
+    fn an_inconsistent_bundle_is_refused() {
+        let open = |content: &[u8], reports: usize| {
+            let compressed = zstd::bulk::compress(content, LEVEL).expect("it has room");
+            BundleReader::new(Bundle { content: reports as u32 }, &compressed).and_then(all)
         };
         let payload = raw(1);
         let good = [
@@ -165,7 +165,7 @@ mod tests {
         for cut in 1..good.len() {
             assert!(open(&good[..cut], cut).is_err(), "cut at {cut}");
         }
-        // A frame whose payload is not as long as it says, and a bundle in a bundle.
+        // A frame whose payload is not as long as it declares, and a bundle in a bundle.
         let short = [Message::Frame(Frame { raw_len: 7, ..frame(1, Codec::Lz4) }).bytes(6), vec![0; 6]].concat();
         let nested = [Message::Bundle(Bundle { content: 6 }).bytes(6), vec![0; 6]].concat();
         assert!(open(&short, short.len()).is_err() && open(&nested, nested.len()).is_err());

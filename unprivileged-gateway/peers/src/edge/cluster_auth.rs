@@ -14,8 +14,8 @@ use rustls::pki_types::PrivateKeyDer;
 use std::sync::Arc;
 use wal::NodeId;
 
-/// Name in the certificates: nobody asks who that is.
-pub(super) const ANYBODY: &str = "member.invalid";
+/// Name in the certificates: it is not verified.
+pub(super) const ANY_NAME: &str = "member.invalid";
 const EXPORTED: &[u8] = b"EXPORTER-bulkhead-hand-over";
 
 /// Who proves.
@@ -40,7 +40,7 @@ impl ClusterAuth {
         let now = config.load();
         let Some(cluster) = now.cluster.as_ref().filter(|cluster| cluster.enabled) else { return Ok(None) };
         let key = cluster.key_file.as_deref().map(Secret::read_key).transpose()?;
-        // Without one on loopback, where everybody is let in.
+        // Without one on loopback, where every peer is admitted.
         let key = key.as_ref().map(|key| key.expose().as_bytes()).unwrap_or_default();
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         drop(now);
@@ -57,21 +57,22 @@ impl ClusterAuth {
         Some(KeyProof { proof: proof.as_ref().try_into().ok()?, rules: self.rules() })
     }
 
-    /// Errors: why the other side, which says that it is `node`, is not one of us; a sentence that says what to do.
+    /// Errors: why the other side, which claims to be `node`, is not a member, with the remedy.
     pub(super) fn verify_peer(
         &self,
         connection: &Connection,
         (side, node): (HandOverRole, NodeId),
-        pledge: &KeyProof,
+        key_proof: &KeyProof,
     ) -> Result<(), (Reason, &'static str)> {
-        let proven = drawn(connection, side, node).is_some_and(|n| hmac::verify(&self.key, &n, &pledge.proof).is_ok());
+        let proven =
+            drawn(connection, side, node).is_some_and(|n| hmac::verify(&self.key, &n, &key_proof.proof).is_ok());
         if !proven {
             return Err((
                 Reason::Key,
                 "it does not know the key of this cluster: give all members one `cluster.key_file`",
             ));
         }
-        if pledge.rules != self.rules() {
+        if key_proof.rules != self.rules() {
             let why =
                 "its `send` section differs from the one here, so records would go elsewhere; they stay where they are";
             return Err((Reason::ConfigMismatch, why));
@@ -87,9 +88,9 @@ fn drawn(connection: &Connection, side: HandOverRole, node: NodeId) -> Option<[u
     connection.export_keying_material(&mut number, EXPORTED, &context).ok().map(|()| number)
 }
 
-/// For whoever takes. Errors: a sentence.
+/// For the successor. Errors: a sentence.
 pub(super) fn server() -> Result<Arc<rustls::ServerConfig>, String> {
-    let made = rcgen::generate_simple_self_signed([ANYBODY.to_owned()]).map_err(|e| e.to_string())?;
+    let made = rcgen::generate_simple_self_signed([ANY_NAME.to_owned()]).map_err(|e| e.to_string())?;
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(str::to_owned)?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -99,7 +100,7 @@ pub(super) fn server() -> Result<Arc<rustls::ServerConfig>, String> {
     Ok(Arc::new(config))
 }
 
-/// For whoever leaves. Errors: a sentence.
+/// For the leaving node. Errors: a sentence.
 pub(super) fn client() -> Result<rustls::ClientConfig, String> {
     let builder = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])

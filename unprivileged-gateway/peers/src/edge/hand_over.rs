@@ -3,12 +3,12 @@
 //! [`wal::HandOverReader`] reads the frames and tracks acknowledgements. The successor authenticates and reports what it already has; its side is
 //! in `receive/`, and `leave/` chooses it. One connection carries all signals.
 
-use super::cluster_auth::{self, ANYBODY, ClusterAuth, HandOverRole};
+use super::cluster_auth::{self, ANY_NAME, ClusterAuth, HandOverRole};
 use super::message_reader::{MessageReader, ReceivedMessage};
 use super::transport;
 use super::wire::{
-    Ack, Begin, Cause, Frame as Slip, Gap, Hello, Message, PendingDestination, QUARANTINE, Refused, UndeliveredRest,
-    VERSION,
+    Ack, Begin, Cause, Frame as FrameMessage, Gap, Hello, Message, PendingDestination, QUARANTINE, Refused,
+    UndeliveredRest, VERSION,
 };
 use ::cluster::HandOverOutcome;
 use config::Congestion;
@@ -34,7 +34,7 @@ const GOODBYE: Duration = Duration::from_secs(1);
 const INTAKE_OFF: &str = "intake_off";
 const CLOSED: VarInt = VarInt::from_u32(0);
 
-/// A member that has shown that it belongs to us, and stands ready.
+/// An authenticated member that is ready to take over.
 pub struct SuccessorConnection {
     endpoint: Endpoint,
     connection: Connection,
@@ -47,17 +47,17 @@ pub struct SuccessorConnection {
     pub name: String,
 }
 
-/// Under which our frames stand in another member's log. Not our own id: that one belongs to a `send.edge` that may lead there too, and
-/// whose numbers say nothing about other destinations.
+/// Under which our frames are in another member's log. Not our own id: that one belongs to a `send.edge` that may lead there too, and whose numbers
+/// prove nothing about other destinations.
 fn legacy_of(node: NodeId) -> NodeId {
     NodeId(xxhash_rust::xxh3::xxh3_128(&[&node.0[..], b" hands over"].concat()).to_le_bytes())
 }
 
 impl SuccessorConnection {
-    /// Errors: a sentence that says why not.
+    /// Errors: a sentence that gives the reason not.
     pub async fn connect(
         at: SocketAddr,
-        bond: &ClusterAuth,
+        cluster_auth: &ClusterAuth,
         store: &Store,
         name: &str,
     ) -> Result<SuccessorConnection, String> {
@@ -71,9 +71,9 @@ impl SuccessorConnection {
         let endpoint =
             Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| e.to_string())?;
         let meeting = async {
-            let connection = endpoint.connect_with(config, at, ANYBODY).map_err(|e| e.to_string())?;
+            let connection = endpoint.connect_with(config, at, ANY_NAME).map_err(|e| e.to_string())?;
             let connection = connection.await.map_err(|e| e.to_string())?;
-            SuccessorConnection::introduce(endpoint, connection, bond, store, name).await
+            SuccessorConnection::introduce(endpoint, connection, cluster_auth, store, name).await
         };
         let late = |_| format!("no answer within {} s", WELCOME_MAX.as_secs());
         timeout(WELCOME_MAX, meeting).await.map_err(late)?
@@ -82,53 +82,57 @@ impl SuccessorConnection {
     async fn introduce(
         endpoint: Endpoint,
         connection: Connection,
-        bond: &ClusterAuth,
+        cluster_auth: &ClusterAuth,
         store: &Store,
         name: &str,
     ) -> Result<SuccessorConnection, String> {
         let node = legacy_of(store.folder().node());
         let (mut control, from) = connection.open_bi().await.map_err(|e| e.to_string())?;
-        let pledge =
-            bond.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
+        let key_proof =
+            cluster_auth.prove_key(&connection, HandOverRole::LeavingNode, node).ok_or("the session gives no proof")?;
         let hello = Hello { version: VERSION, node, epoch: store.folder().epoch(), name: name.to_owned() };
-        let said = [Message::Hello(hello).bytes(0), Message::Pledge(pledge).bytes(0)].concat();
-        control.write_all(&said).await.map_err(|e| e.to_string())?;
+        let reported = [Message::Hello(hello).bytes(0), Message::Pledge(key_proof).bytes(0)].concat();
+        control.write_all(&reported).await.map_err(|e| e.to_string())?;
         let mut answers = MessageReader::new(from, None);
         let welcome = match next(&mut answers).await? {
             Message::Welcome(welcome) => welcome,
             Message::Refused(refused) => return Err(format!("it refuses: {}", refused.why)),
-            _ => return Err("it did not say Welcome".to_owned()),
+            _ => return Err("it did not send Welcome".to_owned()),
         };
         let Message::Pledge(theirs) = next(&mut answers).await? else { return Err("it gave no proof".to_owned()) };
-        bond.verify_peer(&connection, (HandOverRole::Successor, node), &theirs).map_err(|(_, why)| why.to_owned())?;
+        cluster_auth
+            .verify_peer(&connection, (HandOverRole::Successor, node), &theirs)
+            .map_err(|(_, why)| why.to_owned())?;
         let mut held = [0; Signal::ALL.len() + 1];
         for _ in 0..held.len() {
-            let Message::Held(said) = next(&mut answers).await? else {
-                return Err("it did not say what it has".into());
+            let Message::Held(reported) = next(&mut answers).await? else {
+                return Err("it did not report what it has".into());
             };
-            if let Some(held) = held.get_mut(usize::from(said.signal)) {
-                *held = said.upto;
+            if let Some(held) = held.get_mut(usize::from(reported.signal)) {
+                *held = reported.upto;
             }
         }
         Ok(SuccessorConnection { endpoint, connection, control, _answers: answers, held, name: welcome.name })
     }
 
-    /// Crosses off what is there already. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
+    /// Marks what the successor already has as delivered. Call it before anything of it is sent elsewhere. Gives the records. Errors: a sentence.
     pub fn apply_known(&self, store: &Store, what: HandOverScope) -> Result<u64, String> {
-        wares(store, what)
-            .map(|ware| ware.cross_off(ware.transfer().skip_to(self.held[usize::from(ware.number())])))
+        log_sources(store, what)
+            .map(|log_source| {
+                log_source.cross_off(log_source.transfer().skip_to(self.held[usize::from(log_source.number())]))
+            })
             .sum()
     }
 
-    /// Hands over all that waits, each signal by itself. Safe to cancel: what was confirmed is crossed off. Beside the outcome: why there is a
-    /// rest, a sentence.
+    /// Hands over all that waits, each signal separately. Safe to cancel: what was confirmed is marked as delivered. Beside the outcome: why there is
+    /// a rest, a sentence.
     pub async fn transfer(&self, store: &Store, what: HandOverScope) -> (HandOverOutcome, String) {
-        let wares: Vec<LogSource<'_>> = wares(store, what).collect();
-        let results = join_all(wares.iter().map(|ware| clear(ware, &self.connection))).await;
+        let log_sources: Vec<LogSource<'_>> = log_sources(store, what).collect();
+        let results = join_all(log_sources.iter().map(|log_source| clear(log_source, &self.connection))).await;
         let (mut gave, mut why) = (HandOverOutcome::All, Vec::new());
-        for (ware, result) in wares.iter().zip(results) {
+        for (log_source, result) in log_sources.iter().zip(results) {
             let Err(End { broken, text }) = result else { continue };
-            why.push(format!("{}: {text}", ware.log().name()));
+            why.push(format!("{}: {text}", log_source.log().name()));
             gave = if broken || gave == HandOverOutcome::Broken {
                 HandOverOutcome::Broken
             } else {
@@ -138,9 +142,9 @@ impl SuccessorConnection {
         (gave, why.join("; "))
     }
 
-    /// Says goodbye, and what stays on our volume.
+    /// Reports what stays on this volume, and closes.
     pub async fn finish(mut self, remains: Option<UndeliveredRest>) {
-        let said = async {
+        let reported = async {
             if let Some(remains) = remains {
                 let _ = self.control.write_all(&Message::Remains(remains).bytes(0)).await;
             }
@@ -148,7 +152,7 @@ impl SuccessorConnection {
             // It closes when it has read that; were we first, it might never read it.
             self.connection.closed().await;
         };
-        let _ = timeout(GOODBYE, said).await;
+        let _ = timeout(GOODBYE, reported).await;
         self.connection.close(CLOSED, b"");
         let _ = timeout(GOODBYE, self.endpoint.wait_idle()).await;
     }
@@ -161,7 +165,7 @@ async fn next(inbox: &mut MessageReader<RecvStream>) -> Result<Message, String> 
 
 /// Why not all was handed over.
 struct End {
-    /// The other side may have more than it could sign for.
+    /// The other side may have more than it could acknowledge.
     broken: bool,
     text: String,
 }
@@ -189,7 +193,7 @@ enum LogSource<'a> {
     Quarantine(&'a Log),
 }
 
-fn wares(store: &Store, what: HandOverScope) -> impl Iterator<Item = LogSource<'_>> {
+fn log_sources(store: &Store, what: HandOverScope) -> impl Iterator<Item = LogSource<'_>> {
     let quarantine = (what == HandOverScope::Quarantine).then(|| LogSource::Quarantine(store.quarantine().log()));
     store.logs().map(LogSource::Of).chain(quarantine)
 }
@@ -214,7 +218,7 @@ impl LogSource<'_> {
         HandOverReader::of(self.log(), |id| id.kind() != VIEW.0)
     }
 
-    /// Moves cursors, and the counts beside them. Gives the records of whoever had got least.
+    /// Moves cursors, and the counts beside them. Returns the records of the destination that was furthest behind.
     fn cross_off<E: ToString>(&self, crossed: Result<Vec<CursorAdvance>, E>) -> Result<u64, String> {
         let mut got = BTreeMap::<DestinationId, u64>::new();
         for CursorAdvance { id, upto, items, sent, bytes, damaged, excluded } in crossed.map_err(|e| e.to_string())? {
@@ -235,15 +239,15 @@ impl LogSource<'_> {
 
 /// One stream, from both its ends.
 struct HandOverStream<'a> {
-    ware: &'a LogSource<'a>,
+    log_source: &'a LogSource<'a>,
     transfer: RefCell<HandOverReader>,
-    /// Something was signed for.
+    /// Something was acknowledged.
     signed: Notify,
 }
 
-/// Until nothing waits: a stream for the frames of each start, as on the hop.
-async fn clear(ware: &LogSource<'_>, connection: &Connection) -> Result<(), End> {
-    let transfer = ware.transfer();
+/// Until nothing waits: a stream for the frames of each start, as on the edge protocol.
+async fn clear(log_source: &LogSource<'_>, connection: &Connection) -> Result<(), End> {
+    let transfer = log_source.transfer();
     let waiting: Vec<String> = transfer.destinations().map(ToString::to_string).collect();
     if waiting.len() > DESTINATIONS_MAX {
         return Err(refused(format!(
@@ -251,19 +255,19 @@ async fn clear(ware: &LogSource<'_>, connection: &Connection) -> Result<(), End>
             waiting.len()
         )));
     }
-    let in_flight = HandOverStream { ware, transfer: RefCell::new(transfer), signed: Notify::new() };
+    let in_flight = HandOverStream { log_source, transfer: RefCell::new(transfer), signed: Notify::new() };
     loop {
         let opening = in_flight.transfer.borrow_mut().open().map_err(refused)?;
         let Some(wal::EpochRange { epoch, first, next, last }) = opening else { return Ok(()) };
         let (out, from) = connection.open_bi().await.map_err(broken)?;
-        let mut said = Message::Begin(Begin { signal: ware.number(), epoch, first, next, last }).bytes(0);
+        let mut reported = Message::Begin(Begin { signal: log_source.number(), epoch, first, next, last }).bytes(0);
         for (at, id) in waiting.iter().enumerate() {
             let last = at + 1 == waiting.len();
-            said.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
+            reported.extend(Message::Waiting(PendingDestination { id: id.clone(), last }).bytes(0));
         }
         let (written, answered) =
-            tokio::join!(in_flight.write(out, said), in_flight.read(MessageReader::new(from, None)));
-        // Its own words say more than what became of our stream.
+            tokio::join!(in_flight.write(out, reported), in_flight.read(MessageReader::new(from, None)));
+        // The peer's reason is more useful than the stream's error.
         answered.and(written)?;
         if in_flight.transfer.borrow().unacked_count() > 0 {
             return Err(broken("it ended before all was confirmed"));
@@ -285,11 +289,11 @@ impl HandOverStream<'_> {
                 }
                 HandOverItem::Frame { frame, done } => {
                     let wal::Frame { seq, items, raw_len, codec, hops, payload, .. } = frame;
-                    let slip = Message::Frame(Slip { seq, items, raw_len, codec, hops, done });
-                    out.write_all(&slip.bytes(payload.len())).await.map_err(gone)?;
+                    let frame_header = Message::Frame(FrameMessage { seq, items, raw_len, codec, hops, done });
+                    out.write_all(&frame_header.bytes(payload.len())).await.map_err(gone)?;
                     out.write_chunk(payload).await.map_err(gone)?;
                 }
-                // Should the other side be gone, the next write says so; one who is there signs.
+                // Should the other side be gone, the next write reports it; one who is there signs.
                 HandOverItem::Wait => tokio::select! {
                     () = self.signed.notified() => {}
                     _ = out.stopped() => return Err(broken("it takes no more")),
@@ -302,19 +306,19 @@ impl HandOverStream<'_> {
         }
     }
 
-    /// Until the other side has said all it has to say about a stream.
+    /// Until the peer has finished a stream.
     async fn read(&self, mut inbox: MessageReader<RecvStream>) -> Result<(), End> {
         loop {
             match inbox.next().await {
                 Ok(Some(ReceivedMessage { message: Message::Durable(Ack { upto }), .. })) => {
                     let crossed = self.transfer.borrow_mut().ack(upto);
-                    self.ware.cross_off(crossed).map_err(broken)?;
+                    self.log_source.cross_off(crossed).map_err(broken)?;
                     self.signed.notify_one();
                 }
                 Ok(Some(ReceivedMessage { message: Message::Refused(Refused { why, .. }), .. })) => {
                     return Err(refused(why));
                 }
-                Ok(Some(_)) => return Err(broken("it said what nobody expected")),
+                Ok(Some(_)) => return Err(broken("it sent an unexpected message")),
                 Ok(None) => return Ok(()),
                 Err(fault) => return Err(broken(fault)),
             }

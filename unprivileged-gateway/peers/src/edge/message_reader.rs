@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a begun message may rest.
 const STALL_MAX: Duration = Duration::from_secs(30);
-/// How long one ask for memory waits; then it is asked again, at the end of the line.
-const ROOM_PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout of one request for memory; it is then queued again.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A message with what followed it.
 #[derive(Debug)]
@@ -79,7 +79,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                 }
                 Part::Bulk(message, bulk) => {
                     let bulk = *bulk;
-                    // A bundle lies here twice for a moment: as it came, and open.
+                    // A bundle is here twice for a moment: as it came, and open.
                     let open = if let Message::Bundle(bundle) = message { bundle.content as usize } else { 0 };
                     self.make_room(bulk, open).await?;
                     self.fill(bulk).await?;
@@ -99,7 +99,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
             return match bulk {
                 0 => Ok(()),
                 _ => Err(ReadFailure::Malformed(Malformed {
-                    part: "message of the hop",
+                    part: "message of the edge protocol",
                     what: "a frame, backwards",
                     at: 0,
                 })),
@@ -108,7 +108,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         let (permit, wanted) =
             (self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest)), (bulk + open) as u64);
         while permit.bytes() < wanted {
-            match permit.grow(wanted - permit.bytes(), ROOM_PATIENCE).await {
+            match permit.grow(wanted - permit.bytes(), SPACE_TIMEOUT).await {
                 Ok(()) => self.moved = Instant::now(),
                 // The stream's window is full by now, and the sender waits with us.
                 Err(BudgetExceeded::Busy { .. }) => {}
@@ -181,7 +181,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_payload_waits_for_room_and_one_that_never_fits_is_named() {
         let budget = Budget::new(1 << 20);
-        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, ROOM_PATIENCE).await.expect("it is empty");
+        let held = budget.take(BudgetShare::ReadAhead, 1 << 20, SPACE_TIMEOUT).await.expect("it is empty");
         let (mut there, here) = tokio::io::duplex(1 << 22);
         let mut inbox = MessageReader::new(here, Some(budget.clone()));
         there.write_all(&frame(&[7; 1000])).await.expect("room");

@@ -19,7 +19,7 @@ pub mod wire;
 
 pub use cluster_auth::ClusterAuth;
 
-/// Until the flag turns true. Whoever turns it outlives those who wait.
+/// Until the flag turns true. The sender outlives the receivers.
 async fn turned(flag: &mut tokio::sync::watch::Receiver<bool>) {
     let _ = flag.wait_for(|turned| *turned).await;
 }

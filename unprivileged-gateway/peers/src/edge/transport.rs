@@ -14,13 +14,13 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A connection on which nothing was heard for this long is over.
+/// A connection on which nothing was received for this long is over.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// So the edge speaks at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
 /// One stream a signal, one for control, and room for streams that are just ending.
 pub(super) const STREAMS_MAX: u32 = 8;
-/// What one stream, and one connection, may have in flight before somebody reads it. Unit: bytes.
+/// What one stream, and one connection, may have in flight before the receiver reads it. Unit: bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
 pub(super) const CONNECTION_WINDOW: u32 = 16 << 20;
 /// The same for answers, which are a few bytes each.
@@ -31,7 +31,7 @@ const SEND_WINDOW: u64 = 8 << 20;
 const PENDING_MAX: usize = 256;
 const PENDING_BYTES: u64 = 16 << 10;
 const PENDING_BYTES_TOTAL: u64 = 1 << 20;
-/// Asked of the kernel for each socket; it gives what `net.core.rmem_max` and `wmem_max` allow. Unit: bytes.
+/// Requested of the kernel for each socket; it gives what `net.core.rmem_max` and `wmem_max` allow. Unit: bytes.
 const SOCKET_BYTES: usize = 4 << 20;
 const CONNECTION_ID_BYTES: usize = 8;
 
@@ -53,7 +53,7 @@ pub(super) fn server(tls: Arc<rustls::ServerConfig>) -> Result<ServerConfig, NoI
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(ANSWERS_WINDOW.into());
-    // Early data is off: rustls gives out no ticket for it unless told to (`max_early_data_size` is 0).
+    // Early data is off: rustls gives out no ticket for it by default (`max_early_data_size` is 0).
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     config
         .transport_config(Arc::new(transport))
@@ -90,7 +90,7 @@ impl ConnectionIdGenerator for RandomIds {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = [0; CONNECTION_ID_BYTES];
         if self.0.fill(&mut id).is_err() {
-            // A name that can be guessed is worth less than none, and still tells connections apart.
+            // A name that can be guessed is worth less than none, and still distinguishes connections.
             fastrand::fill(&mut id);
         }
         ConnectionId::new(&id)

@@ -1,8 +1,8 @@
 //! Hands undelivered records to another member when a gateway ends permanently.
 //!
-//! [`LeaveReason::find`] tells that from a restart. The transfer records each successor on disk ([`HandOverFile`]) before it sends; after an
-//! interruption [`reconcile_after_restart`] queries them, so nothing is sent twice. The decisions are those of [`LeavePlan`] and [`ReturnPlan`]. If that
-//! successor is gone, the last second before a crash is delivered twice.
+//! [`LeaveReason::find`] distinguishes that from a restart. The transfer records each successor on disk ([`HandOverFile`]) before it sends; after an
+//! interruption [`reconcile_after_restart`] queries them, so nothing is sent twice. The decisions are those of [`LeavePlan`] and [`ReturnPlan`]. If
+//! that successor is gone, the last second before a crash is delivered twice.
 
 mod orphans;
 
@@ -27,18 +27,18 @@ use tokio::time::{Instant, timeout_at};
 
 /// A member that leaves is gone within this time after the signal: Kubernetes kills after thirty seconds.
 pub const GRACE: Duration = Duration::from_secs(25);
-/// How long the API server may take to say how many replicas are wanted.
-const ASK_MAX: Duration = Duration::from_secs(1);
+/// How long the API server may take to report how many replicas are wanted.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Name of the note below `storage.path`: an address and a name a line.
 const NOTE: &str = "handed-over";
 /// How long a start may wait for those on the note, all together, and for its own disk.
 const COME_BACK_MAX: Duration = Duration::from_secs(5);
 
-/// Why this end is for good.
+/// Why this end is permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReason {
     /// `gateway leave`.
-    Asked,
+    Requested,
     /// `storage.ephemeral`.
     Ephemeral,
     /// The StatefulSet wants fewer replicas than would keep this one.
@@ -48,7 +48,7 @@ pub enum LeaveReason {
 impl std::fmt::Display for LeaveReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            LeaveReason::Asked => f.write_str("it was told to leave"),
+            LeaveReason::Requested => f.write_str("`gateway leave` was run"),
             LeaveReason::Ephemeral => f.write_str("its disk does not outlive it (storage.ephemeral)"),
             LeaveReason::ScaledDown { wanted } => write!(f, "its StatefulSet wants {wanted} replicas"),
         }
@@ -57,32 +57,34 @@ impl std::fmt::Display for LeaveReason {
 
 impl LeaveReason {
     /// None: this is a restart, and everything stays where it is.
-    pub async fn find(config: &Config, asked: bool) -> Option<LeaveReason> {
-        if asked || config.storage.ephemeral {
-            return Some(if asked { LeaveReason::Asked } else { LeaveReason::Ephemeral });
+    pub async fn find(config: &Config, requested: bool) -> Option<LeaveReason> {
+        if requested || config.storage.ephemeral {
+            return Some(if requested { LeaveReason::Requested } else { LeaveReason::Ephemeral });
         }
         config.cluster.as_ref().filter(|cluster| cluster.enabled)?;
-        let lease = tokio::time::timeout(ASK_MAX, kubernetes::fetch_replica_info(config)).await;
-        match lease.unwrap_or_else(|_| Err(format!("no answer within {} s", ASK_MAX.as_secs()))) {
-            Ok(Some(lease)) if lease.ordinal >= lease.wanted => Some(LeaveReason::ScaledDown { wanted: lease.wanted }),
+        let replica = tokio::time::timeout(QUERY_TIMEOUT, kubernetes::fetch_replica_info(config)).await;
+        match replica.unwrap_or_else(|_| Err(format!("no answer within {} s", QUERY_TIMEOUT.as_secs()))) {
+            Ok(Some(replica)) if replica.ordinal >= replica.wanted => {
+                Some(LeaveReason::ScaledDown { wanted: replica.wanted })
+            }
             Ok(_) => None,
             Err(why) => {
                 tracing::warn!(
                     why,
-                    "the StatefulSet could not be asked whether this replica is still wanted: taken for a restart"
+                    "the StatefulSet could not be queried whether this replica is still wanted: taken for a restart"
                 );
                 None
             }
         }
     }
 
-    /// Whoever may take over, with a word on who is about to go too.
-    pub fn judge(self, others: Vec<(String, SocketAddr)>) -> Vec<::cluster::Successor> {
+    /// The possible successors, marked if they are about to leave too.
+    pub fn rank_successors(self, others: Vec<(String, SocketAddr)>) -> Vec<::cluster::Successor> {
         let goes_too = |name: &str| match self {
             LeaveReason::ScaledDown { wanted } => {
                 kubernetes::ordinal(name).is_some_and(|(_, ordinal)| ordinal >= wanted)
             }
-            LeaveReason::Asked | LeaveReason::Ephemeral => false,
+            LeaveReason::Requested | LeaveReason::Ephemeral => false,
         };
         let successor =
             |(name, at): (String, _)| ::cluster::Successor { is_leaving: goes_too(&name), name: name.into(), at };
@@ -104,12 +106,16 @@ impl LeaveSignal {
     }
 }
 
-/// Where other members that leave are let in.
+/// Where other members that leave are admitted.
 pub struct HandOverListener;
 
 impl HandOverListener {
     /// Takes the port. Must run inside a tokio runtime. Errors: a sentence.
-    pub fn open(config: &Config, bond: &ClusterAuth, hop: &Parts<'_>) -> Result<(Listener, HandOverInfo), String> {
+    pub fn open(
+        config: &Config,
+        cluster_auth: &ClusterAuth,
+        hop: &Parts<'_>,
+    ) -> Result<(Listener, HandOverInfo), String> {
         let cluster = config.cluster.clone().unwrap_or_default();
         let ip = match cluster.transport {
             Transport::UdpTcp => cluster.listen.ip(),
@@ -117,29 +123,29 @@ impl HandOverListener {
         };
         let orphans = OrphanedLogs::open(&config.storage.path);
         let at = SocketAddr::new(ip, cluster.hand_over_port);
-        let listener = Listener::bind_hand_over(at, bond.clone(), orphans.clone(), hop)?;
+        let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), hop)?;
         let port = listener.local_addr().map_or(0, |at| at.port());
         Ok((listener, HandOverInfo { port, orphans }))
     }
 }
 
-/// A member that leaves for good. Nothing is taken in or sent any more.
+/// A member that leaves permanently. Nothing is taken in or sent any more.
 pub struct LeavingNode<'a> {
     pub config: &'a Config,
     pub store: &'a Store,
-    pub bond: &'a ClusterAuth,
-    /// Whoever could take what waits, the best first.
+    pub cluster_auth: &'a ClusterAuth,
+    /// The possible successors, the best first.
     pub successors: Vec<::cluster::Successor>,
     /// The `incarnation` under which the others know this one.
     pub life: u64,
 }
 
-/// The note on the listener is needed by whoever starts here again.
+/// The next start on this volume needs the hand-over record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeepHandOverFile(bool);
 
 impl LeavingNode<'_> {
-    /// Hands over what waits, and says what became of it. Errors: records are lost with the disk; a sentence.
+    /// Hands over what waits, and logs what became of it. Errors: records are lost with the disk; a sentence.
     pub async fn leave(&self, until: Instant) -> Result<KeepHandOverFile, String> {
         let (UndeliveredRest { records, bytes, .. }, unsure) = self.hand_over(until).await;
         check_undelivered(self.config, self.store)?;
@@ -156,10 +162,10 @@ impl LeavingNode<'_> {
 
     async fn hand_over(&self, until: Instant) -> (UndeliveredRest, KeepHandOverFile) {
         let begun = Instant::now();
-        let paper = HandOverFile::of(self.config);
+        let hand_over_file = HandOverFile::of(self.config);
         let mut leaving = LeavePlan::new(
             self.successors.clone(),
-            paper.read(),
+            hand_over_file.read(),
             self.config.storage.ephemeral,
             until.duration_since(begun),
         );
@@ -171,7 +177,8 @@ impl LeavingNode<'_> {
             match leaving.step(begun.elapsed(), rest.records + kept > 0) {
                 LeaveStep::Meet(next) => {
                     let met =
-                        SuccessorConnection::connect(next.at, self.bond, self.store, &self.config.node.name).await;
+                        SuccessorConnection::connect(next.at, self.cluster_auth, self.store, &self.config.node.name)
+                            .await;
                     leaving.connected(begun.elapsed(), met.is_ok());
                     match met {
                         Ok(met) => {
@@ -183,9 +190,9 @@ impl LeavingNode<'_> {
                     }
                 }
                 LeaveStep::Note(note) => {
-                    let written = paper.write(&note);
+                    let written = hand_over_file.write(&note);
                     if let Err(error) = &written {
-                        tracing::warn!(%error, "{} cannot be written", paper.0.display());
+                        tracing::warn!(%error, "{} cannot be written", hand_over_file.0.display());
                     }
                     leaving.record_saved(begun.elapsed(), written.is_ok());
                 }
@@ -200,7 +207,7 @@ impl LeavingNode<'_> {
                 LeaveStep::Wait(pause) => tokio::time::sleep(pause).await,
                 LeaveStep::End { rest: stays } => {
                     if let Some(successor) = successor {
-                        // What ends with its disk waits for nobody to come back.
+                        // An ephemeral disk is never mounted again.
                         let waits = stays && rest.records > 0 && !self.config.storage.ephemeral;
                         successor.finish(waits.then_some(rest)).await;
                     }
@@ -228,7 +235,7 @@ fn what(config: &Config) -> HandOverScope {
     if config.storage.ephemeral { HandOverScope::Quarantine } else { HandOverScope::Waiting }
 }
 
-/// Errors: the disk ends with this gateway, and holds records that nobody else has; a sentence.
+/// Errors: the disk ends with this gateway, and holds records that no other member has; a sentence.
 pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverFile, String> {
     let UndeliveredRest { records, bytes, .. } = waiting(store);
     let kept = store.quarantine().kept();
@@ -236,7 +243,7 @@ pub fn check_undelivered(config: &Config, store: &Store) -> Result<KeepHandOverF
         return Ok(KeepHandOverFile(false));
     }
     Err(format!(
-        "lost with the disk under {} (storage.ephemeral): {records} records ({bytes} bytes) that nobody has taken over, and {kept} in quarantine",
+        "lost with the disk under {} (storage.ephemeral): {records} records ({bytes} bytes) that no member has taken over, and {kept} in quarantine",
         config.storage.path.display()
     ))
 }
@@ -279,44 +286,45 @@ impl HandOverFile {
     }
 }
 
-/// After a start, before anything is sent: crosses off what another member has taken in an earlier life. Without a note it does nothing.
-pub async fn reconcile_after_restart(config: &Config, store: &Store, bond: &ClusterAuth) {
-    let (paper, until) = (HandOverFile::of(config), Instant::now() + COME_BACK_MAX);
-    let mut returning = ReturnPlan::new(paper.read());
+/// After a start, before anything is sent: marks as delivered what a successor took before the restart. Without a note it does nothing.
+pub async fn reconcile_after_restart(config: &Config, store: &Store, cluster_auth: &ClusterAuth) {
+    let (hand_over_file, until) = (HandOverFile::of(config), Instant::now() + COME_BACK_MAX);
+    let mut returning = ReturnPlan::new(hand_over_file.read());
     loop {
         match returning.step() {
-            ReturnStep::Ask { name, at } => {
+            ReturnStep::Query { name, at } => {
                 let late = |_| Err("the start has waited long enough".to_owned());
-                match timeout_at(until, ask(at, config, store, bond)).await.unwrap_or_else(late) {
+                match timeout_at(until, query(at, config, store, cluster_auth)).await.unwrap_or_else(late) {
                     Ok((successor, records)) => {
-                        tracing::info!(
-                            successor,
-                            records,
-                            "asked who had taken over from this node; it keeps what it has"
-                        )
+                        tracing::info!(successor, records, "queried the successor of this node; it keeps what it has")
                     }
                     Err(why) => tracing::warn!(
                         %at,
                         why,
-                        "{name}, who had taken over from this node, cannot be asked: records of its last second may be sent twice"
+                        "{name}, who had taken over from this node, cannot be reached: records of its last second may be sent twice"
                     ),
                 }
             }
             ReturnStep::Keep => returning.cursors_saved(timeout_at(until, store.wait_cursors_synced()).await.is_ok()),
-            ReturnStep::Forget => paper.remove(),
+            ReturnStep::Forget => hand_over_file.remove(),
             ReturnStep::Begin => return,
         }
     }
 }
 
-async fn ask(at: SocketAddr, config: &Config, store: &Store, bond: &ClusterAuth) -> Result<(String, u64), String> {
-    let successor = SuccessorConnection::connect(at, bond, store, &config.node.name).await?;
+async fn query(
+    at: SocketAddr,
+    config: &Config,
+    store: &Store,
+    cluster_auth: &ClusterAuth,
+) -> Result<(String, u64), String> {
+    let successor = SuccessorConnection::connect(at, cluster_auth, store, &config.node.name).await?;
     let settled = successor.apply_known(store, what(config)).map(|records| (successor.name.clone(), records));
     successor.finish(None).await;
     settled
 }
 
-/// After the last commit: once the cursors are on the disk they say all that the note was there for, unless somebody may have more.
+/// After the last commit: once the cursors are on the disk the record is not needed, unless a successor may have more.
 pub fn remove_hand_over_file(config: &Config, store: &Store, KeepHandOverFile(unsure): KeepHandOverFile) {
     if !unsure && store.logs().all(|log| !log.log.pending().cursors) {
         HandOverFile::of(config).remove();

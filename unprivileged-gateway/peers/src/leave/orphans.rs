@@ -46,14 +46,14 @@ impl OrphanedLogs {
         self.0.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A member says what it leaves behind.
+    /// A member reports what it leaves behind.
     pub fn note(&self, node: &str, remains: UndeliveredRest) {
         let UndeliveredRest { records, bytes, life } = remains;
         tracing::error!(
             node,
             records,
             bytes,
-            "a member has left and could not hand everything over: the rest lies on its volume until a member of that name starts there again"
+            "a member has left and could not hand everything over: the rest is on its volume until a member of that name starts there again"
         );
         let mut all = self.lock();
         if all.note(node, ::cluster::OrphanedLog { records, bytes, since_ms: unix_ms(), incarnation: life }) {
@@ -61,7 +61,7 @@ impl OrphanedLogs {
         }
     }
 
-    /// A member is here, in this life (`incarnation` of its card).
+    /// A member is present with this incarnation.
     pub fn is_back(&self, node: &str, life: u64) {
         let mut all = self.lock();
         if all.owner_returned(node, life) {
@@ -73,7 +73,7 @@ impl OrphanedLogs {
         lines(&self.lock()).map(|line| line.orphan).collect()
     }
 
-    /// The list is a help, not a promise: a disk that cannot take it has worse to tell.
+    /// Best effort: a failing disk is reported by the WAL.
     fn keep(&self, all: &::cluster::OrphanedLogs) {
         let text = serde_json::to_vec_pretty(&lines(all).collect::<Vec<_>>()).unwrap_or_default();
         let fresh = self.0.file.with_extension("new");

@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 pub(super) const JOB: &str = "systemd-journal";
 /// Longest cursor that a mark of the log can hold. Unit: bytes.
 const CURSOR_BYTES_MAX: usize = 255;
-/// What journalctl is asked for.
+/// What journalctl is requested.
 pub(super) const FIELDS: [&str; 14] = [
     "__CURSOR",
     "__REALTIME_TIMESTAMP",
@@ -35,7 +35,7 @@ pub(super) const FIELDS: [&str; 14] = [
 /// One entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
-    /// Where to go on after it.
+    /// Where to continue after it.
     pub(super) cursor: String,
     /// Unix nanoseconds.
     at: u64,

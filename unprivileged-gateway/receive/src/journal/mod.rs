@@ -1,11 +1,9 @@
 //! The system journal, through journalctl: a child that follows it, and a thread that puts what it prints into the log.
 //!
-//! journalctl decodes the journal's files. The journal's cursor is stored in the same record of the log as the entries
-//! ([`wal::Origin::Journal`]), so a start goes on behind exactly what is held. The first start of all begins with the newest
-//! [`FIRST_ENTRIES`].
+//! journalctl decodes the journal's files. The journal's cursor is stored in the same record of the log as the entries ([`wal::Origin::Journal`]), so
+//! a start continues behind exactly what is held. The first start of all begins with the newest [`FIRST_ENTRIES`].
 //!
-//! Limitation: a journal that forgot the cursor (it was vacuumed) goes on with what
-//! it has; journalctl then begins at the nearest entry.
+//! Limitation: a journal that forgot the cursor (it was vacuumed) continues with what it has; journalctl then begins at the nearest entry.
 
 mod entry;
 mod export;
@@ -41,10 +39,10 @@ const AGAIN_FIRST: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 /// How often the end is looked for while nothing comes.
 const LOOK: Duration = Duration::from_millis(100);
-/// Bytes of what journalctl says on its way out that are told.
+/// Bytes of journalctl's last error output that are logged.
 const STDERR_BYTES_MAX: u64 = 2_048;
 
-/// Starts the reader if the configuration asks for it and something takes logs. Errors: a refused thread.
+/// Starts the reader if the configuration requests it and something takes logs. Errors: a refused thread.
 pub fn start(
     config: &Config,
     store: &Store,
@@ -56,8 +54,8 @@ pub fn start(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let stream = stream(&journal);
     let (store, telemetry, stop) = (store.clone(), telemetry.clone(), stop.clone());
-    let keeper = JournalReader { journal, stream, store, telemetry, stop, runtime };
-    std::thread::Builder::new().name("journal".into()).spawn(move || keeper.run()).map(Some)
+    let reader = JournalReader { journal, stream, store, telemetry, stop, runtime };
+    std::thread::Builder::new().name("journal".into()).spawn(move || reader.run()).map(Some)
 }
 
 /// One journal is one stream of marks: another folder or another choice of units is read from its own beginning.
@@ -131,40 +129,40 @@ impl JournalReader {
         let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) else {
             return "it has no output".into();
         };
-        let (entries, heard) = sync_channel(ENTRIES_WAITING);
+        let (entries, received) = sync_channel(ENTRIES_WAITING);
         let reader = std::thread::Builder::new().name("journal-lines".into()).spawn(move || read(out, &entries));
-        let complaint = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
+        let stderr_reader = std::thread::Builder::new().name("journal-errors".into()).spawn(move || {
             let mut text = String::new();
             let _ = err.take(STDERR_BYTES_MAX).read_to_string(&mut text);
             text
         });
-        let ended = self.take(&heard);
-        drop(heard);
+        let ended = self.take(&received);
+        drop(received);
         // It may be gone already; waited for it is in any case.
         let _ = child.kill();
         let status = child.wait();
         for thread in reader.into_iter() {
             let _ = thread.join();
         }
-        let said = complaint.ok().and_then(|thread| thread.join().ok()).unwrap_or_default();
+        let reported = stderr_reader.ok().and_then(|thread| thread.join().ok()).unwrap_or_default();
         if let Err(why) = ended {
             return why;
         }
-        let hint = if said.contains("ermission") || said.contains("not seeing messages") {
+        let hint = if reported.contains("ermission") || reported.contains("not seeing messages") {
             "; add the gateway's user to the group systemd-journal (usermod -aG systemd-journal USER) and start it again"
         } else {
             ""
         };
         let status = status.map_or_else(|e| e.to_string(), |s| s.to_string());
-        format!("journalctl ended ({status}): {}{hint}", said.trim())
+        format!("journalctl ended ({status}): {}{hint}", reported.trim())
     }
 
     /// Puts lines into the log, batch by batch. `Err`: a reason to start over; `Ok`: the child's output ended, or we end.
-    fn take(&self, heard: &Receiver<Fields>) -> Result<(), String> {
+    fn take(&self, received: &Receiver<Fields>) -> Result<(), String> {
         let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
         loop {
             let wait = first.map_or(LOOK, |at| LINGER.saturating_sub(at.elapsed()));
-            let ended = match heard.recv_timeout(wait) {
+            let ended = match received.recv_timeout(wait) {
                 Ok(fields) => {
                     match Entry::parse(&fields) {
                         Ok(entry) => {

@@ -6,9 +6,9 @@ use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// systemd-journal-remote, and a journalctl to read with. None: that was said.
+/// systemd-journal-remote, and a journalctl to read with. None: that was reported.
 fn writer() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_JOURNAL_REMOTE").map(PathBuf::from);
     let starts = |path: &PathBuf| {
@@ -118,7 +118,7 @@ impl Node {
     }
 
     fn until(&self, count: usize) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         while self.messages().len() < count {
             assert!(Instant::now() < end, "{} of {count} entries", self.messages().len());
             std::thread::sleep(LOOK);
@@ -151,7 +151,7 @@ fn a_growing_journal_is_read_once_across_stops_and_its_child_ends_with_us() {
 }
 
 #[test]
-fn a_folder_that_is_no_journal_is_said_and_tried_again_until_the_end() {
+fn a_folder_that_is_no_journal_is_reported_and_tried_again_until_the_end() {
     let node = Node::new();
     std::fs::remove_dir(node.dir.path().join("j")).expect("removed");
     let (stop, thread) = node.start();

@@ -29,7 +29,7 @@ impl Authorizer {
         Authorizer { auth, known: ArcSwapOption::empty() }
     }
 
-    /// Compares the `Authorization` header; client certificates were already judged by the handshake.
+    /// Compares the `Authorization` header; client certificates were already checked by the handshake.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Result<(), RequestError> {
         if matches!(self.auth, Auth::Unset | Auth::Open | Auth::Mtls) {
             return Ok(());
@@ -45,7 +45,7 @@ impl Authorizer {
         }
     }
 
-    /// What `WWW-Authenticate` says.
+    /// The value of `WWW-Authenticate`.
     pub(super) fn scheme(&self) -> &'static str {
         if let Auth::Basic(_) = self.auth { "Basic" } else { "Bearer" }
     }
@@ -55,7 +55,7 @@ impl Authorizer {
             return Ok(known);
         }
         let header = read(&self.auth).map_err(|error| {
-            tracing::error!(%error, "the credential of an OTLP listener cannot be read: nobody is let in");
+            tracing::error!(%error, "the credential of an OTLP listener cannot be read: all requests are refused");
             RequestError::Unready("this receiver cannot check credentials at the moment".into())
         })?;
         let known = Arc::new(CachedCredential { read_at: Instant::now(), header });

@@ -1,8 +1,8 @@
 //! Reads a request body within the memory budget.
 //!
-//! While no memory is free the socket is not read, which slows the sender. A declared length is reserved up to [`STEP`] ahead; bytes
-//! that nobody declared are taken one chunk at a time through the budget's gate and charged in the same poll. A body that arrives whole
-//! in one chunk is never copied. Others are copied once.
+//! While no memory is free the socket is not read, which slows the sender. A declared length is reserved up to [`STEP`] ahead; undeclared bytes are
+//! taken one chunk at a time through the budget's gate and charged in the same poll. A body that arrives whole in one chunk is never copied. Others
+//! are copied once.
 
 use super::errors::RequestError;
 use bytes::Bytes;
@@ -17,21 +17,21 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 /// How far ahead of the bytes that are here room is reserved, in bytes.
 pub(super) const STEP: u64 = 1 << 20;
 /// How long one request waits for memory in all its steps together: a refusal comes within a second.
-pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest silence inside a body.
 pub(super) const BODY_IDLE: Duration = Duration::from_secs(10);
 /// After [`BODY_IDLE`] a body must have come at this many bytes a second, or it only holds memory.
 pub(super) const BODY_RATE_MIN: u64 = 1024;
 
-/// The memory of one request and the patience it has left.
+/// The memory of one request and the waiting time it has left.
 pub(super) struct RequestMemory {
     permit: Permit,
-    patience: Duration,
+    max_wait: Duration,
 }
 
 impl RequestMemory {
     pub(super) fn new(budget: &Budget) -> RequestMemory {
-        RequestMemory { permit: budget.permit(BudgetShare::Ingest), patience: PATIENCE }
+        RequestMemory { permit: budget.permit(BudgetShare::Ingest), max_wait: TIMEOUT }
     }
 
     /// Room for `total` bytes in all.
@@ -48,8 +48,8 @@ impl RequestMemory {
             return Ok(());
         }
         let start = Instant::now();
-        let grown = self.permit.grow(more, self.patience).await.map_err(RequestError::NoMemory);
-        self.patience = self.patience.saturating_sub(start.elapsed());
+        let grown = self.permit.grow(more, self.max_wait).await.map_err(RequestError::NoMemory);
+        self.max_wait = self.max_wait.saturating_sub(start.elapsed());
         grown
     }
 
@@ -127,10 +127,10 @@ where
         Ok(Some(data))
     }
 
-    /// The slow way: waits at the gate, within the request's patience.
+    /// The slow way: waits at the gate, within the request's timeout.
     async fn chunk_behind_gate(&mut self) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
         let start = Instant::now();
-        let mut patience: Pin<Box<Sleep>> = Box::pin(sleep(self.meter.patience));
+        let mut max_wait: Pin<Box<Sleep>> = Box::pin(sleep(self.meter.max_wait));
         let mut idle: Pin<Box<Sleep>> = Box::pin(sleep(BODY_IDLE));
         let Reader { body, meter, .. } = self;
         let frame = poll_fn(|context| {
@@ -140,13 +140,13 @@ where
                 }
                 return idle.as_mut().poll(context).map(|()| None);
             }
-            patience.as_mut().poll(context).map(|()| None)
+            max_wait.as_mut().poll(context).map(|()| None)
         })
         .await;
-        self.meter.patience = self.meter.patience.saturating_sub(start.elapsed());
+        self.meter.max_wait = self.meter.max_wait.saturating_sub(start.elapsed());
         match frame {
             Some(frame) => Ok(frame),
-            None if self.meter.patience.is_zero() => Err(self.no_room()),
+            None if self.meter.max_wait.is_zero() => Err(self.no_room()),
             None => Err(self.stalled()),
         }
     }
@@ -165,7 +165,7 @@ where
     }
 
     fn no_room(&self) -> RequestError {
-        RequestError::NoMemory(self.meter.permit.short(1, PATIENCE))
+        RequestError::NoMemory(self.meter.permit.short(1, TIMEOUT))
     }
 
     /// Reads the rest into one piece: exactly `declared` bytes if that is known, else to the end, at most `max`.

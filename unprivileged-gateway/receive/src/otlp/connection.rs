@@ -36,16 +36,16 @@ pub(super) const FRAME_BYTES_MAX: u32 = 1 << 20;
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Longest time an HTTP/1.1 connection may be idle between two requests.
 pub(super) const HTTP_IDLE: Duration = Duration::from_secs(75);
-/// An HTTP/2 peer that is silent for this long is asked for a sign of life, and closed without one.
+/// An HTTP/2 peer that is silent for this long is pinged, and closed if it does not respond.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long calls in flight may take to finish once their connection is asked to close.
+/// How long calls in flight may take to finish once their connection begins to close.
 pub const LAST_CALLS: Duration = Duration::from_secs(30);
 /// The same when the whole gateway stops: it must be gone within 5 s.
 pub const DRAIN: Duration = Duration::from_secs(3);
-/// Spread of the connection age, in percent to either side, so that senders do not come back all at once.
+/// Spread of the connection age, in percent to either side, so that senders do not come back all together.
 pub(super) const AGE_JITTER_PERCENT: u64 = 10;
-/// Pause after a failed accept (out of descriptors): trying again at once would only burn the core.
+/// Pause after a failed accept (out of descriptors): trying again immediately would only burn the core.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Headers of one request, by number.
 const HEADERS_MAX: usize = 64;
@@ -54,7 +54,7 @@ const HTTP_ROOM_MAX: usize = 512 << 10;
 
 /// One listening address and how it speaks.
 pub(super) struct OtlpListener {
-    /// Shared with whoever serves it next, after a change of the configuration.
+    /// Shared with the task that serves it next, after a change of the configuration.
     pub(super) listener: Arc<TcpListener>,
     /// As configured.
     pub(super) address: SocketAddr,
@@ -63,7 +63,7 @@ pub(super) struct OtlpListener {
     pub(super) max_age: Duration,
 }
 
-/// Accepts until `stop` says so, then waits for calls in flight: at most as long as `stop` says.
+/// Accepts until `stop` reports it, then waits for calls in flight: at most as long as `stop` specifies.
 pub(super) async fn serve<I: Intake>(
     listener: OtlpListener,
     limits: Arc<Limits>,
@@ -87,8 +87,8 @@ pub(super) async fn serve<I: Intake>(
         connections.spawn(connection(socket, admitted, &listener, shared.clone(), stop.clone()));
     }
     drop(listener.listener);
-    let patience = stop.borrow().unwrap_or(DRAIN);
-    let _ = timeout(patience, async { while connections.join_next().await.is_some() {} }).await;
+    let max_wait = stop.borrow().unwrap_or(DRAIN);
+    let _ = timeout(max_wait, async { while connections.join_next().await.is_some() {} }).await;
 }
 
 async fn accept(listener: &TcpListener, limits: &Arc<Limits>) -> Option<(TcpStream, Admitted)> {
@@ -116,14 +116,14 @@ fn connection<I: Intake>(
 ) -> impl Future<Output = ()> + Send + use<I> {
     let (source, tls, max_age) = (listener.source, listener.tls.clone(), listener.max_age);
     async move {
-        let life = ConnectionLifetime {
+        let lifetime = ConnectionLifetime {
             old_at: Instant::now() + if admitted.is_brief { BRIEF_IDLE } else { jittered(max_age) },
             stop,
         };
         let _open = Open::new(&shared, source);
-        let Some(tls) = tls else { return serve_connection(socket, source, admitted, &shared, life).await };
+        let Some(tls) = tls else { return serve_connection(socket, source, admitted, &shared, lifetime).await };
         match timeout(HANDSHAKE, tls.accept(socket)).await {
-            Ok(Ok(stream)) => serve_connection(stream, source, admitted, &shared, life).await,
+            Ok(Ok(stream)) => serve_connection(stream, source, admitted, &shared, lifetime).await,
             _ => shared.counters.turned_away(source, "handshake"),
         }
     }
@@ -164,7 +164,7 @@ async fn serve_connection<I: Intake, S>(
     source: Source,
     admitted: Admitted,
     shared: &Arc<ReceiverContext<I>>,
-    mut life: ConnectionLifetime,
+    mut lifetime: ConnectionLifetime,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -176,11 +176,11 @@ async fn serve_connection<I: Intake, S>(
     let begun = tokio::select! {
         biased;
         begun = http2_preface::read(stream, idle, HANDSHAKE) => begun,
-        _ = life.stop.wait_for(Option::is_some), if source == Source::OtlpHttp => return,
+        _ = lifetime.stop.wait_for(Option::is_some), if source == Source::OtlpHttp => return,
     };
     match (begun, source) {
-        (Some(stream), _) if stream.is_http2() => speak_http2(stream, source, admitted, shared, life).await,
-        (Some(stream), Source::OtlpHttp) => speak_http1(stream, admitted, shared, life).await,
+        (Some(stream), _) if stream.is_http2() => serve_http2(stream, source, admitted, shared, lifetime).await,
+        (Some(stream), Source::OtlpHttp) => serve_http1(stream, admitted, shared, lifetime).await,
         (None, Source::OtlpHttp) => {}
         (other, _) => {
             if let Some(stream) = other {
@@ -191,12 +191,12 @@ async fn serve_connection<I: Intake, S>(
     }
 }
 
-async fn speak_http2<I: Intake, S>(
+async fn serve_http2<I: Intake, S>(
     stream: S,
     source: Source,
     admitted: Admitted,
     shared: &Arc<ReceiverContext<I>>,
-    mut life: ConnectionLifetime,
+    mut lifetime: ConnectionLifetime,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -227,24 +227,24 @@ async fn speak_http2<I: Intake, S>(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         _ = connection.as_mut() => return,
-        _ = sleep_until(life.old_at) => {}
+        _ = sleep_until(lifetime.old_at) => {}
         () = requested.notified(), if admitted.is_brief => {}
-        _ = life.stop.wait_for(Option::is_some) => {}
+        _ = lifetime.stop.wait_for(Option::is_some) => {}
     }
     // GOAWAY: the peer finishes what it has begun here and takes its next call to a new connection.
     connection.as_mut().graceful_shutdown();
     let _ = timeout(LAST_CALLS, connection).await;
 }
 
-async fn speak_http1<I: Intake, S>(
+async fn serve_http1<I: Intake, S>(
     stream: S,
     admitted: Admitted,
     shared: &Arc<ReceiverContext<I>>,
-    mut life: ConnectionLifetime,
+    mut lifetime: ConnectionLifetime,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (peer, is_brief, old_at) = (admitted.peer, admitted.is_brief, life.old_at);
+    let (peer, is_brief, old_at) = (admitted.peer, admitted.is_brief, lifetime.old_at);
     let watch = HeaderTimer::new();
     let (calls, heads) = (shared.clone(), watch.clone());
     let service = service_fn(move |request: Request<Incoming>| {
@@ -272,7 +272,7 @@ async fn speak_http1<I: Intake, S>(
         biased;
         _ = connection.as_mut() => return,
         () = watch.head_is_late() => return,
-        _ = life.stop.wait_for(Option::is_some) => {}
+        _ = lifetime.stop.wait_for(Option::is_some) => {}
     }
     connection.as_mut().graceful_shutdown();
     let _ = timeout(LAST_CALLS, connection).await;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 
-/// True if the page's host was listed. `null` (a sandboxed page, a file) is nobody's host.
+/// True if the page's host was listed. `null` (a sandboxed page, a file) matches no host.
 pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
     let host = origin.to_str().ok().and_then(|text| text.parse::<Uri>().ok()).and_then(|uri| {
         let host = uri.host()?.to_ascii_lowercase();
@@ -32,7 +32,7 @@ pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Full<Bytes>>
 /// Lets a page of `origin` read the response with these headers.
 pub(super) fn allow(origin: HeaderValue, headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    // `navigator.sendBeacon`, which SDKs use when a page closes, always asks for it.
+    // `navigator.sendBeacon`, which SDKs use when a page closes, always requests it.
     headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));

@@ -9,13 +9,13 @@ use telemetry::source::Source;
 
 /// Reasons for which a request is refused; the label `reason`. The intake adds its own.
 pub mod reason {
-    /// Not what its content type says: undecodable protobuf or JSON, a broken frame, a bad compressed stream.
+    /// Not what its content type declares: undecodable protobuf or JSON, a broken frame, a bad compressed stream.
     pub const MALFORMED: &str = "malformed";
     /// Over `max_request`, before or after decompression.
     pub const TOO_LARGE: &str = "too_large";
     /// Unknown content type, compression, method or path.
     pub const UNSUPPORTED: &str = "unsupported";
-    /// Nobody takes this signal.
+    /// No destination takes this signal.
     pub const UNSERVED: &str = "unserved";
     /// Credential missing or wrong.
     pub const AUTH: &str = "auth";
@@ -77,7 +77,7 @@ impl Counters for Telemetry {
     }
 
     fn refused(&self, source: Source, signal: Option<Signal>, reason: &'static str, records: u32) {
-        // A path that names no signal is nobody's records.
+        // A path that names no signal is not counted.
         if let Some(signal) = signal {
             Telemetry::refused(self, source, signal, reason, u64::from(records));
         }

@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const STEP_FIRST: usize = 64 << 10;
 /// Largest step, in bytes: also how much is done before other tasks have their turn.
 const STEP_MAX: usize = 512 << 10;
-/// Largest window that a zstd frame may ask for, as a power of two: 16 MiB, the largest request.
+/// Largest window that a zstd frame may require, as a power of two: 16 MiB, the largest request.
 const ZSTD_WINDOW_LOG_MAX: u32 = 24;
 /// The first bytes of a snappy stream, against a bare block.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
@@ -27,7 +27,7 @@ pub(super) enum ContentCoding {
     Zstd,
     /// RFC 1950; `deflate` on the wire means this too.
     Zlib,
-    /// A bare block or a stream, told apart by the first ten bytes.
+    /// A bare block or a stream, distinguished by the first ten bytes.
     Snappy,
     /// The frame format.
     Lz4,
@@ -119,7 +119,7 @@ pub(super) async fn inflate(
     let mut decoder = packing.decoder(packed).map_err(broken)?;
     let (mut out, mut step) = (Vec::new(), STEP_FIRST);
     loop {
-        // One byte more than allowed is read, to tell "exactly full" from "too large".
+        // One byte more than allowed is read, to distinguish "exactly full" from "too large".
         let room = step.min(max + 1 - out.len());
         meter.grow(room as u64 * (1 + scratch_per_byte)).await?;
         out.reserve_exact(room);

@@ -11,9 +11,9 @@ use store::budget::BudgetExceeded;
 use store::intake::{Refusal, RefusalClass};
 use tonic::{Code, Status};
 
-/// What a client is told to wait when whoever refused gave no time.
+/// The default retry delay of a refusal.
 pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(1);
-/// Longest wait we ask for: a sender's own queue is small.
+/// Longest retry delay: a sender's own queue is small.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 /// A call that was not accepted. The sender still holds its data.
@@ -25,7 +25,7 @@ pub enum RequestError {
     TooLarge(String),
     /// A compression that is not understood.
     Compression(String),
-    /// Nobody takes this signal, or there is no such method.
+    /// No destination takes this signal, or there is no such method.
     Unserved(String),
     /// Credential missing or wrong.
     Unauthenticated(&'static str),

@@ -1,8 +1,8 @@
 //! OTLP over gRPC: one unary message in, an empty answer out.
 //!
-//! The framing of a unary call is read here rather than by a generated service, because that one takes the whole message into its own
-//! buffer, and unpacks it, before anyone can be asked for memory; statuses, codes and their encoding are tonic's. Limitation: only what
-//! OTLP needs of gRPC is here (unary, no compressed answers).
+//! The framing of a unary call is read here rather than by a generated service, because that one takes the whole message into its own buffer, and
+//! unpacks it, before anyone can be requested memory; statuses, codes and their encoding are tonic's. Limitation: only what OTLP needs of gRPC is
+//! here (unary, no compressed answers).
 
 use super::body::{Reader, STEP};
 use super::decompress::{ContentCoding, GRPC_PACKINGS, inflate};
@@ -63,7 +63,7 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
-/// What the gRPC specification asks for: plain HTTP, so that other clients understand it as well.
+/// What the gRPC specification requests: plain HTTP, so that other clients understand it as well.
 fn not_grpc() -> Response<Answer> {
     let mut response = Response::new(Answer::empty());
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;

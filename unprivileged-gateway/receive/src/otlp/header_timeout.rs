@@ -23,7 +23,7 @@ const BUSY: u8 = 2;
 /// What one connection is doing.
 pub(super) struct HeaderTimer {
     phase: AtomicU8,
-    /// Which head it is: tells a slow one from the next one.
+    /// Which head it is: distinguishes a slow one from the next one.
     head: AtomicU64,
     begun: Notify,
 }

@@ -70,7 +70,7 @@ where
     }
     let signal = signal_of(request.uri().path());
     let mut call = Call::start(shared, Source::OtlpHttp, signal);
-    let response = match judge(shared, &request, signal, &call) {
+    let response = match evaluate(shared, &request, signal, &call) {
         Err(response) => *response,
         Ok((signal, encoding)) => match export(shared, peer, request, signal, encoding, &mut call).await {
             Ok(taken) => accepted(signal, encoding, taken),
@@ -84,8 +84,8 @@ where
     response
 }
 
-/// All that can be said before the body is looked at.
-fn judge<I: Intake, B>(
+/// All that can be reported before the body is looked at.
+fn evaluate<I: Intake, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
     signal: Option<Signal>,
@@ -203,7 +203,7 @@ where
     Ok((body, reader.meter))
 }
 
-/// For those who speak neither OTLP nor gRPC: the code counts, the text is for people.
+/// For those who speak neither OTLP nor gRPC: the code counts, the text is for users.
 pub(super) fn refused_as_json(fault: &RequestError) -> Response<Full<Bytes>> {
     refused(fault, Encoding::Json)
 }

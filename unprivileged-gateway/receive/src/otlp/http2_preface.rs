@@ -1,4 +1,4 @@
-//! Tells HTTP/2 from HTTP/1.1 by the first bytes of a connection, which the protocol then reads again.
+//! Distinguishes HTTP/2 from HTTP/1.1 by the first bytes of a connection, which the protocol then reads again.
 
 use bytes::{Buf, Bytes};
 use std::io;
@@ -10,21 +10,21 @@ use tokio::time::{Instant, timeout_at};
 
 /// RFC 9113, section 3.4.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// What a sender of HTTP/1.1 is told, in its own words.
+/// The response to a client that uses HTTP/1.1.
 const WRONG_LISTENER: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this port takes OTLP over gRPC (HTTP/2); OTLP over HTTP/1.1 has a port of its own, usually 4318\n";
 
-/// Reads until the protocol is known. None: the peer left, sent nothing for `idle`, or took longer than `patience` from its first byte on.
+/// Reads until the protocol is known. None: the peer left, sent nothing for `idle`, or took longer than `max_wait` from its first byte on.
 pub(super) async fn read<S: AsyncRead + Unpin>(
     mut stream: S,
     idle: Duration,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Option<Prefixed<S>> {
     let (mut got, mut filled) = ([0; PREFACE.len()], 0);
     let mut deadline = Instant::now() + idle;
     while filled < got.len() && got[..filled] == PREFACE[..filled] {
         filled += timeout_at(deadline, stream.read(&mut got[filled..])).await.ok()?.ok().filter(|read| *read > 0)?;
-        deadline = deadline.min(Instant::now() + patience);
+        deadline = deadline.min(Instant::now() + max_wait);
     }
     Some(Prefixed { front: Bytes::copy_from_slice(&got[..filled]), stream })
 }
@@ -46,7 +46,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Prefixed<S> {
     }
 }
 
-/// Bytes of a request at the wrong listener that are read and thrown away after the answer.
+/// Bytes of a request at the wrong listener that are read and discarded after the answer.
 const READ_AFTER_ANSWER: u64 = 64 << 10;
 
 /// A stream whose first bytes were already taken and are given again.

@@ -165,7 +165,7 @@ impl BoundListeners {
         self.serve_until(intake, shutdown).await;
     }
 
-    /// The same, where `shutdown` says how long calls in flight may take.
+    /// The same, where `shutdown` specifies how long calls in flight may take.
     pub async fn serve_until<I: Intake>(self, intake: I, shutdown: impl Future<Output = Duration>) {
         let limits = Limits::new(self.max_connections, self.budget.limit());
         let shared = Arc::new(ReceiverContext {

@@ -103,7 +103,8 @@ impl<I: Intake> ReceiverContext<I> {
         repair: Option<Repair>,
         mut meter: RequestMemory,
     ) -> Result<Taken, RequestError> {
-        let Judged { kind, items, bytes, repair } = judge(signal, bytes, repair, self.max_request, &mut meter).await?;
+        let Validated { kind, items, bytes, repair } =
+            evaluate(signal, bytes, repair, self.max_request, &mut meter).await?;
         let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
             return Ok(taken); // nothing to keep: fine at once, as other receivers say it
@@ -144,7 +145,7 @@ impl<I: Intake> ReceiverContext<I> {
 }
 
 /// A request that can be kept.
-struct Judged {
+struct Validated {
     kind: Kind,
     items: u32,
     bytes: Bytes,
@@ -152,13 +153,13 @@ struct Judged {
 }
 
 /// Is this an export request of its signal, and how many records does it hold? What a backend would refuse it for is repaired.
-async fn judge(
+async fn evaluate(
     signal: Signal,
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
     meter: &mut RequestMemory,
-) -> Result<Judged, RequestError> {
+) -> Result<Validated, RequestError> {
     let (kind, request) = match signal {
         Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
         Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
@@ -181,6 +182,6 @@ async fn judge(
         Some(repair) if items == 0 && repair.malformed > 0 => {
             Err(RequestError::Malformed(format!("not an OTLP request: {}", repair.first_error)))
         }
-        repair => Ok(Judged { kind, items, bytes, repair }),
+        repair => Ok(Validated { kind, items, bytes, repair }),
     }
 }

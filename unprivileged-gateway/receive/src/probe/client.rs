@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use store::Store;
 use store::budget::Budget;
-use store::enrich::lines::{LogFileMetadata, PATIENCE};
+use store::enrich::lines::{LogFileMetadata, TIMEOUT};
 use telemetry::Telemetry;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -40,10 +40,10 @@ pub struct Setup {
     pub stop: watch::Receiver<bool>,
 }
 
-/// Starts the client, if the configuration expects a probe; `board` shows how it goes. Errors: a refused thread.
+/// Starts the client, if the configuration expects a probe; `probe_state` shows how it goes. Errors: a refused thread.
 pub fn start(
     config: &Config,
-    board: &ProbeState,
+    probe_state: &ProbeState,
     store: &Store,
     budget: &Budget,
     telemetry: &Telemetry,
@@ -62,30 +62,31 @@ pub fn start(
         store: store.clone(),
         budget: budget.clone(),
         telemetry: telemetry.clone(),
-        lines: LogFileMetadata::new(pods.clone(), PATIENCE),
+        lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
         stop: stop.clone(),
     }
-    .start_on(board.clone())
+    .start_on(probe_state.clone())
     .map(Some)
 }
 
 impl Setup {
     pub fn start(self) -> std::io::Result<(ProbeState, JoinHandle<()>)> {
-        let board = ProbeState::new(&self.socket, self.telemetry.clone());
-        Ok((board.clone(), self.start_on(board)?))
+        let probe_state = ProbeState::new(&self.socket, self.telemetry.clone());
+        Ok((probe_state.clone(), self.start_on(probe_state)?))
     }
 
     /// One thread with its own event loop: turning stacks into profiles never shares a thread with intake.
-    fn start_on(self, board: ProbeState) -> std::io::Result<JoinHandle<()>> {
+    fn start_on(self, probe_state: ProbeState) -> std::io::Result<JoinHandle<()>> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(board)))
+        std::thread::Builder::new().name("probe".into()).spawn(move || runtime.block_on(self.run(probe_state)))
     }
 
-    async fn run(self, board: ProbeState) {
+    async fn run(self, probe_state: ProbeState) {
         let Setup { socket, node, sources, window, store, budget, telemetry, lines, mut stop } = self;
         let limits = Limits::default();
-        let said = Default::default();
-        let mut context = ProbeContext { store, telemetry, board, node, sources, window, limits, lines, warned: said };
+        let reported = Default::default();
+        let mut context =
+            ProbeContext { store, telemetry, probe_state, node, sources, window, limits, lines, warned: reported };
         let (mut absent, mut broken) = (Backoff::new(ABSENT_FIRST, ABSENT_MAX), Backoff::new(BROKEN_FIRST, BROKEN_MAX));
         while !*stop.borrow() {
             let begun = Instant::now();
@@ -116,12 +117,12 @@ impl Setup {
                     (format!("the probe does not keep to the protocol: {text}"), pause)
                 }
             };
-            if context.board.gone(Some(&text)) {
+            if context.probe_state.gone(Some(&text)) {
                 tracing::warn!(why = text, "not connected to the probe; trying again");
             }
             tokio::select! { _ = stop.wait_for(|s| *s) => {} () = tokio::time::sleep(pause) => {} }
         }
-        context.board.gone(None);
+        context.probe_state.gone(None);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Turns a chunk of a plain log file into UTF-8 before `process` and the WAL see it.
 //!
-//! The encoding is the one of the file's byte order mark, else the configured one, else UTF-8. Chunks end with a line, so each is decoded by
-//! itself. The mark and NUL bytes before a line are left out; bytes that the encoding does not have become U+FFFD.
+//! The encoding is the one of the file's byte order mark, else the configured one, else UTF-8. Chunks end with a line, so each is decoded separately.
+//! The mark and NUL bytes before a line are left out; bytes that the encoding does not have become U+FFFD.
 
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
@@ -32,7 +32,7 @@ impl Decoder {
 
     /// The text of the bytes at `offset`, and whether they seem to have another encoding.
     pub(super) fn decode(&self, offset: u64, bytes: &Bytes) -> (Bytes, bool) {
-        // A position of storage format 1 may lie within a unit.
+        // A position of storage format 1 may fall within a unit.
         let odd = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
         let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[odd..]);
         let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);

@@ -16,7 +16,7 @@ use store::intake::IncomingFrame;
 use telemetry::source::Source;
 use wal::{FileKey, Origin, Stream};
 
-/// Files that may be open at once: what the probe keeps positions of.
+/// Files that may be open at a time: what the probe keeps positions of.
 const FILES_MAX: usize = 65_536;
 /// All their paths together. Unit: bytes.
 const PATHS_BYTES_MAX: usize = 16 << 20;
@@ -79,7 +79,7 @@ impl LogFile {
         ipc::whole_lines(self.decoder.and_then(|decoder| decoder.utf16()), offset, &bytes[..half]).unwrap_or(half)
     }
 
-    /// The chunk that says that nothing follows; it holds no bytes and no record.
+    /// The chunk that signals that nothing follows; it holds no bytes and no record.
     pub(super) fn last(&self, known: &ChunkContext, names: &Names, closed: &Closed) -> IncomingFrame {
         offered(known, names, self.place(closed.end, Some(closed.reason.clone())), 0, Bytes::new(), None)
     }
@@ -180,7 +180,7 @@ impl AnnouncedFiles {
     }
 }
 
-/// A path for people and labels.
+/// A path for users and labels.
 fn shown(path: &[u8]) -> String {
     let mut out = String::with_capacity(path.len());
     for piece in path.utf8_chunks() {
@@ -214,7 +214,7 @@ mod unit {
     }
 
     #[test]
-    fn a_path_of_any_bytes_becomes_text_that_can_be_told_apart() {
+    fn a_path_of_any_bytes_becomes_text_that_can_be_distinguished() {
         assert_eq!(shown(b"ns_pod_uid/app/0.log"), "ns_pod_uid/app/0.log");
         assert_eq!(shown(b"a\xff\xfeb"), "a\\xff\\xfeb");
     }
@@ -235,7 +235,7 @@ mod unit {
     #[test]
     fn paths_are_bounded_all_together() {
         let mut files = AnnouncedFiles::default();
-        let told = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());
-        assert!(told.is_some_and(|t| t.contains("16 MiB")));
+        let notified = (0..10_000).find_map(|n| files.open(&opened(n, 1, &[0xff; 4096])).err());
+        assert!(notified.is_some_and(|t| t.contains("16 MiB")));
     }
 }

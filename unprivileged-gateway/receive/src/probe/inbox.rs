@@ -7,10 +7,10 @@ use std::time::Duration;
 use store::budget::{Budget, BudgetExceeded, BudgetShare, Permit};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The probe says how it is each second; after this long without a byte it is not alive.
+/// The probe sends its status each second; after this long without a byte it is not alive.
 pub(super) const SILENCE: Duration = Duration::from_secs(30);
-/// How long the budget is asked at a time.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout of one request to the memory budget.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Taken off the socket at a time. Unit: bytes.
 const CHUNK: usize = 64 << 10;
 /// Kind of a frame with stacks in its header.
@@ -18,7 +18,7 @@ const STACKS_KIND: u8 = 5;
 /// What a table of stacks takes while it is turned into a profile, in its own lengths.
 const STACKS_FACTOR: u64 = 3;
 
-/// A frame, and the memory it takes until it lies in the log.
+/// A frame, and the memory it takes until it is in the log.
 pub(super) struct ReceivedFrame {
     pub(super) frame: Frame,
     pub(super) permit: Permit,
@@ -27,7 +27,7 @@ pub(super) struct ReceivedFrame {
 /// Why no frame comes.
 #[derive(Debug)]
 pub(super) enum FrameError {
-    /// The other end is gone, or its machine is in trouble: nobody's fault.
+    /// The other end is gone, or its machine is in trouble: no protocol error.
     Gone(String),
     /// What came is not the protocol.
     Broken(String),
@@ -95,7 +95,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Length of what follows the header. A length above its cap is refused by the decoder, which must get as far as saying so.
+    /// Length of what follows the header. A length above its cap is refused by the decoder, which must get as far as reporting it.
     fn body(&self) -> usize {
         let word =
             |at: usize| u32::from_le_bytes([self.head[at], self.head[at + 1], self.head[at + 2], self.head[at + 3]]);
@@ -110,7 +110,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let budget = &self.budget;
         let permit = self.permit.get_or_insert_with(|| budget.permit(BudgetShare::Ingest));
         while permit.bytes() < need {
-            match permit.grow(need - permit.bytes(), PATIENCE).await {
+            match permit.grow(need - permit.bytes(), TIMEOUT).await {
                 Ok(()) => {}
                 // Others hold the memory: the probe waits, as every sender does.
                 Err(BudgetExceeded::Busy { .. }) => {}
@@ -145,6 +145,6 @@ async fn read(from: &mut (impl AsyncRead + Unpin), into: &mut [u8]) -> Result<us
     match tokio::time::timeout(SILENCE, from.read(into)).await {
         Ok(Ok(taken)) => Ok(taken),
         Ok(Err(e)) => Err(FrameError::Gone(format!("reading from the probe failed: {e}"))),
-        Err(_) => Err(FrameError::Gone(format!("the probe has said nothing for {} s", SILENCE.as_secs()))),
+        Err(_) => Err(FrameError::Gone(format!("the probe has sent nothing for {} s", SILENCE.as_secs()))),
     }
 }

@@ -20,24 +20,24 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use wal::Stream;
 
-/// A probe says Hello at once.
-const HELLO_PATIENCE: Duration = Duration::from_secs(10);
+/// A probe sends Hello immediately.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sixteen bytes may take.
-const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A frame that the log refused is offered again this often.
-const LAY_AGAIN: Duration = Duration::from_millis(500);
-/// Names of sources that are remembered as "said already".
-const SAID_MAX: usize = 64;
+const APPEND_RETRY: Duration = Duration::from_millis(500);
+/// Number of source names that are remembered as logged.
+const REPORTED_MAX: usize = 64;
 
 /// Why a connection is over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Disconnect {
     Stopped,
-    /// Nobody's fault: the probe or its socket is gone.
+    /// No protocol error: the probe or its socket is gone.
     Gone(String),
     /// What came is not the protocol.
     Broken(String),
-    /// The log took back what had been laid; the probe sends it again on the next connection.
+    /// The log took back what had been appended; the probe sends it again on the next connection.
     Refused(String),
 }
 
@@ -62,10 +62,10 @@ enum Event {
 pub(super) struct ProbeContext {
     pub(super) store: Store,
     pub(super) telemetry: Telemetry,
-    pub(super) board: ProbeState,
+    pub(super) probe_state: ProbeState,
     /// The node's name, a label of profiles.
     pub(super) node: String,
-    /// File sources of the configuration, `pods` among them; what else comes is taken and said once.
+    /// File sources of the configuration, `pods` among them; what else comes is taken and logged once.
     pub(super) sources: Sources,
     /// Length of a window as configured, if it is.
     pub(super) window: Option<Duration>,
@@ -105,18 +105,18 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite>(
     let first = tokio::select! {
         biased;
         _ = stop.wait_for(|s| *s) => return (Disconnect::Stopped, false),
-        first = tokio::time::timeout(HELLO_PATIENCE, inbox.next()) => first,
+        first = tokio::time::timeout(HELLO_TIMEOUT, inbox.next()) => first,
     };
     let hello = match first {
         Ok(Ok(arrived)) => hello(arrived),
         Ok(Err(fault)) => return (fault.into(), false),
-        Err(_) => Err(format!("the probe has not said Hello within {} s", HELLO_PATIENCE.as_secs())),
+        Err(_) => Err(format!("the probe has not sent Hello within {} s", HELLO_TIMEOUT.as_secs())),
     };
     let hello = match hello {
         Ok(hello) => hello,
         Err(text) => return (Disconnect::Broken(text), false),
     };
-    context.board.hello(&hello);
+    context.probe_state.hello(&hello);
     let pods_changed = context.lines.pods().changes();
     let files = AnnouncedFiles::new(context.sources.clone());
     let session = Session {
@@ -160,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// What is held already: of logs the files' marks say it, byte by byte.
+    /// What is held already: of logs the files' marks record it, byte by byte.
     async fn begin(&mut self) -> Result<(), Disconnect> {
         let mark = self.context.store.mark_synced(Signal::Profiles, &Stream::Stack(self.start));
         let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
@@ -168,9 +168,9 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         self.send_ack(StreamId::Profiles, held).await
     }
 
-    /// Lays what waits, then waits for whichever comes first: a frame, a sync, the end.
+    /// Appends what waits, then waits for whichever comes first: a frame, a sync, the end.
     async fn turn(&mut self) -> Result<(), Disconnect> {
-        self.lay()?;
+        self.append_frames()?;
         let context = &*self.context;
         let room = !self.logs.is_full() && !self.profiles.is_full();
         let waiting = self.logs.is_waiting() || self.profiles.is_waiting();
@@ -179,7 +179,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             seq = self.logs.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Logs, seq?),
             seq = self.profiles.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Profiles, seq?),
             arrived = self.inbox.next(), if room => Event::Arrived(Box::new(arrived?)),
-            () = tokio::time::sleep(LAY_AGAIN), if waiting => Event::Again,
+            () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Again,
             _ = self.pods_changed.changed(), if waiting => Event::Again,
         };
         match event {
@@ -190,17 +190,17 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    fn lay(&mut self) -> Result<(), Disconnect> {
+    fn append_frames(&mut self) -> Result<(), Disconnect> {
         let Session { context, logs, profiles, held_up, .. } = self;
         let telemetry = &context.telemetry;
         let lanes = [(logs, ProbeGap::LogBytes), (profiles, ProbeGap::Stacks)];
         for ((lane, gap), held_up) in lanes.into_iter().zip(held_up) {
-            let mut say = |missing: Gap| {
-                tracing::warn!(missing.what, "the probe cannot supply this, and the log says so");
+            let mut emit = |missing: Gap| {
+                tracing::warn!(missing.what, "the probe cannot supply this, and the gap is recorded");
                 telemetry.probe().gap(gap, missing.amount);
             };
             let why =
-                lane.append(&context.store, telemetry, &mut context.lines, &mut say)?.map(|refusal| refusal.message);
+                lane.append(&context.store, telemetry, &mut context.lines, &mut emit)?.map(|refusal| refusal.message);
             if let (Some(why), None) = (&why, &held_up) {
                 tracing::warn!(why, "the log takes nothing from the probe at the moment; the probe keeps it");
             }
@@ -211,10 +211,10 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
     async fn send_ack(&mut self, index: StreamId, seq: u64) -> Result<(), Disconnect> {
         let record = Ack::new(index, seq).to_bytes();
-        match tokio::time::timeout(WRITE_PATIENCE, self.out.write_all(&record)).await {
+        match tokio::time::timeout(WRITE_TIMEOUT, self.out.write_all(&record)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(Disconnect::Gone(format!("writing to the probe failed: {e}"))),
-            Err(_) => Err(Disconnect::Broken("the probe does not read what it is told".into())),
+            Err(_) => Err(Disconnect::Broken("the probe does not read acknowledgements".into())),
         }
     }
 
@@ -227,7 +227,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             Message::Closed(closed) => self.closed(closed, permit),
             Message::Stacks(head) => self.stacks(frame.seq, &head, &frame.bulk, permit),
             Message::Status(status) => {
-                self.context.board.status(&status);
+                self.context.probe_state.status(&status);
                 Ok(())
             }
         }
@@ -291,7 +291,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             pods: self.context.lines.pods(),
             received_at: now_ns(),
         };
-        // A window that cannot be read will not be readable tomorrow: it must not stand in the way of the next for ever.
+        // A window that cannot be read will not be readable tomorrow: it must not block the next for ever.
         let (pieces, unreadable) = match stacks::window(head, bulk, &from, self.context.limits) {
             Ok(window) => (window.pieces.into(), false),
             Err(why) => {
@@ -303,7 +303,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    /// `profiles.cpu.window` cannot command the probe; a difference is said once.
+    /// `profiles.cpu.window` cannot command the probe; a difference is reported once.
     fn compare(&mut self, head: &Stacks) {
         let Some(expected) = self.context.window else { return };
         if let Some(length) = self.lengths.unexpected_length(head.from_ns, head.to_ns, expected) {
@@ -316,7 +316,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// What nothing here takes is not acknowledged: the probe keeps it, and says what it drops for want of room.
+    /// What nothing here takes is not acknowledged: the probe keeps it, and reports what it drops for lack of space.
     fn is_served(&mut self, signal: Signal) -> bool {
         let served = self.context.store.log(signal).is_some();
         if !served {
@@ -331,7 +331,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
 
 impl ProbeContext {
     fn warn_once(&mut self, about: &str, text: &str) {
-        if self.warned.len() < SAID_MAX && self.warned.insert(about.to_owned()) {
+        if self.warned.len() < REPORTED_MAX && self.warned.insert(about.to_owned()) {
             tracing::warn!("{text}");
         }
     }

@@ -21,7 +21,7 @@ use wal::Origin;
 /// Hexadecimal digits of a container's id that are shown.
 const CONTAINER_DIGITS: usize = 12;
 
-/// A window, ready for the log: pieces in the order in which they are to be laid.
+/// A window, ready for the log: pieces in the order in which they are to be appended.
 pub(super) struct Window {
     pub(super) pieces: Vec<IncomingFrame>,
 }
@@ -70,7 +70,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits
     Ok(Window { pieces: pieces.into_iter().enumerate().map(offered).collect() })
 }
 
-/// The stream in which a window's piece is numbered: the probe's start for the piece that is laid last (0).
+/// The stream in which a window's piece is numbered: the probe's start for the piece that is appended last (0).
 pub(super) fn stream_of(start: [u8; 16], piece: usize) -> [u8; 16] {
     (u128::from_le_bytes(start) ^ piece as u128).to_le_bytes()
 }

@@ -147,7 +147,7 @@ impl ProbeState {
         self.state().connected
     }
 
-    /// Everything at once.
+    /// A consistent snapshot.
     pub fn shown(&self) -> ProbeReport {
         let state = self.state();
         let hello = state.hello.as_ref().map(|h| {

@@ -22,7 +22,7 @@ use wal::Stream;
 
 /// What may wait in one lane before nothing more is read: the probe itself never has more than 4 MiB of log bytes on the way.
 pub(super) const LANE_BYTES_MAX: u64 = 6 << 20;
-/// Below this a piece is not halved further when the log says that it is too large. Unit: bytes.
+/// Below this a piece is not halved further when the log reports that it is too large. Unit: bytes.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// A frame on its way into the log.
@@ -40,7 +40,7 @@ pub(super) enum QueuedFrame {
         closed: Closed,
         known: ChunkContext,
     },
-    /// The pieces of a window that are not yet laid, in order. None: it was unreadable, and only its number goes into the log.
+    /// The pieces of a window that are not yet appended, in order. None: it was unreadable, and only its number goes into the log.
     Window {
         seq: u64,
         start: [u8; 16],
@@ -53,8 +53,8 @@ struct QueueEntry {
     item: QueuedFrame,
     since: Instant,
     permit: Permit,
-    /// Records and bytes of it that are laid, and the last receipt.
-    laid: AppendedTotals,
+    /// Records and bytes of it that are appended, and the last receipt.
+    appended: AppendedTotals,
     refused: bool,
 }
 
@@ -70,7 +70,7 @@ struct Sent {
     sum: AppendedTotals,
 }
 
-/// Part of a source that is gone for good: what was missing and how much of it.
+/// Part of a source that is gone permanently: what was missing and how much of it.
 pub(super) struct Gap {
     pub(super) what: String,
     pub(super) amount: u64,
@@ -123,7 +123,7 @@ impl StreamQueue {
             item,
             since: Instant::now(),
             permit,
-            laid: AppendedTotals::default(),
+            appended: AppendedTotals::default(),
             refused: false,
         });
     }
@@ -136,22 +136,30 @@ impl StreamQueue {
         !self.waiting.is_empty()
     }
 
-    /// Lays what the log takes. `say` hears of every gap; the text of the refusal that holds the lane up, if one does. What waits for
-    /// the names of its pod stays in front too, and is no refusal.
+    /// Appends what the log takes. `emit` is notified of every gap; the text of the refusal that holds the lane up, if one does. What waits for the
+    /// names of its pod stays in front too, and is no refusal.
     pub(super) fn append(
         &mut self,
         store: &Store,
         telemetry: &Telemetry,
         names: &mut LogFileMetadata,
-        say: &mut dyn FnMut(Gap),
+        emit: &mut dyn FnMut(Gap),
     ) -> Result<Option<Refusal>, Disconnect> {
         let Some(log) = store.log(self.signal) else { return Ok(None) };
         while let Some(front) = self.waiting.front_mut() {
             let before = front.item.bytes();
             let since = front.since;
-            let mut lay =
-                AppendAttempt { store, telemetry, log, names, since, last: &mut self.last, sum: &mut front.laid, say };
-            let stuck = lay.item(&mut front.item);
+            let mut append_frames = AppendAttempt {
+                store,
+                telemetry,
+                log,
+                names,
+                since,
+                last: &mut self.last,
+                sum: &mut front.appended,
+                emit,
+            };
+            let stuck = append_frames.item(&mut front.item);
             let left = front.item.bytes();
             self.bytes = self.bytes.saturating_sub(before.saturating_sub(left));
             front.permit.shrink_to(left);
@@ -170,14 +178,14 @@ impl StreamQueue {
                 && let Some(seq) = done.item.seq()
             {
                 self.bytes = self.bytes.saturating_sub(left);
-                self.sent.push_back(Sent { seq, sum: done.laid });
+                self.sent.push_back(Sent { seq, sum: done.appended });
             }
         }
         Ok(None)
     }
 
-    /// Waits until the next frame is synced and gives the number up to which all are. Never returns while nothing is laid.
-    /// Safe to cancel. Errors: the log took a frame back.
+    /// Waits until the next frame is synced and gives the number up to which all are. Never returns while nothing is appended. Safe to cancel.
+    /// Errors: the log took a frame back.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<u64, Disconnect> {
         let Some(at) = self.sent.iter().position(|s| s.sum.receipt.is_some()) else {
             return std::future::pending().await;
@@ -215,7 +223,7 @@ impl QueuedFrame {
         }
     }
 
-    /// In memory, of what is not yet laid.
+    /// In memory, of what is not yet appended.
     fn bytes(&self) -> u64 {
         match self {
             QueuedFrame::Bytes { bytes, .. } => bytes.len() as u64,
@@ -244,7 +252,7 @@ struct AppendAttempt<'a> {
     since: Instant,
     last: &'a mut Option<Receipt>,
     sum: &'a mut AppendedTotals,
-    say: &'a mut dyn FnMut(Gap),
+    emit: &'a mut dyn FnMut(Gap),
 }
 
 impl AppendAttempt<'_> {
@@ -256,7 +264,7 @@ impl AppendAttempt<'_> {
         }
     }
 
-    /// What is laid is taken off the front of `bytes`, so that the next attempt goes on behind it.
+    /// What is appended is taken off the front of `bytes`, so that the next attempt continues behind it.
     fn bytes(
         &mut self,
         file: &LogFile,
@@ -276,14 +284,14 @@ impl AppendAttempt<'_> {
             })?;
             let len = most.min(bytes.len());
             let (offered, is_misread) = file.chunk(known, &names, *offset, bytes.slice(..len));
-            let laid = match self.store.append(&offered, *self.last) {
+            let appended = match self.store.append(&offered, *self.last) {
                 Err(e) if e.class == RefusalClass::Invalid && len > PIECE_BYTES_MIN => {
                     most = file.cut(*offset, &bytes[..len]);
                     continue;
                 }
-                laid => laid.map_err(stuck)?,
+                appended => appended.map_err(stuck)?,
             };
-            let done = match laid {
+            let done = match appended {
                 AppendResult::New(receipt) => {
                     self.count(receipt, offered.items.into(), len as u64);
                     if is_misread {
@@ -295,7 +303,7 @@ impl AppendAttempt<'_> {
                     self.note(receipt);
                     len
                 }
-                // What lies before the new part is held; the new part goes alone.
+                // What is before the new part is held; the new part goes alone.
                 AppendResult::Trim { from, to } => {
                     most = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
                     usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
@@ -303,10 +311,10 @@ impl AppendAttempt<'_> {
                 AppendResult::Rewind { to } => {
                     return Err(stuck(unexpected_append(format!("the log wants byte {to} of a file first"))));
                 }
-                // Bytes of a file have a place, which is written down whatever becomes of them.
+                // Bytes of a file have a place, which is recorded whatever becomes of them.
                 AppendResult::Dropped => len,
             };
-            if !matches!(laid, AppendResult::Trim { .. }) {
+            if !matches!(appended, AppendResult::Trim { .. }) {
                 most = bytes.len();
             }
             *offset += done as u64;
@@ -347,7 +355,7 @@ impl AppendAttempt<'_> {
             if let Some(origin @ wal::Origin::Stack { start: of, .. }) = &piece.origin
                 && *of != start
             {
-                // The numbers of a piece beyond the last have holes by nature: nobody misses what is in them.
+                // The numbers of a piece beyond the last have holes by nature: they are no loss.
                 let (stream, from, _) = origin.range();
                 self.close_gap(&stream, 1, from, |_| Gap { what: String::new(), amount: 0 })?;
             }
@@ -361,20 +369,20 @@ impl AppendAttempt<'_> {
                     return Err(stuck(unexpected_append(format!("the log answered {other:?} to a window of stacks"))));
                 }
                 Err(e) if e.class == RefusalClass::Invalid => {
-                    (self.say)(Gap { what: format!("a profile: {e}"), amount: 1 });
+                    (self.emit)(Gap { what: format!("a profile: {e}"), amount: 1 });
                 }
                 Err(e) => return Err(stuck(e)),
             }
             pieces.pop_front();
         }
-        // Whatever became of it, its number is passed: otherwise the next start would ask for it again.
+        // Whatever became of it, its number is passed: otherwise the next start would request it again.
         self.close_gap(&stream, 1, seq.saturating_add(1), |missing| Gap {
             what: format!("window {seq} of stacks, which could not be read"),
             amount: if unreadable { missing } else { 0 },
         })
     }
 
-    /// Declares what lies between what is held of a stream and `upto`, if anything does.
+    /// Declares what is between what is held of a stream and `upto`, if anything does.
     fn close_gap(
         &mut self,
         stream: &Stream,
@@ -395,7 +403,7 @@ impl AppendAttempt<'_> {
         declared.map_err(|e| stuck(Refusal { reason: "closed", ..unexpected_append(e.to_string()) }))?;
         let gap = gap(upto - from);
         if gap.amount > 0 {
-            (self.say)(gap);
+            (self.emit)(gap);
         }
         Ok(())
     }

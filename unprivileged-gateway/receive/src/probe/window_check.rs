@@ -31,15 +31,16 @@ mod tests {
     const EXPECTED: Duration = Duration::from_secs(15);
 
     #[test]
-    fn a_window_is_judged_once_the_next_begins_where_it_ended() {
+    fn a_window_is_checked_once_the_next_begins_where_it_ended() {
         let mut lengths = WindowCheck::default();
         let seen = [(0, 30), (0, 30), (30, 60), (30, 60), (60, 90)];
-        let said = seen.map(|(from, to)| lengths.unexpected_length(from * S, to * S, EXPECTED).map(|l| l.as_secs()));
-        assert_eq!(said, [None, None, Some(30), None, Some(30)]);
+        let reported =
+            seen.map(|(from, to)| lengths.unexpected_length(from * S, to * S, EXPECTED).map(|l| l.as_secs()));
+        assert_eq!(reported, [None, None, Some(30), None, Some(30)]);
     }
 
     #[test]
-    fn what_is_as_expected_or_cut_short_by_an_end_is_not_said() {
+    fn what_is_as_expected_or_cut_short_by_an_end_is_not_logged() {
         let mut lengths = WindowCheck::default();
         // 15 s and a little more; then a probe that ended after 3 s and came again 40 s later.
         for (from, to) in [(0, 15), (15, 31), (31, 34), (74, 89), (89, 104)] {

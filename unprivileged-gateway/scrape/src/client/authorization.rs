@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 #[derive(Default)]
 pub(super) struct AuthHeaders(Mutex<HashMap<usize, Owned>>);
 
-/// Tickets, and the settings they were fetched for: another job may come to lie in the same place.
+/// Tokens, and the settings they were fetched for: another job may reuse the slot.
 type Owned = (Weak<Access>, Arc<TokenSource>);
 
 impl AuthHeaders {
@@ -30,7 +30,7 @@ impl AuthHeaders {
             }
             Credential::Token { scheme, token } => format!("{scheme} {}", token.read().map_err(unread)?.expose()),
             Credential::OAuth2(_) => {
-                let token = self.tickets(access)?.token().await.map_err(|why| FetchError::new("credential", why))?;
+                let token = self.tokens(access)?.token().await.map_err(|why| FetchError::new("credential", why))?;
                 format!("Bearer {}", token.expose())
             }
         };
@@ -39,28 +39,28 @@ impl AuthHeaders {
 
     /// The target did not take it: a fetched token is fetched again next time.
     pub(super) async fn refused(&self, access: &Arc<Access>) {
-        if let (Credential::OAuth2(_), Ok(tickets)) = (&access.credential, self.tickets(access))
-            && let Ok(token) = tickets.token().await
+        if let (Credential::OAuth2(_), Ok(tokens)) = (&access.credential, self.tokens(access))
+            && let Ok(token) = tokens.token().await
         {
-            tickets.invalidate(&token).await;
+            tokens.invalidate(&token).await;
         }
     }
 
-    fn tickets(&self, access: &Arc<Access>) -> Result<Arc<TokenSource>, FetchError> {
+    fn tokens(&self, access: &Arc<Access>) -> Result<Arc<TokenSource>, FetchError> {
         let Credential::OAuth2(who) = &access.credential else {
             return Err(FetchError::new("credential", "this job has no OAuth 2.0"));
         };
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let place = Arc::as_ptr(access) as usize;
-        if let Some((owner, tickets)) = known.get(&place)
+        if let Some((owner, tokens)) = known.get(&place)
             && std::ptr::eq(owner.as_ptr(), Arc::as_ptr(access))
         {
-            return Ok(tickets.clone());
+            return Ok(tokens.clone());
         }
-        let tickets = TokenSource::new((**who).clone(), &ClientTls::default());
-        let tickets = Arc::new(tickets.map_err(|e| FetchError::new("credential", e.to_string()))?);
+        let tokens = TokenSource::new((**who).clone(), &ClientTls::default());
+        let tokens = Arc::new(tokens.map_err(|e| FetchError::new("credential", e.to_string()))?);
         known.retain(|_, (owner, _)| owner.strong_count() > 0);
-        known.insert(place, (Arc::downgrade(access), tickets.clone()));
-        Ok(tickets)
+        known.insert(place, (Arc::downgrade(access), tokens.clone()));
+        Ok(tokens)
     }
 }

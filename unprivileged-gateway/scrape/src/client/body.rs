@@ -126,7 +126,7 @@ pub(super) async fn read(
             let other = String::from_utf8_lossy(other);
             return Err(FetchError::new(
                 "broken",
-                format!("the body is packed as {other:?}, and only gzip was asked for"),
+                format!("the body is packed as {other:?}, and only gzip was accepted"),
             ));
         }
     };
@@ -211,14 +211,14 @@ async fn unpack(
     let mut decoder = flate2::bufread::MultiGzDecoder::new(packed.reader());
     let mut out = Vec::new();
     loop {
-        // One byte more than allowed, to tell "exactly full" from "too large".
+        // One byte more than allowed, to distinguish "exactly full" from "too large".
         let more = size.min(max.saturating_add(1) - out.len() as u64);
         let bytes = out.len() as u64 + more;
         room.reserve(&mut out, (bytes, max), memory, line).await;
         if !room.is_large() {
             line.step = RequestPhase::Room;
-            let patience = deadline.saturating_duration_since(Instant::now());
-            room.permit.grow(more, patience).await.map_err(|short: BudgetExceeded| {
+            let max_wait = deadline.saturating_duration_since(Instant::now());
+            room.permit.grow(more, max_wait).await.map_err(|short: BudgetExceeded| {
                 let reason = if matches!(short, BudgetExceeded::Busy { .. }) { FetchError::BUSY } else { "memory" };
                 FetchError::new(reason, short.to_string())
             })?;
@@ -241,7 +241,7 @@ async fn unpack(
     Ok(Bytes::from(out))
 }
 
-/// What the last four bytes of a gzip file say about its size, and one more, so that an honest body is read in one step.
+/// What the last four bytes of a gzip file declare about its size, and one more, so that an honest body is read in one step.
 fn promised(packed: &[u8]) -> u64 {
     packed.last_chunk().map_or(0, |size| u64::from(u32::from_le_bytes(*size)) + 1)
 }

@@ -45,7 +45,7 @@ impl fmt::Display for HostPort {
 pub(super) struct OpenConnection {
     pub(super) stream: Box<dyn ByteStream>,
     pub(super) endpoint: HostPort,
-    /// With which it was opened: renewed certificates ask for a new connection.
+    /// With which it was opened: renewed certificates require a new connection.
     pub(super) keys: Option<Arc<ClientConfig>>,
     pub(super) place: ConnectionSlot,
 }
@@ -62,7 +62,7 @@ pub struct TargetConnection {
 }
 
 impl TargetConnection {
-    /// The idle connection, if it leads to this endpoint and nobody has hung up.
+    /// The idle connection, if it leads to this endpoint and is still open.
     pub(super) fn reuse(&mut self, endpoint: &HostPort, keys: Option<&Arc<ClientConfig>>) -> Option<OpenConnection> {
         let (mut open, since) = *self.idle.take()?;
         let same_keys = match (&open.keys, keys) {
@@ -70,7 +70,7 @@ impl TargetConnection {
             (Some(then), Some(now)) => Arc::ptr_eq(then, now),
             _ => false,
         };
-        // An idle connection has nothing to say: an end or a byte means that it is no good.
+        // An idle connection receives nothing: an end or a byte means that it is no good.
         let mut quiet = || open.stream.read(&mut [0]).now_or_never().is_none();
         (open.endpoint == *endpoint && same_keys && since.elapsed() < IDLE_MAX && quiet()).then_some(open)
     }
@@ -82,7 +82,7 @@ impl TargetConnection {
     /// The time is up: who is to blame, and what was missing.
     pub(super) fn timeout_error(&self, timeout: Duration) -> FetchError {
         let reason = match self.step {
-            // Whoever had no answer last time stays down until there is a place to ask again.
+            // A target that did not respond last time stays down until a slot is free to try again.
             RequestPhase::Queue if self.failed => "timeout",
             RequestPhase::Queue | RequestPhase::Room => FetchError::BUSY,
             _ => "timeout",
@@ -91,7 +91,7 @@ impl TargetConnection {
     }
 }
 
-/// How far a question has come; says what was missing when the time was up.
+/// The progress of a request, for the message of a timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum RequestPhase {
     /// Waiting for a free connection of ours.
@@ -100,7 +100,7 @@ pub(super) enum RequestPhase {
     Name,
     Connect,
     Handshake,
-    /// Asked, and nothing has come.
+    /// Sent, and nothing has come.
     Answer,
     /// So many bytes of the body have come, before decompression.
     Body(u64),

@@ -38,8 +38,8 @@ impl ConnectionLimit {
     /// Waits for a place. `failed`: the last question to this target had no answer.
     pub(super) async fn place(&self, failed: bool) -> ConnectionSlot {
         // Neither semaphore is ever closed.
-        let ailing = if failed { self.failing_targets.clone().acquire_owned().await.ok() } else { None };
-        ConnectionSlot { _one: self.all.clone().acquire_owned().await.ok(), failing_targets: ailing }
+        let failing = if failed { self.failing_targets.clone().acquire_owned().await.ok() } else { None };
+        ConnectionSlot { _one: self.all.clone().acquire_owned().await.ok(), failing_targets: failing }
     }
 
     /// May a connection stay open until its next question?
@@ -58,14 +58,14 @@ mod tests {
     async fn those_who_never_answer_fill_a_quarter_and_no_more() {
         let sockets = ConnectionLimit::new(16);
         assert_eq!(sockets.total, 8);
-        let ailing = [sockets.place(true).await, sockets.place(true).await];
+        let failing = [sockets.place(true).await, sockets.place(true).await];
         assert!(sockets.place(true).now_or_never().is_none(), "the third waits");
         let mut well = Vec::new();
         for _ in 0..6 {
             well.push(sockets.place(false).now_or_never().expect("there is room for the others"));
         }
         assert!(!sockets.may_keep(&mut well[0]), "no place is free");
-        drop(ailing);
+        drop(failing);
         assert!(sockets.may_keep(&mut well[0]));
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn proxy_authorization(access: &Access) -> Result<Option<HeaderValue>
     secret_header(&format!("Basic {}", base64::encode(pair.as_bytes()))).map(Some)
 }
 
-/// Asks the proxy for a way through to `address`.
+/// Requests a tunnel to `address` from the proxy.
 async fn tunnel(wire: &mut Box<dyn ByteStream>, address: &str, access: &Access) -> Result<(), FetchError> {
     let fault =
         |why: &dyn std::fmt::Display| FetchError::new("connect", format!("the proxy gives no way to {address}: {why}"));

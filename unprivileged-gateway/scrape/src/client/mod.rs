@@ -37,7 +37,7 @@ const REDIRECTS_MAX: usize = 10;
 const READ_AHEAD: usize = 64 << 10;
 const AGENT: &str = concat!("Bulkhead/", env!("CARGO_PKG_VERSION"));
 
-/// Asks targets. Cheap to clone; one serves the whole gateway.
+/// Scrapes targets. Cheap to clone; one serves the whole gateway.
 #[derive(Clone)]
 pub struct Client(Arc<Inner>);
 
@@ -66,7 +66,7 @@ pub struct ScrapeResponse {
 pub struct FetchError {
     /// From a small fixed set: `timeout`, `name`, `connect`, `tls`, `credential`, `redirect`, `status`, `unauthorized`, `body_limit`, `memory`, `broken`, and [`FetchError::BUSY`].
     pub reason: &'static str,
-    /// For people: what happened, and where.
+    /// For users: what happened, and where.
     pub text: String,
 }
 
@@ -124,8 +124,8 @@ impl Client {
         let begun = Instant::now();
         let deadline = begun + target.timeout;
         line.step = RequestPhase::Queue;
-        let asked = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
-        let answer = asked.unwrap_or_else(|| Err(line.timeout_error(target.timeout)));
+        let requested = until(deadline, self.follow(target, settings, accept, line, deadline)).await;
+        let answer = requested.unwrap_or_else(|| Err(line.timeout_error(target.timeout)));
         line.failed = answer.is_err();
         answer
     }
@@ -186,10 +186,10 @@ impl Client {
         if let Some(open) = line.reuse(&way.endpoint, keys.as_ref()) {
             line.step = RequestPhase::Answer;
             let request = way.request(accept, authorization.as_ref())?;
-            let asked = self.exchange(open, request, settings, line, deadline).await;
-            // The other side may have hung up in the very moment that we asked; a GET can be asked again.
-            if !(asked.is_err() && line.step == RequestPhase::Answer) {
-                return asked;
+            let requested = self.exchange(open, request, settings, line, deadline).await;
+            // The target may have closed the connection just as the request was sent; a GET can be repeated.
+            if !(requested.is_err() && line.step == RequestPhase::Answer) {
+                return requested;
             }
         }
         let request = way.request(accept, authorization.as_ref())?;
@@ -280,11 +280,11 @@ fn is_redirect(status: StatusCode) -> bool {
 
 /// Will the other side take another question on this connection?
 fn stays_open<B>(response: &Response<B>) -> bool {
-    let said = response.headers().get(header::CONNECTION).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let says = |word: &str| said.split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
+    let reported = response.headers().get(header::CONNECTION).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let mentions = |word: &str| reported.split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
     match response.version() {
-        http::Version::HTTP_10 => says("keep-alive"),
-        _ => !says("close"),
+        http::Version::HTTP_10 => mentions("keep-alive"),
+        _ => !mentions("close"),
     }
 }
 

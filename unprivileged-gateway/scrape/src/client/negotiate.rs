@@ -1,4 +1,4 @@
-//! Which forms of exposition are asked for, and which one came.
+//! Which forms of exposition are requested, and which one came.
 
 use super::FetchError;
 use discovery::{Protocol, Settings};
@@ -39,7 +39,7 @@ const fn media_type(protocol: Protocol) -> &'static str {
     }
 }
 
-/// What the header `Content-Type` of an answer says; where it says nothing usable, the job's fallback.
+/// The format from `Content-Type`, or the job's fallback.
 ///
 /// Errors: there is no fallback.
 pub fn format(content_type: &str, fallback: Option<Protocol>) -> Result<Format, FetchError> {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_is_what_alloy_asks_for() {
+    fn what_is_requested_is_what_alloy_requests() {
         let native = "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.6,\
             application/openmetrics-text;version=1.0.0;escaping=underscores;q=0.5,application/openmetrics-text;version=0.0.1;q=0.4,\
             text/plain;version=1.0.0;escaping=underscores;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";

@@ -1,4 +1,4 @@
-//! The client at endpoints that behave, and at endpoints that do not: sockets on loopback that say exactly what a test tells them.
+//! The client at endpoints that behave, and at endpoints that do not: sockets on loopback that send exactly what a test gives them.
 
 use super::*;
 use config::{Secret, SecretSource};
@@ -14,18 +14,18 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Clone)]
 enum ScriptedResponse {
     Bytes(Vec<u8>),
-    /// Says this and hangs up.
+    /// Sends this and hangs up.
     Last(Vec<u8>),
-    /// Says this and then nothing, for ever.
+    /// Sends this and then nothing, for ever.
     Silence(Vec<u8>),
-    /// Says this again and again.
+    /// Sends this again and again.
     Endless(Vec<u8>, Vec<u8>),
 }
 
 /// An endpoint, the heads of the questions it got, and how many connections it accepted.
 struct FakeTarget {
     address: SocketAddr,
-    asked: Arc<Mutex<Vec<String>>>,
+    requested: Arc<Mutex<Vec<String>>>,
     connections: Arc<Mutex<usize>>,
 }
 
@@ -33,20 +33,24 @@ impl FakeTarget {
     async fn new(mut script: Vec<ScriptedResponse>) -> FakeTarget {
         script.reverse();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let host =
-            FakeTarget { address: listener.local_addr().unwrap(), asked: Arc::default(), connections: Arc::default() };
-        let (asked, connections, script) = (host.asked.clone(), host.connections.clone(), Arc::new(Mutex::new(script)));
+        let host = FakeTarget {
+            address: listener.local_addr().unwrap(),
+            requested: Arc::default(),
+            connections: Arc::default(),
+        };
+        let (requested, connections, script) =
+            (host.requested.clone(), host.connections.clone(), Arc::new(Mutex::new(script)));
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 *connections.lock().unwrap() += 1;
-                tokio::spawn(serve(socket, asked.clone(), script.clone()));
+                tokio::spawn(serve(socket, requested.clone(), script.clone()));
             }
         });
         host
     }
 
-    fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    fn requested(&self) -> Vec<String> {
+        self.requested.lock().unwrap().clone()
     }
 
     fn target(&self) -> Target {
@@ -54,7 +58,7 @@ impl FakeTarget {
     }
 }
 
-async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Arc<Mutex<Vec<ScriptedResponse>>>) {
+async fn serve(mut socket: TcpStream, requested: Arc<Mutex<Vec<String>>>, script: Arc<Mutex<Vec<ScriptedResponse>>>) {
     loop {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -63,7 +67,7 @@ async fn serve(mut socket: TcpStream, asked: Arc<Mutex<Vec<String>>>, script: Ar
                 Err(_) => return,
             }
         }
-        asked.lock().unwrap().push(String::from_utf8(head).unwrap());
+        requested.lock().unwrap().push(String::from_utf8(head).unwrap());
         let Some(next) = script.lock().unwrap().pop() else { return };
         let (first, then) = match next {
             ScriptedResponse::Bytes(bytes) => (bytes, None),
@@ -115,13 +119,13 @@ fn gzip(body: &[u8]) -> Vec<u8> {
     packed.finish().unwrap()
 }
 
-/// Asks once with default settings.
-async fn ask(say: ScriptedResponse) -> Result<(String, usize), FetchError> {
-    ask_with(say, Settings::default()).await
+/// Scrapes once with default settings.
+async fn fetch(script: ScriptedResponse) -> Result<(String, usize), FetchError> {
+    scrape_with(script, Settings::default()).await
 }
 
-async fn ask_with(say: ScriptedResponse, settings: Settings) -> Result<(String, usize), FetchError> {
-    let host = FakeTarget::new(vec![say]).await;
+async fn scrape_with(script: ScriptedResponse, settings: Settings) -> Result<(String, usize), FetchError> {
+    let host = FakeTarget::new(vec![script]).await;
     let answer = client().get(&host.target(), &settings, "*/*", &mut TargetConnection::default()).await?;
     Ok((String::from_utf8_lossy(&answer.body).into_owned(), answer.room.permit.bytes() as usize))
 }
@@ -139,7 +143,7 @@ async fn one_connection_serves_many_questions_and_each_says_what_prometheus_says
     let second = client.get(&target, &Settings::default(), "text/plain", &mut line).await.unwrap();
     assert_eq!(&second.body[..], b"a 2\n");
     assert_eq!(*host.connections.lock().unwrap(), 1);
-    let head = &host.asked()[0].to_lowercase();
+    let head = &host.requested()[0].to_lowercase();
     for wanted in [
         "get /metrics http/1.1\r\n",
         &format!("host: {}\r\n", host.address),
@@ -166,12 +170,12 @@ async fn a_connection_that_was_closed_meanwhile_costs_no_scrape() {
 #[tokio::test]
 async fn a_packed_body_is_unpacked_and_paid_for_exactly() {
     let text = "a_metric{label=\"value\"} 1\n".repeat(40_000);
-    let answer = ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
+    let answer = fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(text.as_bytes())))).await;
     assert_eq!(answer, Ok((text.clone(), text.len())));
     // Chunked, in pieces that are no lines.
     let chunks: String =
         text.as_bytes().chunks(7777).map(|c| format!("{:x}\r\n{}\r\n", c.len(), String::from_utf8_lossy(c))).collect();
-    let answer = ask(ScriptedResponse::Bytes(
+    let answer = fetch(ScriptedResponse::Bytes(
         format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n{chunks}0\r\n\r\n").into(),
     ))
     .await;
@@ -188,54 +192,54 @@ async fn bodies_that_are_no_answers_fail_with_their_reason() {
         b"100\r\n".iter().copied().chain([b'x'; 256]).chain(*b"\r\n").collect(),
     );
 
-    let too_large = fault(ask_with(endless.clone(), limited.clone()).await);
+    let too_large = fault(scrape_with(endless.clone(), limited.clone()).await);
     assert_eq!(too_large.reason, "body_limit");
     assert!(too_large.text.contains("larger than 1kB"), "{too_large}");
     let announced = b"HTTP/1.1 200 OK\r\nContent-Length: 1001\r\n\r\n".to_vec();
     assert_eq!(
-        fault(ask_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason,
+        fault(scrape_with(ScriptedResponse::Silence(announced), limited.clone()).await).reason,
         "body_limit",
         "before a byte is read"
     );
     let packed = ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&[b'x'; 2000])));
-    assert_eq!(fault(ask_with(packed, limited).await).reason, "body_limit");
+    assert_eq!(fault(scrape_with(packed, limited).await).reason, "body_limit");
 
     let bomb = fault(
-        ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await,
+        fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &gzip(&vec![0; 1 << 20]).repeat(300)))).await,
     );
     assert!(bomb.reason == "body_limit" && bomb.text.contains("limits.body"), "{bomb}");
     let error = fault(
-        ask(ScriptedResponse::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await,
+        fetch(ScriptedResponse::Bytes(b"HTTP/1.1 500 Oh\r\nContent-Length: 12\r\n\r\nno\ndatabase\n".to_vec())).await,
     );
     assert_eq!(error.text, "server returned HTTP status 500 Internal Server Error: no database");
 
     let short =
-        fault(ask(ScriptedResponse::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
+        fault(fetch(ScriptedResponse::Last(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\na 1\n".to_vec())).await);
     assert_eq!(short.reason, "broken");
     assert!(short.text.contains("broke off after 4 bytes"), "{short}");
-    let not_packed = fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
+    let not_packed = fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", b"a 1\n"))).await);
     assert!(not_packed.text.contains("packed body cannot be read"), "{not_packed}");
     let cut: Vec<u8> = gzip(&[b'x'; 5000]).into_iter().take(20).collect();
-    assert_eq!(fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
-    assert_eq!(fault(ask(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"x"))).await).reason, "broken");
-    assert_eq!(fault(ask(ScriptedResponse::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
+    assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: gzip\r\n", &cut))).await).reason, "broken");
+    assert_eq!(fault(fetch(ScriptedResponse::Bytes(ok("Content-Encoding: br\r\n", b"x"))).await).reason, "broken");
+    assert_eq!(fault(fetch(ScriptedResponse::Bytes(b"what?\r\n\r\n".to_vec())).await).reason, "broken");
     let status = fault(
-        ask(ScriptedResponse::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await,
+        fetch(ScriptedResponse::Bytes(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n".to_vec())).await,
     );
     assert_eq!(
         (status.reason, status.text.as_str()),
         ("status", "server returned HTTP status 503 Service Unavailable")
     );
     assert_eq!(
-        fault(ask(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
+        fault(fetch(ScriptedResponse::Bytes(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())).await).reason,
         "status",
         "only 200 is a scrape"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_is_too_slow_is_told_how_far_it_came() {
-    let slow = |say| async { ask(say).await.expect_err("too slow") };
+async fn a_timeout_names_the_phase_it_reached() {
+    let slow = |script| async { fetch(script).await.expect_err("too slow") };
     let silent = slow(ScriptedResponse::Silence(Vec::new())).await;
     assert_eq!(
         (silent.reason, silent.text.as_str()),
@@ -257,7 +261,7 @@ async fn a_gateway_without_memory_blames_itself() {
 }
 
 #[tokio::test]
-async fn nobody_at_home_is_said_with_the_address() {
+async fn a_refused_connection_is_reported_with_the_address() {
     let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let target = target(&free.to_string(), Duration::from_secs(5));
     let fault = client().get(&target, &Settings::default(), "*/*", &mut TargetConnection::default()).await.unwrap_err();
@@ -282,11 +286,11 @@ async fn a_credential_follows_a_redirect_at_home_and_never_goes_elsewhere() {
     let answer =
         client().get(&home.target(), &with_token(true), "*/*", &mut TargetConnection::default()).await.unwrap();
     assert_eq!(&answer.body[..], b"a 1\n");
-    let asked = home.asked();
-    assert!(asked[1].starts_with("GET /other?x=1 "), "{}", asked[1]);
-    assert!(asked.iter().all(|head| head.contains("Bearer hunter2")));
-    assert!(elsewhere.asked()[0].starts_with("GET /there "));
-    assert!(!elsewhere.asked()[0].contains("hunter2"), "a credential left its target");
+    let requested = home.requested();
+    assert!(requested[1].starts_with("GET /other?x=1 "), "{}", requested[1]);
+    assert!(requested.iter().all(|head| head.contains("Bearer hunter2")));
+    assert!(elsewhere.requested()[0].starts_with("GET /there "));
+    assert!(!elsewhere.requested()[0].contains("hunter2"), "a credential left its target");
 }
 
 #[tokio::test]
@@ -296,7 +300,7 @@ async fn a_job_without_redirects_goes_nowhere() {
     let fault =
         client().get(&home.target(), &with_token(false), "*/*", &mut TargetConnection::default()).await.unwrap_err();
     assert_eq!(fault.reason, "redirect");
-    assert!(elsewhere.asked().is_empty());
+    assert!(elsewhere.requested().is_empty());
     let round = FakeTarget::new(vec![moved("/"); 20]).await;
     let fault =
         client().get(&round.target(), &with_token(true), "*/*", &mut TargetConnection::default()).await.unwrap_err();
@@ -337,9 +341,9 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
     for good in [true, false, true] {
         assert_eq!(client.get(&target, &settings, "*/*", &mut line).await.is_ok(), good);
     }
-    let shown: Vec<bool> = home.asked().iter().map(|head| head.contains("Bearer first")).collect();
+    let shown: Vec<bool> = home.requested().iter().map(|head| head.contains("Bearer first")).collect();
     assert_eq!(shown, [true, true, false]);
-    assert!(home.asked()[2].contains("Bearer second"));
+    assert!(home.requested()[2].contains("Bearer second"));
 }
 
 /// The event loop has no time until the answer has come and the target's time is over by any clock on the wall.
@@ -347,19 +351,19 @@ async fn a_token_is_fetched_once_and_again_after_the_target_refused_it() {
 async fn an_answer_that_came_in_time_counts_however_late_we_look() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let target = target(&listener.local_addr().unwrap().to_string(), Duration::from_millis(300));
-    let (asked, was_asked) = tokio::sync::oneshot::channel();
+    let (requested, was_requested) = tokio::sync::oneshot::channel();
     let (answered, was_answered) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();
         let mut head = [0; 4096];
         let _ = std::io::Read::read(&mut socket, &mut head).unwrap();
-        asked.send(()).unwrap();
+        requested.send(()).unwrap();
         socket.write_all(&ok("", b"a 1\n")).unwrap();
         answered.send(socket).unwrap();
     });
     let begun = std::time::Instant::now();
     let busy = async {
-        was_asked.await.unwrap();
+        was_requested.await.unwrap();
         let socket = was_answered.recv().unwrap();
         while begun.elapsed() < 2 * target.timeout {
             std::hint::spin_loop();

@@ -89,7 +89,7 @@ fn cut(tls: &Tls, home: bool) -> Result<ClientConfig, FetchError> {
 fn versions(tls: &Tls) -> Result<Vec<&'static SupportedProtocolVersion>, FetchError> {
     let number = |text: &Option<String>, open: u8| match text.as_deref() {
         None | Some("") => Ok(open),
-        // Older ones are not spoken; as the least version they ask for nothing.
+        // Older versions are not supported; as a minimum they have no effect.
         Some("TLS10" | "TLS11") => Ok(11),
         Some("TLS12") => Ok(12),
         Some("TLS13") => Ok(13),
@@ -97,12 +97,12 @@ fn versions(tls: &Tls) -> Result<Vec<&'static SupportedProtocolVersion>, FetchEr
     };
     let (least, most) = (number(&tls.min_version, 12)?, number(&tls.max_version, 13)?);
     let all = [(12, &version::TLS12), (13, &version::TLS13)];
-    let spoken: Vec<_> =
+    let negotiated: Vec<_> =
         all.into_iter().filter(|(n, _)| (least..=most).contains(n)).map(|(_, version)| version).collect();
-    if spoken.is_empty() {
+    if negotiated.is_empty() {
         return Err(FetchError::new("tls", "the job's versions of TLS leave none that is spoken here (TLS12, TLS13)"));
     }
-    Ok(spoken)
+    Ok(negotiated)
 }
 
 fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, FetchError> {

@@ -28,7 +28,7 @@ pub enum Reason {
     Denied,
     /// Reading failed.
     Failed,
-    /// It does not look as the kernel's documentation says.
+    /// It does not look as the kernel's documentation describes.
     Malformed,
     TooLarge,
     /// A file system did not answer in time; a dead network mount does that.
@@ -91,7 +91,7 @@ impl Root {
     }
 }
 
-/// What a collector says of a file that it does not understand.
+/// A collector's error for a file that it cannot parse.
 pub(super) fn malformed(file: &str, expected: &str) -> HostReadError {
     HostReadError { what: format!("/proc/{file}"), reason: Reason::Malformed, detail: format!("no {expected} in it") }
 }

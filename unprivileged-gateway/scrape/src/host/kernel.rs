@@ -1,4 +1,4 @@
-//! What the kernel says of itself: processors, memory, load, pressure, counters.
+//! Kernel metrics: processors, memory, load, pressure, counters.
 //!
 //! Each function is one of node-exporter's collectors: it reads its file, understands it whole, and only then writes rows.
 //! Limitation: names and units were learnt from node-exporter 1.5; what a later one renames is found by the comparing test alone.
@@ -32,16 +32,16 @@ pub(super) fn cpu(root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostRe
     if cpus.is_empty() {
         return Err(malformed("stat", "processor"));
     }
-    let (all, guest) = ("node_cpu_seconds_total", "node_cpu_guest_seconds_total");
+    let (all, client) = ("node_cpu_seconds_total", "node_cpu_guest_seconds_total");
     page.family(all, Counter, "Seconds the CPUs spent in each mode.");
-    page.family(guest, Counter, "Seconds the CPUs spent in guests (VMs) for each mode.");
+    page.family(client, Counter, "Seconds the CPUs spent in guests (VMs) for each mode.");
     for (cpu, times) in &cpus {
         let time = |at: usize| times.get(at).copied().unwrap_or(0.0);
         for (at, mode) in MODES.into_iter().enumerate() {
             page.row(all, &[("cpu", cpu), ("mode", mode)], time(at));
         }
         for (at, mode) in [(8, "user"), (9, "nice")] {
-            page.row(guest, &[("cpu", cpu), ("mode", mode)], time(at));
+            page.row(client, &[("cpu", cpu), ("mode", mode)], time(at));
         }
     }
     Ok(())

@@ -72,7 +72,7 @@ pub struct Host {
     root: Root,
     mounts: Mounts,
     telemetry: Telemetry,
-    /// What could not be read in the last round: said once, not each round.
+    /// What could not be read in the last round: logged once, not each round.
     reported_errors: Mutex<BTreeMap<&'static str, Reason>>,
 }
 
@@ -88,14 +88,14 @@ impl Host {
             None => self.mounts.collect(&self.root, page),
         };
         outcomes.push((name, read.is_ok(), begun.elapsed().as_secs_f64()));
-        let mut said = self.reported_errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported_errors.lock().unwrap_or_else(PoisonError::into_inner);
         match read {
             Ok(()) => {
-                said.remove(name);
+                reported.remove(name);
             }
             Err(unread) => {
                 self.telemetry.host_unread(name, unread.reason.name());
-                if said.insert(name, unread.reason) != Some(unread.reason) {
+                if reported.insert(name, unread.reason) != Some(unread.reason) {
                     tracing::warn!(collector = name, "{unread}; the host's metrics go without it");
                 }
             }

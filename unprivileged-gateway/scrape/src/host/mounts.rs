@@ -13,14 +13,14 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// How long the helper may take for all mounts together.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Mounts that become series.
 const MOUNTS_MAX: usize = 1024;
 /// Mount points whose tree is left out, as by Debian's node-exporter.
 const POINTS_LEFT_OUT: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/mnt", "/media"];
 /// Below these each mount is a container's.
 const CONTAINERS_LEFT_OUT: [&str; 2] = ["/var/lib/docker/", "/var/lib/containers/storage/"];
-/// Types that hold no files of anybody, as by node-exporter.
+/// Pseudo file systems, excluded as by node-exporter.
 const TYPES_LEFT_OUT: [&str; 24] = [
     "autofs",
     "binfmt_misc",
@@ -60,12 +60,12 @@ struct Mount {
 #[derive(Default)]
 pub(super) struct Mounts {
     /// A helper is out.
-    asking: Arc<AtomicBool>,
+    is_requesting: Arc<AtomicBool>,
 }
 
 impl Mounts {
     pub(super) fn collect(&self, root: &Root, page: &mut SampleWriter<'_>) -> Result<(), HostReadError> {
-        // The first process sees the host's mounts; who may not look at it sees his own.
+        // The first process sees the host's mounts; without access to it, this process's own are used.
         let text = root.read("1/mounts").or_else(|_| root.read("self/mounts"))?;
         let mounts = listed(&text)?;
         let stuck = |detail: &str| HostReadError {
@@ -73,26 +73,27 @@ impl Mounts {
             reason: Reason::Stuck,
             detail: format!("{detail}; a network mount whose server is gone does that"),
         };
-        if self.asking.swap(true, Ordering::SeqCst) {
+        if self.is_requesting.swap(true, Ordering::SeqCst) {
             return Err(stuck("the question of an earlier round is not answered yet"));
         }
-        let (asking, asked) = (self.asking.clone(), mounts.clone());
+        let (is_requesting, requested) = (self.is_requesting.clone(), mounts.clone());
         let (answer, answers) = mpsc::sync_channel(1);
         let helper = std::thread::Builder::new().name("host-mounts".into()).spawn(move || {
-            let answered: Vec<Option<Statfs>> = asked.iter().map(|mount| statfs(mount.point.as_str()).ok()).collect();
-            asking.store(false, Ordering::SeqCst);
-            // Nobody waits any more after a while; then the answer is of no use.
+            let answered: Vec<Option<Statfs>> =
+                requested.iter().map(|mount| statfs(mount.point.as_str()).ok()).collect();
+            is_requesting.store(false, Ordering::SeqCst);
+            // After the timeout the result is discarded.
             let _ = answer.send(answered);
         });
         if let Err(error) = helper {
-            self.asking.store(false, Ordering::SeqCst);
+            self.is_requesting.store(false, Ordering::SeqCst);
             return Err(HostReadError {
                 what: "file systems".into(),
                 reason: Reason::Failed,
                 detail: error.to_string(),
             });
         }
-        let answered = answers.recv_timeout(PATIENCE).map_err(|_| stuck("one did not answer within 2 s"))?;
+        let answered = answers.recv_timeout(TIMEOUT).map_err(|_| stuck("one did not answer within 2 s"))?;
         write(page, &mounts, &answered);
         Ok(())
     }
@@ -124,7 +125,7 @@ fn is_left_out(point: &str) -> bool {
     POINTS_LEFT_OUT.iter().any(below) || CONTAINERS_LEFT_OUT.iter().any(container)
 }
 
-/// Blanks and tabs stand in octal.
+/// Blanks and tabs are in octal.
 fn unescaped(point: &str) -> String {
     point.replace("\\040", " ").replace("\\011", "\t")
 }
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mounts_of_nobody_are_left_out_and_names_are_read_back() {
+    fn pseudo_mounts_are_left_out_and_names_are_read_back() {
         let text = "/dev/vda / ext4 rw,relatime 0 0\n/dev/vdb /srv/my\\040disk xfs ro,relatime 0 0\nproc /proc proc rw 0 0\n\
                     tmpfs /run/user/0 tmpfs rw 0 0\ntmpfs /runner tmpfs rw 0 0\n/dev/vda / ext4 rw,relatime 0 0\n\
                     overlay /var/lib/docker/overlay2/x/merged overlay rw 0 0\n/dev/vdc /var/lib/docker/ ext4 rw 0 0\n";
@@ -181,7 +182,7 @@ mod tests {
     #[test]
     fn a_helper_that_is_still_out_is_not_sent_again() {
         let mounts = Mounts::default();
-        mounts.asking.store(true, Ordering::SeqCst);
+        mounts.is_requesting.store(true, Ordering::SeqCst);
         let mut writer = model::series::SeriesWriter::new(&[]);
         let unread = mounts.collect(&Root::default(), &mut SampleWriter { writer: &mut writer, at_ms: 0 }).unwrap_err();
         assert_eq!((unread.reason, writer.samples()), (Reason::Stuck, 0));

@@ -85,7 +85,7 @@ fn what_cannot_be_read_is_left_out_and_counted_with_its_reason() {
 }
 
 #[test]
-fn no_byte_in_any_file_brings_the_round_to_a_fall() {
+fn no_byte_in_any_file_causes_a_panic() {
     let names =
         ["stat", "loadavg", "meminfo", "vmstat", "diskstats", "net/dev", "net/netstat", "net/snmp", "net/snmp6"];
     let names =
@@ -94,16 +94,16 @@ fn no_byte_in_any_file_brings_the_round_to_a_fall() {
         names.chain(["pressure/memory", "sys/fs/file-nr", "sys/kernel/ostype", "sys/kernel/osrelease"]).collect();
     let real: Vec<(&str, Vec<u8>)> =
         names.iter().map(|name| (*name, std::fs::read(Path::new("/proc").join(name)).unwrap_or_default())).collect();
-    let mut dice = fastrand::Rng::with_seed(7);
+    let mut rng = fastrand::Rng::with_seed(7);
     for _ in 0..60 {
         let folder = tempfile::tempdir().unwrap();
         for (name, bytes) in &real {
             let mut bytes = bytes.clone();
-            bytes.truncate(dice.usize(0..=bytes.len()));
-            for _ in 0..dice.usize(0..8) {
-                let at = dice.usize(0..bytes.len().max(1));
+            bytes.truncate(rng.usize(0..=bytes.len()));
+            for _ in 0..rng.usize(0..8) {
+                let at = rng.usize(0..bytes.len().max(1));
                 if let Some(byte) = bytes.get_mut(at) {
-                    *byte = dice.u8(..);
+                    *byte = rng.u8(..);
                 }
             }
             let path = folder.path().join(name);
@@ -130,7 +130,7 @@ impl Drop for Exporter {
 }
 
 impl Exporter {
-    /// `BULKHEAD_NODE_EXPORTER_BIN`, or what `scripts/lib.sh` unpacks. `None`: it cannot be had, and why was said.
+    /// `BULKHEAD_NODE_EXPORTER_BIN`, or what `scripts/lib.sh` unpacks. `None`: it cannot be had, and why was reported.
     fn start() -> Option<Exporter> {
         let binary = std::env::var_os("BULKHEAD_NODE_EXPORTER_BIN").map(PathBuf::from).or_else(unpacked);
         let Some(binary) = binary else {
@@ -193,7 +193,7 @@ const ROUNDS_MAX: usize = 10;
 
 /// What is wrong in one round. Names, labels and types must be right in every round, so they are asserted.
 fn compared(exporter: &Exporter, host: &Host) -> Vec<String> {
-    // A counter that both read moves between: ours must lie between two of theirs.
+    // A counter that both read moves between: ours must fall between two of theirs.
     let (before, their_types) = exporter.scrape();
     let (ours, types) = read(host);
     let (after, _) = exporter.scrape();

@@ -16,17 +16,17 @@ use net::dns::DnsResolver;
 use std::sync::Arc;
 use telemetry::now_ns;
 
-/// Pins up the programs that the configuration lists. Pods are pinned up by whoever watches them.
-pub fn list(config: Option<&Pull>, board: &JobRegistry) {
-    board.replace_jobs("static", config.map(static_jobs::jobs).unwrap_or_default());
+/// Pins up the programs that the configuration lists. The pod watch publishes their targets.
+pub fn list(config: Option<&Pull>, registry: &JobRegistry) {
+    registry.replace_jobs("static", config.map(static_jobs::jobs).unwrap_or_default());
 }
 
-/// Asks everybody on `board`.
-pub fn rounds(parts: &Parts<'_>, board: &JobRegistry) -> impl Future<Output = ()> + Send + use<> {
+/// Scrapes all targets of `registry`.
+pub fn rounds(parts: &Parts<'_>, registry: &JobRegistry) -> impl Future<Output = ()> + Send + use<> {
     let client = Client::new(parts.budget.clone(), DnsResolver::system());
     let task = pull::Puller { client, intake: parts.store.clone(), telemetry: parts.telemetry.clone() };
     let clock = Arc::new(|| i64::try_from(now_ns() / 1_000_000).unwrap_or(i64::MAX));
-    let (board, owner, roll) = (board.clone(), parts.owner.clone(), LoopStatus::default());
-    owner.watch(board.clone(), roll.lag_check());
-    ScrapeLoop { board, owner, task: Arc::new(task), clock, roll }.run(parts.stopped.clone())
+    let (registry, owner, loop_status) = (registry.clone(), parts.owner.clone(), LoopStatus::default());
+    owner.watch(registry.clone(), loop_status.lag_check());
+    ScrapeLoop { registry, owner, task: Arc::new(task), clock, loop_status }.run(parts.stopped.clone())
 }

@@ -1,4 +1,4 @@
-//! What is done at a target for its profiles: ask, look, lay into the log.
+//! Fetches a target's profile, validates it and appends it.
 
 use super::response::{profiles, summed};
 use crate::client::{Client, TargetConnection};
@@ -50,8 +50,9 @@ impl<I: Intake> TargetTask for Puller<I> {
             drop(answer);
             (made, before)
         });
-        let (made, before) =
-            work.await.map_err(|_| bad("looking into its profile ended by a bug; the next one begins anew"))?;
+        let (made, before) = work
+            .await
+            .map_err(|_| bad("looking into its profile ended by a bug; the next one begins without state"))?;
         notes.before = before;
         for body in made.map_err(ScrapeFailure::Target)? {
             self.keep(visit, profile, body).await.map_err(|text| ScrapeFailure::Ours("refused", text))?;
@@ -64,14 +65,14 @@ impl<I: Intake> TargetTask for Puller<I> {
 }
 
 impl<I: Intake> Puller<I> {
-    /// Into the log, and waits for the sync. Errors: the log refused it, and nobody holds it any more.
+    /// Into the log, and waits for the sync. Errors: the log refused it, and it is lost.
     async fn keep(&self, visit: &ScheduledScrape, profile: Profile, body: Bytes) -> Result<(), String> {
         let target = &visit.watched.target;
         let mut labels: Vec<(String, String)> =
             target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         labels.push(("__name__".to_owned(), profile.name().to_owned()));
         if !summed(profile).is_empty() {
-            // Pyroscope would take the difference once more.
+            // Pyroscope would take the difference again.
             labels.push(("__delta__".to_owned(), "false".to_owned()));
         }
         let length = body.len() as u64;

@@ -75,7 +75,7 @@ mod tests {
     const OCTETS: &str = "application/octet-stream";
 
     #[test]
-    fn a_profile_of_now_goes_on_as_it_came_and_one_since_the_start_as_its_difference() {
+    fn a_profile_of_now_continues_as_it_came_and_one_since_the_start_as_its_difference() {
         let before = &mut PreviousProfile::default();
         let cpu = profile(&["samples", "cpu"], &[1, 9], 3);
         assert_eq!(profiles(Profile::Cpu, OCTETS, &cpu, before), Ok(vec![cpu.clone()]));

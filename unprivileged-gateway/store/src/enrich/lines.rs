@@ -1,8 +1,8 @@
 //! Pod metadata for containers' logs.
 //!
-//! Namespace, pod and container stand in the file's path, so a line is never without them. The watch adds what the path cannot say: the
-//! application, the node, the runtime, and for a static pod the uid by which the API knows it. A file's first bytes may come before the
-//! watch has heard of the pod; they wait a moment, since lines with and without `app` would be two streams.
+//! Namespace, pod and container are in the file's path, so a line is never without them. The watch adds what the path cannot show: the application,
+//! the node, the runtime, and for a static pod the uid by which the API knows it. A file's first bytes may come before the watch has learned of the
+//! pod; they wait a moment, since lines with and without `app` would be two streams.
 //!
 //! Waiting delays the lines behind, so after a wait without result there is none for a while.
 
@@ -12,22 +12,22 @@ use pods::PodIndex;
 use std::time::{Duration, Instant};
 
 /// How long bytes wait for the pod's metadata, from when they came.
-pub const PATIENCE: Duration = Duration::from_secs(2);
-/// After a wait in vain nobody waits for this long.
+pub const TIMEOUT: Duration = Duration::from_secs(2);
+/// After a wait without success nothing waits for this long.
 const DISAPPOINTED: Duration = Duration::from_secs(60);
 
 /// Names for lines of one probe.
 pub struct LogFileMetadata {
     pods: PodIndex,
-    patience: Duration,
-    /// Nobody waits before.
+    max_wait: Duration,
+    /// No waiting before this time.
     next_wait_from: Option<Instant>,
 }
 
 impl LogFileMetadata {
-    /// `patience`: usually [`PATIENCE`].
-    pub fn new(pods: PodIndex, patience: Duration) -> LogFileMetadata {
-        LogFileMetadata { pods, patience, next_wait_from: None }
+    /// `max_wait`: usually [`TIMEOUT`].
+    pub fn new(pods: PodIndex, max_wait: Duration) -> LogFileMetadata {
+        LogFileMetadata { pods, max_wait, next_wait_from: None }
     }
 
     pub fn pods(&self) -> &PodIndex {
@@ -62,7 +62,7 @@ impl LogFileMetadata {
         if self.next_wait_from.is_some_and(|from| now < from) {
             return false;
         }
-        let late = now.saturating_duration_since(since) >= self.patience;
+        let late = now.saturating_duration_since(since) >= self.max_wait;
         if late {
             self.next_wait_from = Some(now + DISAPPOINTED);
         }
@@ -87,9 +87,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_told_what_their_path_does_not_say() {
+    fn lines_get_the_pod_metadata_that_their_path_lacks() {
         let pods = PodIndex::default();
-        let lines = LogFileMetadata::new(pods.clone(), PATIENCE);
+        let lines = LogFileMetadata::new(pods.clone(), TIMEOUT);
         assert_eq!(known(&lines, "a"), "");
         let mut pod = sample("a", "10.0.0.1");
         pod.meta.labels.insert("app.kubernetes.io/name".into(), "cart".into());
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_static_pod_gets_the_uid_by_which_the_api_knows_it() {
         let pods = PodIndex::default();
-        let lines = LogFileMetadata::new(pods.clone(), PATIENCE);
+        let lines = LogFileMetadata::new(pods.clone(), TIMEOUT);
         let mut pod = sample("api-uid", "10.0.0.1");
         pod.mirror = Some("0123abcd".into());
         pod.containers[0].id = String::new();
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn only_the_first_bytes_of_a_file_wait_and_only_where_a_watch_works() {
         let (pods, now) = (PodIndex::default(), Instant::now());
-        let mut lines = LogFileMetadata::new(pods.clone(), PATIENCE);
+        let mut lines = LogFileMetadata::new(pods.clone(), TIMEOUT);
         assert!(!lines.should_wait(&file("late"), true, now), "there is no API server");
         pods.replace_all(Vec::new());
         assert!(lines.should_wait(&file("late"), true, now));
@@ -123,7 +123,7 @@ mod tests {
         pods.watched(true);
         pods.put(Arc::new(sample("late", "10.0.0.1")));
         assert!(!lines.should_wait(&file("late"), true, now), "it has come");
-        let long_ago = now.checked_sub(PATIENCE).expect("the machine runs for longer");
+        let long_ago = now.checked_sub(TIMEOUT).expect("the machine runs for longer");
         assert!(!lines.should_wait(&file("never"), true, long_ago));
         assert!(!lines.should_wait(&file("another"), true, now), "one wait in vain is enough for a while");
     }

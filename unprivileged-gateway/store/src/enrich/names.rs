@@ -41,7 +41,7 @@ impl AttributeSet {
     }
 }
 
-/// What is known of a pod and does not stand in `without`, for [`model::attributes::ResourceAttributes`].
+/// What is known of a pod and is not in `without`, for [`model::attributes::ResourceAttributes`].
 pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signal, without: AttributeSet) -> Vec<u8> {
     let image = container.map(|c| Image::of(&c.image)).unwrap_or_default();
     let values = [
@@ -65,7 +65,7 @@ pub(super) fn attributes(pod: &Pod, container: Option<&Container>, signal: Signa
     out
 }
 
-/// What the pod says it is a part of.
+/// What the pod declares it is a part of.
 pub(super) fn app(pod: &Pod) -> Option<&str> {
     pod.meta.labels.get(APP).map(String::as_str).filter(|app| !app.is_empty())
 }
@@ -125,7 +125,7 @@ mod tests {
             deployment(&pod).map(str::to_owned)
         };
         assert_eq!(pod(Some(("ReplicaSet", "cart-web-5d9f")), Some("5d9f")).as_deref(), Some("cart-web"));
-        assert_eq!(pod(Some(("ReplicaSet", "cart-web")), None), None, "one that nobody deployed");
+        assert_eq!(pod(Some(("ReplicaSet", "cart-web")), None), None, "one that was not deployed");
         assert_eq!(pod(Some(("StatefulSet", "cart-5d9f")), Some("5d9f")), None);
         assert_eq!(pod(None, Some("5d9f")), None);
     }

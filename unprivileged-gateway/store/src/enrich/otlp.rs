@@ -1,11 +1,11 @@
 //! The pod behind each resource of an OTLP request.
 //!
-//! What a resource says of itself comes first (its pod's address, its pod's uid, its container's id, its pod's name), then the address
-//! that the connection came from: the order of the collector's `k8sattributes`. What is found is held against everything else that the
-//! resource says: an agent that forwards the spans of others has an address too, and they are not its own.
+//! The resource's own attributes come first (its pod's address, its pod's uid, its container's id, its pod's name), then the address that the
+//! connection came from: the order of the collector's `k8sattributes`. What is found is checked against the resource's other attributes: an agent
+//! that forwards the spans of others has an address too, and they are not its own.
 //!
-//! One pass over the attributes of each resource and one lookup; records are stepped over by their length. Limitation: behind a node that
-//! rewrites addresses, or in a node's own network, only what the resource says helps.
+//! One pass over the attributes of each resource and one lookup; records are stepped over by their length. Limitation: behind a node that rewrites
+//! addresses, or in a node's own network, only the resource's attributes help.
 
 use super::names::{self, AttributeSet};
 use model::attributes::{ResourceAttributes, ResourceAttributesBuilder};
@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Pods that forward what others say (their names hold one of these); their address says nothing.
+/// Pods that forward what others send (their names hold one of these); their address proves nothing.
 const FORWARDERS: [&str; 2] = ["jaeger-agent", "jaeger-collector"];
 
 /// What is known of each resource of a request that [`model::otlp::check`] found good. Without Kubernetes: nothing, at the price of a load.
@@ -30,12 +30,12 @@ pub fn resources(pods: &PodIndex, signal: Signal, peer: IpAddr, request: &[u8]) 
     let mut known: HashMap<(*const Pod, Option<usize>, AttributeSet), u32> = HashMap::new();
     for field in Fields(request).map_while(Result::ok) {
         let (1, Value::Bytes(content)) = field else { continue };
-        let clues = ResourceIdentity::read(content);
-        let set = clues.pod(pods, peer).map_or(0, |pod| {
-            let container = clues.container(&pod);
-            *known.entry((Arc::as_ptr(&pod), container, clues.has)).or_insert_with(|| {
+        let identity = ResourceIdentity::read(content);
+        let set = identity.pod(pods, peer).map_or(0, |pod| {
+            let container = identity.container(&pod);
+            *known.entry((Arc::as_ptr(&pod), container, identity.has)).or_insert_with(|| {
                 let container = container.and_then(|at| pod.containers.get(at));
-                table.add(names::attributes(&pod, container, signal, clues.has))
+                table.add(names::attributes(&pod, container, signal, identity.has))
             })
         });
         table.next(set);
@@ -43,7 +43,7 @@ pub fn resources(pods: &PodIndex, signal: Signal, peer: IpAddr, request: &[u8]) 
     table.finish()
 }
 
-/// What a resource says of where it comes from. Empty: nothing.
+/// The attributes of a resource that identify its pod. Empty: nothing.
 #[derive(Debug, Default)]
 struct ResourceIdentity<'a> {
     pod_ip: &'a str,
@@ -61,7 +61,7 @@ struct ResourceIdentity<'a> {
 impl<'a> ResourceIdentity<'a> {
     /// `content`: of a `Resource{Logs,Spans,Metrics}`, whose resource is field 1.
     fn read(content: &'a [u8]) -> ResourceIdentity<'a> {
-        let mut clues = ResourceIdentity::default();
+        let mut identity = ResourceIdentity::default();
         let messages = |bytes| {
             Fields(bytes).map_while(Result::ok).filter_map(|field| match field {
                 (1, Value::Bytes(message)) => Some(message),
@@ -69,9 +69,9 @@ impl<'a> ResourceIdentity<'a> {
             })
         };
         for pair in messages(content).flat_map(messages) {
-            clues.attribute(pair);
+            identity.attribute(pair);
         }
-        clues
+        identity
     }
 
     fn attribute(&mut self, pair: &'a [u8]) {
@@ -102,21 +102,21 @@ impl<'a> ResourceIdentity<'a> {
 
     fn pod(&self, pods: &PodIndex, peer: IpAddr) -> Option<Arc<Pod>> {
         let address = |text: &str| text.parse().ok().and_then(|ip| pods.by_ip(ip));
-        let said = |text: &'a str| Some(text).filter(|text| !text.is_empty());
-        let found = said(self.pod_ip)
+        let reported = |text: &'a str| Some(text).filter(|text| !text.is_empty());
+        let found = reported(self.pod_ip)
             .and_then(address)
-            .or_else(|| said(self.uid).and_then(|uid| pods.by_uid(uid)))
-            .or_else(|| said(self.container_id).and_then(|id| pods.by_container(id)))
-            .or_else(|| said(self.ip).and_then(address))
-            .or_else(|| said(self.pod).and_then(|pod| pods.by_name(said(self.namespace)?, pod)))
+            .or_else(|| reported(self.uid).and_then(|uid| pods.by_uid(uid)))
+            .or_else(|| reported(self.container_id).and_then(|id| pods.by_container(id)))
+            .or_else(|| reported(self.ip).and_then(address))
+            .or_else(|| reported(self.pod).and_then(|pod| pods.by_name(reported(self.namespace)?, pod)))
             .or_else(|| pods.by_ip(peer).filter(|pod| !FORWARDERS.iter().any(|name| pod.meta.key.name.contains(name))))
-            .or_else(|| said(self.host).and_then(address));
+            .or_else(|| reported(self.host).and_then(address));
         found.filter(|pod| self.agrees(pod))
     }
 
-    /// Whether nothing that the resource says speaks against the pod.
+    /// Whether no attribute of the resource contradicts the pod.
     fn agrees(&self, pod: &Pod) -> bool {
-        let is = |said: &str, real: &str| said.is_empty() || said == real;
+        let is = |reported: &str, real: &str| reported.is_empty() || reported == real;
         let key = &pod.meta.key;
         is(self.namespace, &key.namespace)
             && is(self.pod, &key.name)

@@ -50,21 +50,21 @@ fn who(pods: &PodIndex, peer: &str, resource: &[(&str, &str)]) -> Option<String>
 }
 
 #[test]
-fn a_pod_is_told_by_what_the_resource_says_then_by_where_it_came_from() {
+fn a_pod_is_found_by_resource_attributes_then_by_address() {
     let pods = cluster();
-    let nobody = "192.168.0.7";
+    let unreachable_address = "192.168.0.7";
     type Case = (&'static str, &'static [(&'static str, &'static str)], Option<&'static str>);
     let table: [Case; 14] = [
-        (nobody, &[], None),
+        (unreachable_address, &[], None),
         (PEER, &[], Some("a")),
         ("::ffff:10.0.0.1", &[], Some("a")),
         (PEER, &[("k8s.pod.ip", "10.0.0.2")], Some("b")),
-        (nobody, &[("container.id", "c-b")], Some("b")),
+        (unreachable_address, &[("container.id", "c-b")], Some("b")),
         (PEER, &[("container.id", "containerd://proxy-b")], Some("b")),
-        (nobody, &[("ip", "10.0.0.2")], Some("b")),
+        (unreachable_address, &[("ip", "10.0.0.2")], Some("b")),
         (PEER, &[("k8s.namespace.name", "shop"), ("k8s.pod.name", "cart-b")], Some("b")),
-        (nobody, &[("host.name", "10.0.0.1")], Some("a")),
-        (nobody, &[("host.name", "cart-a")], None),
+        (unreachable_address, &[("host.name", "10.0.0.1")], Some("a")),
+        (unreachable_address, &[("host.name", "cart-a")], None),
         (PEER, &[("k8s.pod.ip", "10.0.0.9")], None),
         (PEER, &[("k8s.pod.name", "another")], None),
         (PEER, &[("k8s.namespace.name", "bank")], None),
@@ -73,8 +73,8 @@ fn a_pod_is_told_by_what_the_resource_says_then_by_where_it_came_from() {
     for (peer, resource, uid) in table {
         assert_eq!(who(&pods, peer, resource).as_deref(), uid, "{peer} {resource:?}");
     }
-    // What the resource says itself is not said again, so the uid is found by another name.
-    let by_uid = names(&pods, Signal::Traces, nobody, &[&[("k8s.pod.uid", "b")]]);
+    // What the resource has itself is not added again, so the uid is found by another name.
+    let by_uid = names(&pods, Signal::Traces, unreachable_address, &[&[("k8s.pod.uid", "b")]]);
     assert!(by_uid[0].contains("k8s.pod.name=cart-b") && !by_uid[0].contains("uid"), "{by_uid:?}");
 }
 
@@ -150,7 +150,7 @@ async fn a_start_waits_for_the_first_list_and_not_for_ever() {
     let away = PodIndex::default();
     away.expect();
     away.watched(false);
-    assert!(!away.is_expected(), "whoever knows that nobody will answer need not wait");
+    assert!(!away.is_expected(), "without a watch there is no wait");
     let pods = PodIndex::default();
     pods.expect();
     let late = pods.clone();

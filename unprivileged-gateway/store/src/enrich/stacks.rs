@@ -7,11 +7,11 @@ use pods::PodIndex;
 use pods::object::Pod;
 use std::sync::Arc;
 
-/// Annotations that say what a pod's profiles are to be called, the strongest first.
+/// Annotations that specify what a pod's profiles are to be called, the strongest first.
 const SERVICE: [&str; 3] =
     ["profiles.grafana.com/service_name", "pyroscope.io/service_name", "resource.opentelemetry.io/service.name"];
 
-/// A container's names. Weakness of the rest: see the module.
+/// A container's names. Limitation of the rest: see the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
     pub namespace: Arc<str>,
@@ -21,8 +21,7 @@ pub struct Container {
     pub service: Option<String>,
 }
 
-/// Who runs in a container. `uid`: of its pod; either may be empty. None: nobody knows, or the pod has several containers and the id is
-/// none of them.
+/// Who runs in a container. `uid`: of its pod; either may be empty. None: unknown, or the pod has several containers and the id is none of them.
 pub fn container(pods: &PodIndex, id: &str, uid: &str) -> Option<Container> {
     let known = |text: &str| !text.is_empty();
     let by_id = Some(id).filter(|id| known(id)).and_then(|id| pods.by_container(id));

@@ -77,7 +77,7 @@ fn frames(store: &Store) -> Vec<(u32, Option<FileRef>, String)> {
 }
 
 #[tokio::test]
-async fn what_falls_is_told_yes_and_counted_and_lies_in_no_log() {
+async fn dropped_records_are_acknowledged_counted_and_not_stored() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
     assert_eq!(
@@ -96,7 +96,7 @@ async fn what_falls_is_told_yes_and_counted_and_lies_in_no_log() {
 }
 
 #[tokio::test]
-async fn a_file_goes_on_behind_what_fell_also_after_a_restart() {
+async fn a_file_continues_behind_what_fell_also_after_a_restart() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let line = |text: &str| format!("2026-01-01T00:00:00Z stdout F {text}\n");
     let (noise, other) =
@@ -106,7 +106,7 @@ async fn a_file_goes_on_behind_what_fell_also_after_a_restart() {
     assert_eq!(
         first.append_and_sync(piece(0, &noise)).await,
         Ok(SubmitResult::Duplicate),
-        "nobody reads it again for ever"
+        "it is not read again for ever"
     );
     assert_eq!(first.append_and_sync(piece(noise.len() as u64, &other)).await, Ok(SubmitResult::New));
     assert_eq!(telemetry.processed_so_far()[&Signal::Logs]["noise"], 3, "what was held already is not counted again");
@@ -132,7 +132,7 @@ async fn a_file_goes_on_behind_what_fell_also_after_a_restart() {
 }
 
 #[test]
-fn a_line_that_falls_falls_whole_across_a_rotation() {
+fn a_line_is_dropped_whole_across_a_rotation() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (store, telemetry) = store(dir.path(), STAGES, &PodIndex::default());
     let part = |tag: &str, text: &str| format!("2026-01-01T00:00:00Z stdout {tag} {text}\n");
@@ -159,7 +159,7 @@ fn a_line_that_falls_falls_whole_across_a_rotation() {
 }
 
 #[tokio::test]
-async fn the_journal_goes_on_behind_entries_that_fell() {
+async fn the_journal_continues_behind_entries_that_fell() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (store, _) = store(dir.path(), STAGES, &PodIndex::default());
     let entries = |seq, cursor: &str, lines: &[&str]| {
@@ -177,7 +177,7 @@ async fn the_journal_goes_on_behind_entries_that_fell() {
 }
 
 #[tokio::test]
-async fn labels_of_a_pod_can_be_asked_for_and_what_is_set_lies_beside_its_lines() {
+async fn labels_of_a_pod_can_be_requested_and_what_is_set_is_beside_its_lines() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let pods = PodIndex::default();
     let mut pod = pods::sample(UID, "10.0.0.1");

@@ -1,8 +1,8 @@
 //! Totals of the quarantine log, and which of its pieces an operator has dealt with.
 //!
-//! The totals are those of the pieces from the operator's cursor to the end that no note crosses off. An update reads only what was added
-//! since the last one; after a new note, everything is counted once more. Memory: one [`Count`] for each MiB or 1,024 pieces, and 16 bytes
-//! for each piece that was crossed off since quarantine was last empty.
+//! The totals are those of the pieces from the operator's cursor to the end that are not marked as handled. An update reads only what was added since
+//! the last one; after a new note, everything is counted again. Memory: one [`Count`] for each MiB or 1,024 pieces, and 16 bytes for each piece that
+//! was marked as delivered since quarantine was last empty.
 
 use super::{crossed_off, open};
 use crate::log_json::{frames, quarantine_start};
@@ -39,8 +39,8 @@ pub struct Summary {
     /// Everything below this number has been read.
     upto: u64,
     counts: VecDeque<Count>,
-    dealt_with: BTreeSet<u128>,
-    /// Pieces were crossed off that may have been counted.
+    handled: BTreeSet<u128>,
+    /// Pieces were marked as delivered that may have been counted.
     is_stale: bool,
 }
 
@@ -50,7 +50,7 @@ impl Summary {
         let start = quarantine_start(view);
         if start >= view.next_seq {
             // Notes concern pieces before them.
-            (self.counts, self.dealt_with) = Default::default();
+            (self.counts, self.handled) = Default::default();
         }
         loop {
             for frame in frames(view, self.upto.max(start)) {
@@ -67,12 +67,12 @@ impl Summary {
     /// These pieces are dealt with, by the hashes of their frames.
     pub fn cross_off(&mut self, frames: impl IntoIterator<Item = u128>) {
         for hash in frames {
-            self.is_stale |= self.dealt_with.insert(hash);
+            self.is_stale |= self.handled.insert(hash);
         }
     }
 
-    pub fn is_dealt_with(&self, frame: &Frame) -> bool {
-        self.dealt_with.contains(&frame.hash)
+    pub fn is_handled(&self, frame: &Frame) -> bool {
+        self.handled.contains(&frame.hash)
     }
 
     /// Everything below this number has been read.
@@ -100,13 +100,13 @@ impl Summary {
 
     fn count(&self, frame: &Frame) -> Count {
         let nothing = Count { from: frame.seq, ..Count::default() };
-        match open(&frame.payload).filter(|_| !self.is_dealt_with(frame)) {
+        match open(&frame.payload).filter(|_| !self.is_handled(frame)) {
             Some((header, bytes)) => Count { pieces: 1, records: header.items, bytes: bytes.len() as u64, ..nothing },
             None => nothing,
         }
     }
 
-    /// Leaves out what lies below the operator's cursor.
+    /// Leaves out what is below the operator's cursor.
     fn begin_at(&mut self, start: u64, view: &LogView) {
         while self.counts.get(1).is_some_and(|next| next.from <= start) {
             self.counts.pop_front();

@@ -86,7 +86,7 @@ async fn a_look_at_few_of_many_pieces_reads_few() {
 }
 
 #[tokio::test]
-async fn totals_and_pages_follow_what_is_crossed_off_and_passed() {
+async fn totals_and_pages_follow_what_is_marked_as_delivered_and_passed() {
     let quarantined = Fixture::new();
     let quarantine = quarantined.store.quarantine();
     let pieces: Vec<QuarantineItem> = (1..=3_000).map(|n| piece(n, 10)).collect();
@@ -100,8 +100,8 @@ async fn totals_and_pages_follow_what_is_crossed_off_and_passed() {
     assert_eq!(quarantined.list(2, Some(1_503)), (vec![1_502, 1_501], 1_490));
     quarantine.store(&piece(7, 10)).await.expect("there is room");
     assert_eq!(quarantined.list(1, None), (vec![3_002], 1_491), "3,001 is the note");
-    let afresh = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
-    assert_eq!((&afresh["total"], &afresh["records"]), (&json!(1_491), &json!(1_491)));
+    let reread = log_json::quarantine_list(&quarantined.view(), &mut Summary::default(), 1, None);
+    assert_eq!((&reread["total"], &reread["records"]), (&json!(1_491), &json!(1_491)));
     quarantine.release_up_to(3_003, 1_491);
     assert_eq!(quarantined.list(2, None), (vec![], 0));
 }

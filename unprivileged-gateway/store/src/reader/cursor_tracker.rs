@@ -16,7 +16,7 @@ pub struct Counts {
     pub sent: u64,
     pub quarantined: BTreeMap<&'static str, RecordsAndBytes>,
     pub damaged: u64,
-    /// By rule: it takes nothing new (`intake_off`), or somebody wanted them left out.
+    /// By rule: it takes nothing new (`intake_off`), or an operator wanted them left out.
     pub dropped: BTreeMap<&'static str, u64>,
     /// Lines whose end was cut off; they are among the others.
     pub cut: u64,
@@ -24,6 +24,11 @@ pub struct Counts {
 }
 
 impl Counts {
+    fn records(&self) -> u64 {
+        let quarantined: u64 = self.quarantined.values().map(|loss| loss.records).sum();
+        self.sent + quarantined + self.dropped.values().sum::<u64>() + self.damaged
+    }
+
     pub fn sent(bytes: u64) -> Counts {
         Counts { bytes, ..Counts::default() }
     }
@@ -67,7 +72,7 @@ pub struct CursorStep {
     pub items: u64,
     /// Of batches that are finished now, whether the cursor has passed them or not.
     pub counts: Counts,
-    /// Records that are counted and lie behind the cursor: they do not wait any more.
+    /// Records that are counted and are behind the cursor: they do not wait any more.
     pub ahead: u64,
 }
 
@@ -87,6 +92,8 @@ pub struct CursorTracker {
     batches: VecDeque<Batch>,
     next_id: u64,
     sent_upto: u64,
+    /// [`CursorStep::ahead`] of the last step.
+    ahead: u64,
 }
 
 impl CursorTracker {
@@ -125,7 +132,7 @@ impl CursorTracker {
         }
     }
 
-    /// A piece that was never held open by itself.
+    /// A piece that was never held open separately.
     pub fn count(&mut self, id: u64, counts: Counts) {
         self.hold(id);
         self.finish(id, counts);
@@ -156,6 +163,9 @@ impl CursorTracker {
         }
         self.merge_finished();
         step.ahead = self.batches.iter().filter(|b| b.is_counted).map(|b| b.items).sum();
+        // The ledger's equation, step by step: the cursor passes no record that is not accounted for.
+        assert_eq!(self.ahead + step.counts.records(), step.items + step.ahead, "the ledger would not add up");
+        self.ahead = step.ahead;
         let moved = step.seq > 0 || sent_upto > self.sent_upto || step.counts != Counts::default();
         self.sent_upto = self.sent_upto.max(sent_upto);
         moved.then_some(step)

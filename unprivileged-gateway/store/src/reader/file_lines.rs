@@ -1,4 +1,4 @@
-//! A frame as lines of files: what [`model::chunk::join`] needs to be told of it.
+//! A frame as lines of files: what [`model::chunk::join`] needs to know of it.
 //!
 //! Every frame's receive time closes lines that have been open for too long. When no frame comes, [`IdleLineTimer`] appends an empty
 //! one, so the result depends on the WAL alone.
@@ -18,14 +18,14 @@ use wal::{Codec, Frame, Log, NewFrame, Origin};
 
 /// Longer lines are cut on their way to an OTLP destination: what the log keeps whole. Unit: bytes.
 pub const OTLP_LINE_BYTES: usize = 1 << 20;
-/// A line is joined to a little more than its destination takes, so that whoever cuts it sees that there was more. Unit: bytes.
+/// A line is joined to a little more than its destination takes, so that the encoder that cuts it sees that there was more. Unit: bytes.
 const BEYOND_LIMIT_BYTES: usize = 8;
 /// Share of the memory budget for lines that are open, of all destinations together. Unit: 1/n.
 const OPEN_SHARE: u64 = 8;
 /// Room that a destination has at least. Unit: bytes.
 const OPEN_ROOM_MIN: u64 = 256 << 10;
 
-/// A tray for a destination whose lines end at `line_bytes`.
+/// An assembler for a destination whose lines end at `line_bytes`.
 pub fn joiner(config: &Config, line_bytes: usize) -> LineAssembler {
     let readers = destinations_of(config, Signal::Logs).len();
     let room = (config.memory.budget / OPEN_SHARE / readers.max(1) as u64).max(OPEN_ROOM_MIN);
@@ -76,7 +76,7 @@ impl<'a> Chunk<'a> {
         let (seq, received_at) = (self.frame.seq, self.intake_meta.received_at);
         let whose = clock_id(self.frame);
         let Some(file) = file else {
-            // What we say when the log falls silent is meant for all lines.
+            // The idle marker applies to all open lines.
             let is_closing = self.kind == Kind::LogChunk && whose == 0;
             joiner.advance_time(seq, received_at, (!is_closing).then_some(whose));
             while let Some(line) = joiner.closed() {
@@ -134,7 +134,7 @@ impl IdleLineTimer {
         self.since.map(|(_, seen)| seen + Duration::from_nanos(OPEN_NS))
     }
 
-    /// Appends an empty chunk that says how late it is. It holds no record; every reader of the log hears it.
+    /// Appends an empty chunk that carries the current time. It holds no record; every reader of the log sees it.
     pub fn append(&mut self, log: &Log, now: u64) {
         let Some((oldest, _)) = self.since else { return };
         let received_at = now.max(oldest.saturating_add(OPEN_NS));
@@ -147,7 +147,7 @@ impl IdleLineTimer {
             appended_at: received_at,
             ..NewFrame::default()
         };
-        // A log that cannot take it now is asked again when the line has been open for as long again.
+        // A log that cannot take it now is tried again when the line has been open for as long again.
         if let Err(e) = log.append(frame) {
             tracing::debug!(error = %e, "no closing for an open line");
         }

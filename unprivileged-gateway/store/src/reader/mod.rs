@@ -9,7 +9,7 @@ use crate::{Ledger, QuarantineItem, QuarantineLog};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a push that is on its way may go on after the end has come, so that its answer still moves the cursor.
+/// How long a push that is on its way may continue after the end has come, so that its answer still moves the cursor.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// What `work` gives, or None when the end has come and [`GRACE`] has passed since: a restart does not wait for a backend that does
@@ -17,7 +17,7 @@ const GRACE: Duration = Duration::from_secs(1);
 pub async fn unless_stopped<T>(stop: &watch::Receiver<bool>, work: impl Future<Output = T>) -> Option<T> {
     let mut stop = stop.clone();
     let too_long = async {
-        // A sender that is gone says the same.
+        // A sender that is gone means the same.
         let _ = stop.wait_for(|s| *s).await;
         tokio::time::sleep(GRACE).await;
     };

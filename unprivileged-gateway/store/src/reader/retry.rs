@@ -24,7 +24,7 @@ impl Backoff {
         self.tries = self.tries.saturating_add(1);
         let drawn = ceiling.mul_f64(random.clamp(0.0, 1.0)).max(SHORTEST);
         match hint {
-            // A little later than told, so that all who were told the same do not come at once.
+            // A little later than requested, so that senders do not all retry at the same moment.
             Some(h) => h.min(HINT_MAX) + SHORTEST.mul_f64(random.clamp(0.0, 1.0) * 5.0),
             None => drawn,
         }

@@ -1,4 +1,4 @@
-//! Loki's limits, and what it does not say.
+//! Loki's limits, and what it does not report.
 
 use super::*;
 use crate::shared;
@@ -32,8 +32,8 @@ fn all_arrive_once(setup: &Setup, sink: &Sink, sender: u32, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_attribute_name_that_loki_cannot_write_holds_up_nobody() {
-    let _stage = shared().await;
+async fn an_attribute_name_that_loki_cannot_write_holds_up_nothing() {
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let names = ["é", "日本", "ключ", "_", "__", "-", ""];
     for (seq, name) in names.iter().enumerate() {
@@ -52,7 +52,7 @@ async fn an_attribute_name_that_loki_cannot_write_holds_up_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_makes_loki_fail_is_found_and_kept_alone() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let (text, stream) = ("no reason that a sender could know", "service_name=\"cursed\"".to_owned());
     let fault = Fault { status: Some(500), stream: Some(stream), text: Some(text.into()), ..Fault::default() };
@@ -69,7 +69,7 @@ async fn a_record_that_makes_loki_fail_is_found_and_kept_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_larger_than_a_message_inside_loki_arrives_in_parts() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(unlimited()).await;
     accepted(&setup, "logs", &request("large", &lines(GOOD, 9_000, 1_000)));
     all_arrive_once(&setup, &sink, GOOD, 9_000);
@@ -79,7 +79,7 @@ async fn a_request_larger_than_a_message_inside_loki_arrives_in_parts() {
 
 /// A busy stream over its rate and quiet ones, in the same requests. Loki's answer speaks of the last stream of a push alone.
 async fn busy_and_quiet(shard_streams: bool) {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let limits =
         Loki { per_stream_rate_limit: 400 << 10, per_stream_rate_limit_burst: 300 << 10, shard_streams, ..unlimited() };
     let (setup, gateway, sink) = scenario(limits).await;
@@ -99,7 +99,7 @@ async fn busy_and_quiet(shard_streams: bool) {
     let ((unique, repeats), report) = (arrived(&sink, RecordKind::Loki, BAD), sink.report(false));
     let (discarded, unreported) = (report.discarded, report.unreported);
     assert_eq!(unique, 4_000, "dropped by Loki: {discarded:?}, {unreported} of them without a word");
-    // Entry by entry Loki keeps a part of what it refuses and does not say which.
+    // Entry by entry Loki keeps a part of what it refuses and does not report which.
     assert!(repeats == 0 || !shard_streams, "{repeats} lines twice");
 }
 
@@ -115,7 +115,7 @@ async fn a_stream_that_is_refused_line_by_line_loses_nothing_beside_quiet_ones()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_above_the_burst_of_the_tenant_gets_in_by_parts() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let limits = Loki { ingestion_rate_mb: 4.0, ingestion_burst_size_mb: 1.0, ..Loki::default() };
     let (setup, gateway, sink) = scenario(limits).await;
     accepted(&setup, "logs", &request("large", &lines(GOOD, 2_500, 1_000)));
@@ -125,14 +125,14 @@ async fn a_request_above_the_burst_of_the_tenant_gets_in_by_parts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loki_that_takes_no_metadata_gets_lines_without_it_or_holds_them_back_loudly() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { allow_structured_metadata: false, ..Loki::default() }).await;
     let records: Vec<_> = (0..40).map(|seq| line(GOOD, seq, 0, &[(6, &attribute("a", "b"))])).collect();
     accepted(&setup, "logs", &request("shop", &records));
     let row = wait_for("the lines, or a clear word", SETTLED, || {
         let row = gateway.destination("loki", "logs");
-        let is_said = row.last_error.contains("allow_structured_metadata");
-        (arrived(&sink, RecordKind::Loki, GOOD).0 == 40 || row.quarantined > 0 || is_said && row.waiting == 40)
+        let is_reported = row.last_error.contains("allow_structured_metadata");
+        (arrived(&sink, RecordKind::Loki, GOOD).0 == 40 || row.quarantined > 0 || is_reported && row.waiting == 40)
             .then_some(row)
     });
     assert_eq!(row.quarantined, 0, "it is a setting and not wrong data: {row:?}");
@@ -141,7 +141,7 @@ async fn a_loki_that_takes_no_metadata_gets_lines_without_it_or_holds_them_back_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { block_ingestion_until_s: 1 << 32, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 7, 0)));
     wait_for("Loki was asked", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
@@ -154,7 +154,7 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_a_push_with_one_line_over_a_limit_only_that_line_is_kept_and_sent_again() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     const HOUR: i64 = 3_600_000_000_000;
     let (setup, gateway, sink) = scenario(Loki { max_line_size: 1_024, ..Loki::default() }).await;
     let now = unix_ns();
@@ -192,7 +192,7 @@ async fn of_a_push_with_one_line_over_a_limit_only_that_line_is_kept_and_sent_ag
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_line_too_far_behind_its_stream_goes_into_one_of_its_own() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki::default()).await;
     let old = line_at(unix_ns() - 3 * 3_600_000_000_000, BAD, 0, 0, &[]);
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 5, 0)));
@@ -207,7 +207,7 @@ async fn a_line_too_far_behind_its_stream_goes_into_one_of_its_own() {
 /// Each refused record must not wait for a sync of its own: counted in commits, which depend on no clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "limits: { label_value: 30B }");
     let gateway = setup.start();
@@ -225,10 +225,10 @@ async fn a_good_line_behind_3000_refused_ones_waits_for_few_commits() {
 /// As programs in Go do it: a destination on this machine is reached without the proxy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destination_on_loopback_is_reached_past_a_proxy_from_the_environment() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");
-    // Nobody listens there.
+    // Nothing listens there.
     let proxy = format!("http://127.0.0.1:{}", free_port());
     let named = ["HTTP_PROXY", "http_proxy", "ALL_PROXY"].map(|name| format!("{name}={proxy}"));
     let without = ["-u", "NO_PROXY", "-u", "no_proxy"].map(str::to_owned);

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const SETTLED: Duration = Duration::from_secs(90);
 /// For a good record behind a bad one.
 const PROMPT: Duration = Duration::from_secs(15);
-/// The program that goes on as usual.
+/// The program that continues as usual.
 const STEADY: u32 = 0xfeed;
 
 fn unix_ns() -> i64 {
@@ -102,7 +102,7 @@ fn assert_alone(pieces: &[Value], texts: &[&str]) -> u64 {
     pieces.len() as u64
 }
 
-/// Waits for something while [`STEADY`] goes on: its records must keep arriving, each once.
+/// Waits for something while [`STEADY`] continues: its records must keep arriving, each once.
 fn meanwhile<T>(
     what: &str,
     (setup, sink, signal, lane): (&Setup, &Sink, &str, RecordKind),
@@ -126,7 +126,7 @@ fn meanwhile_lines<T>(what: &str, setup: &Setup, sink: &Sink, found: impl FnMut(
     meanwhile(what, (setup, sink, "logs", RecordKind::Loki), |seq| line(STEADY, seq, 0, &[]), found)
 }
 
-/// Waits until nothing waits for a destination any more, and checks that its counters and its state say so.
+/// Waits until nothing waits for a destination any more, and checks that its counters and its state report it.
 fn idle(gateway: &Gateway, kind: &str, name: &str) {
     let row = wait_for("nothing waits", SETTLED, || {
         let status = gateway.status();

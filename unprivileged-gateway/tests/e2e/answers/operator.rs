@@ -16,15 +16,15 @@ fn verb(setup: &Setup, words: &[&str]) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });
     // A request is under way nearly all the time, also when the command comes.
     let setup = Setup::default().loki("logs", sink.loki, "timeout: 3s");
     let gateway = setup.start();
     accepted(&setup, "logs", &request("cart", &lines(1, 1, 0)));
-    let said = wait_for("the record is named", SETTLED, || verb(&setup, &["wal", "set-aside", "loki/logs"]));
-    assert!(said.contains("cart"), "{said}");
+    let reported = wait_for("the record is named", SETTLED, || verb(&setup, &["wal", "set-aside", "loki/logs"]));
+    assert!(reported.contains("cart"), "{reported}");
     idle(&gateway, "loki", "logs");
     assert_eq!(assert_alone(&quarantine(&setup), &["set aside"]), 1);
     sink.fault(Fault::default());
@@ -36,7 +36,7 @@ async fn a_record_that_times_out_is_named_set_aside_and_sent_again() {
 async fn a_dead_destination_with_a_limit_loses_its_oldest_records_and_the_healthy_one_none() {
     const REQUESTS: u32 = 32;
     const LINES: u64 = 250;
-    let _stage = shared().await;
+    let _guard = shared().await;
     let (main, archive) = (sink().await, sink().await);
     archive.fault(Fault { status: Some(503), ..Fault::default() });
     let setup = Setup::default().loki("main", main.loki, "").loki("archive", archive.loki, "at_most: 4MiB");

@@ -35,7 +35,7 @@ fn times(sink: &Sink, service: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_that_pyroscope_refuses_holds_up_no_other() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("an open port"));
     let gateway = setup.start();
@@ -54,7 +54,7 @@ async fn a_profile_that_pyroscope_refuses_holds_up_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_above_the_burst_holds_up_no_other() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("an open port"));
     let gateway = setup.start();
@@ -72,7 +72,7 @@ async fn a_profile_above_the_burst_holds_up_no_other() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn good_profiles_of_a_refused_push_count_once() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("an open port"));
     let probe = FakeProbe::listen(&setup);

@@ -21,7 +21,7 @@ fn good(sender: u32, seq: u64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_arrive_once_at_a_server_that_packs_its_answers() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     for packed in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {
         let sink = sink().await;
         let setup = Setup::default().otlp("tempo", sink.otlp_grpc, &format!("signals: [ traces ]{packed}"));
@@ -38,15 +38,15 @@ async fn spans_arrive_once_at_a_server_that_packs_its_answers() {
     }
 }
 
-/// Records that the answer to a sender says were not taken.
+/// Records that the answer to a sender reports as rejected.
 fn rejected(answer: &Answer) -> u64 {
     use loadgen::wire::{Fields, Value, messages};
     let mut partial = messages(&answer.body, 1).filter_map(Result::ok).flat_map(Fields).filter_map(Result::ok);
     partial.find_map(|field| if let (1, Value::Int(count)) = field { Some(count) } else { None }).unwrap_or(0)
 }
 
-/// One bad record among three good ones, then more. The bad one may be refused at the listener, alone or with its request, where its sender hears
-/// of it; or be repaired; or be kept with the server's words.
+/// One bad record among three good ones, then more. The bad one may be refused at the listener, alone or with its request, where its sender learns of
+/// it; or be repaired; or be kept with the server's words.
 fn one_among_good_ones(
     (setup, gateway, sink): (&Setup, &Gateway, &Sink),
     (signal, lane): (&str, RecordKind),
@@ -54,14 +54,14 @@ fn one_among_good_ones(
     bad: &[Vec<u8>],
     texts: &[&str],
 ) {
-    let (mut taken, mut told) = (0, 0);
+    let (mut taken, mut notified) = (0, 0);
     for bad in bad {
         let records = [good(GOOD, 3 * taken), good(GOOD, 3 * taken + 1), bad.clone(), good(GOOD, 3 * taken + 2)];
         let answer = post(setup, signal, &request("shop", &records));
         assert!([200, 400].contains(&answer.status), "{}", answer.text());
         if answer.status == 200 {
             taken += 1;
-            told += rejected(&answer);
+            notified += rejected(&answer);
         }
     }
     let place = (setup, sink, signal, lane);
@@ -69,7 +69,7 @@ fn one_among_good_ones(
     let held = meanwhile("every record has its place", place, steady, || {
         let held = quarantine(setup);
         let kept: u64 = held.iter().filter_map(|piece| piece["records"].as_u64()).sum();
-        let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + told + kept;
+        let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + notified + kept;
         (placed >= 4 * taken).then_some(held)
     });
     assert_alone(&held, texts);
@@ -82,7 +82,7 @@ const TEXTS: [&str; 3] =
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_with_wrong_ids_take_no_others_with_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let bad: Vec<_> = [(8, 8), (20, 8), (16, 4), (16, 16), (0, 8)]
         .into_iter()
         .enumerate()
@@ -101,7 +101,7 @@ async fn spans_with_wrong_ids_take_no_others_with_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_records_that_lokis_otlp_endpoint_refuses_take_no_others_with_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let sink = sink().await;
     let at = sink.loki.expect("an open port");
     let send = format!("otlp: {{ backend: {{ endpoint: \"http://{at}/otlp\", protocol: http, signals: [ logs ] }} }}");

@@ -1,9 +1,8 @@
 //! Two databases side by side, and the list of differences that are meant.
 //!
-//! Scrapers do not come at the same moment, so times are translated first: the n-th scrape of a target is scrape n for both, and only
-//! times that the target gave itself stay what they are. Then every series must be in both with the same samples, or one entry of
-//! [`INTENDED`] must explain it; an entry explains by recomputing, never by name alone. Limitation: what the two have never been asked by
-//! the scripts is not compared.
+//! Scrapers do not come at the same moment, so times are translated first: the n-th scrape of a target is scrape n for both, and only times that the
+//! target gave itself stay what they are. Then every series must be in both with the same samples, or one entry of [`INTENDED`] must explain it; an
+//! entry explains by recomputing, never by name alone. Limitation: what the scripts do not cover is not compared.
 
 use e2e::prometheus::{Labels, STALE, Sample, Stored};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,18 +58,19 @@ impl JobSeries {
         Some(picture)
     }
 
-    /// How the series of a target that has left ended: what each said in the end, without repetitions. `None`: they have not.
+    /// How the series of a target that has left ended: what each reported in the end, without repetitions. `None`: they have not.
     pub(super) fn ended(stored: Stored) -> Option<JobSeries> {
         let mut picture = JobSeries::default();
         for (labels, samples) in stored {
-            let mut said: Vec<Sample> = samples.into_values().map(|sample| watchless(&labels, sample)).collect();
-            if said.last() != Some(&Sample::Plain(STALE)) {
+            let mut reported: Vec<Sample> = samples.into_values().map(|sample| watchless(&labels, sample)).collect();
+            if reported.last() != Some(&Sample::Plain(STALE)) {
                 return None;
             }
-            said.dedup();
-            picture
-                .0
-                .insert(labels, said.into_iter().enumerate().map(|(n, sample)| (When::Scrape(n), sample)).collect());
+            reported.dedup();
+            picture.0.insert(
+                labels,
+                reported.into_iter().enumerate().map(|(n, sample)| (When::Scrape(n), sample)).collect(),
+            );
         }
         (!picture.0.is_empty()).then_some(picture)
     }
@@ -175,8 +175,8 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
         below: ALWAYS,
         why: "a target that exposes `up` with its own labels cannot hide whether it answered; Prometheus stores the target's value",
         explains: |views, labels, theirs, ours| {
-            let told = |when: &When| matches!(when, When::Scrape(n) if views.answered(*n));
-            let truth = |(when, sample): (&When, &Sample)| number(sample) == f64::from(u8::from(told(when)));
+            let notified = |when: &When| matches!(when, When::Scrape(n) if views.answered(*n));
+            let truth = |(when, sample): (&When, &Sample)| number(sample) == f64::from(u8::from(notified(when)));
             name(labels) == "up" && theirs.is_some() && ours.is_some_and(|ours| ours.iter().all(truth))
         },
     },
@@ -185,7 +185,7 @@ pub(super) const INTENDED: [KnownDifference; 6] = [
 /// No version of Prometheus is known to do as we do.
 const ALWAYS: (u32, u32) = (u32::MAX, 0);
 
-/// What a scrape says about itself.
+/// What a scrape reports about itself.
 const REPORT: [&str; 5] = [
     "up",
     "scrape_duration_seconds",
@@ -203,8 +203,8 @@ fn number(sample: &Sample) -> f64 {
 }
 
 impl Views<'_> {
-    /// What our scraper said about a scrape.
-    fn said(&self, n: usize, series: &str) -> f64 {
+    /// What our scraper reported about a scrape.
+    fn reported(&self, n: usize, series: &str) -> f64 {
         let found = self
             .ours
             .0
@@ -214,12 +214,12 @@ impl Views<'_> {
     }
 
     fn up(&self, n: usize) -> bool {
-        self.said(n, "up") == 1.0
+        self.reported(n, "up") == 1.0
     }
 
     /// There was a body with series.
     fn answered(&self, n: usize) -> bool {
-        self.said(n, "scrape_samples_scraped") > 0.0
+        self.reported(n, "scrape_samples_scraped") > 0.0
     }
 
     fn half_read(&self, n: usize) -> bool {
@@ -291,7 +291,7 @@ impl Verdict {
     /// Each exemplar of either must be with the other, on the same series but for how its bound is written.
     pub(super) fn add_exemplars(&mut self, job: &str, theirs: &[(Labels, String)], ours: &[(Labels, String)]) {
         let floats = |all: &[(Labels, String)]| -> BTreeSet<(Labels, String)> {
-            all.iter().map(|(labels, said)| (bounds_as_floats(labels), said.clone())).collect()
+            all.iter().map(|(labels, reported)| (bounds_as_floats(labels), reported.clone())).collect()
         };
         let (theirs, ours) = (floats(theirs), floats(ours));
         self.unexplained

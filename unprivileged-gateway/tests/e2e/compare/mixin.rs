@@ -1,9 +1,9 @@
-//! What Alloy's dashboards and alerts ask a Prometheus that scrapes the gateway.
+//! What Alloy's dashboards and alerts query from a Prometheus that scrapes the gateway.
 //!
 //! Each dashboard begins with drop-down lists, each filled from one metric and narrowed by those before it; an empty one leaves the whole
 //! board empty. Alerts are worse: a metric that does not exist never fires. So lists must have entries, and alerts their metrics and no answer.
 
-use super::{PATIENCE, local};
+use super::{TIMEOUT, local};
 use crate::shared;
 use e2e::gateway::Setup;
 use e2e::load::{Load, sink};
@@ -83,7 +83,7 @@ fn alerts() -> Vec<(String, String, Vec<String>)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_rest() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let binary = match binary() {
         Ok(binary) => binary,
         Err(why) => return skip("alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_rest", &why),
@@ -114,8 +114,8 @@ async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_
         let filters: Vec<String> = narrowed.iter().map(filter).collect();
         let path =
             format!("/api/v1/label/{label}/values?match[]={}", encoded(&format!("{metric}{{{}}}", filters.join(","))));
-        let first = wait_for(&format!("an entry in the list `{list}`: {metric} by {label}"), PATIENCE, || {
-            let entries = prometheus.ask(&path).expect("a list of values");
+        let first = wait_for(&format!("an entry in the list `{list}`: {metric} by {label}"), TIMEOUT, || {
+            let entries = prometheus.send_request(&path).expect("a list of values");
             entries
                 .as_array()?
                 .iter()
@@ -126,9 +126,9 @@ async fn alloys_dashboards_find_their_lists_filled_and_its_alerts_are_silent_at_
         chosen.insert(list, first);
     }
     assert!(chosen["component"].starts_with("prometheus.remote_write."), "{chosen:?}");
-    wait_for("the panel `WAL delay`", PATIENCE, || prometheus.query(DELAY).expect(DELAY).pop());
+    wait_for("the panel `WAL delay`", TIMEOUT, || prometheus.query(DELAY).expect(DELAY).pop());
     // Rates need two scrapes after the load.
-    wait_for("rates", PATIENCE, || prometheus.query("rate(otelcol_receiver_accepted_spans_total[1m])").ok()?.pop());
+    wait_for("rates", TIMEOUT, || prometheus.query("rate(otelcol_receiver_accepted_spans_total[1m])").ok()?.pop());
     for (alert, expression, needs) in alerts() {
         for metric in needs {
             let series = prometheus.query(&metric).unwrap_or_else(|e| panic!("{metric}: {e}"));

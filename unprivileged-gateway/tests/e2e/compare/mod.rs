@@ -12,7 +12,7 @@ use differences::{INTENDED, JobSeries, Verdict, compare};
 use e2e::gateway::{Gateway, Setup};
 use e2e::prometheus::{Prometheus, Stored, binary, version};
 use e2e::tool::{go_target, node_exporter, python_target};
-use e2e::{Scratch, free_port, http, say, skip, wait_for, workspace};
+use e2e::{Scratch, free_port, http, print_line, skip, wait_for, workspace};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
 use std::fmt::Write as _;
@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Scrapes of live targets that are compared.
 const LIVE: usize = 4;
 
@@ -57,7 +57,7 @@ impl Job {
     }
 }
 
-/// Scripts as targets. `honored` is `clash` once more, because a script counts its visitors.
+/// Scripts as targets. `honored` is `clash` again, because a script counts its visitors.
 async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
     let start_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
     let folder = workspace().join("unprivileged-gateway/tests/scrapes");
@@ -67,7 +67,7 @@ async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
         Script::read(name, &text, start_ms).unwrap_or_else(|e| panic!("{e}"))
     };
     let scripts: Vec<Script> = names.iter().map(read).collect();
-    // The last scenario once more: it must change nothing.
+    // The last scenario again: it must change nothing.
     let lengths: Vec<usize> = scripts.iter().map(|script| script.count() + 1).collect();
     let options = targets::Options { scripts, ..targets::Options::default() };
     let targets = Targets::start(options).await.expect("a free port");
@@ -93,11 +93,11 @@ struct ComparisonSetup {
 }
 
 impl ComparisonSetup {
-    /// `None`: there is no Prometheus here, and that was said. `list`: a `file_sd` list that both read as job `leaving`.
+    /// `None`: there is no Prometheus here, and that was reported. `list`: a `file_sd` list that both read as job `leaving`.
     fn start(scenario: &str, jobs: &[Job], list: Option<&Path>) -> Option<ComparisonSetup> {
         let binary = binary().map_err(|why| skip(scenario, &why)).ok()?;
         let version = version(&binary).unwrap_or_else(|e| panic!("{e}"));
-        // Later versions have to be told what 2.42 does by itself, and may keep classic buckets as we do.
+        // Later versions need flags for what 2.42 does by default, and may keep classic buckets as we do.
         let more = match version {
             (0..3, _) => "",
             (3, 0..8) => ", fallback_scrape_protocol: PrometheusText0.0.4, always_scrape_classic_histograms: true",
@@ -133,7 +133,7 @@ impl ComparisonSetup {
     /// A job as both databases have it, once `form` finds enough there.
     fn compare(&self, job: &str, form: impl Fn(Stored) -> Option<JobSeries>) -> Verdict {
         let look = |prometheus: &Prometheus, who: &str| {
-            wait_for(&format!("what {who} has of {job}"), PATIENCE, || form(prometheus.stored("script", job)))
+            wait_for(&format!("what {who} has of {job}"), TIMEOUT, || form(prometheus.stored("script", job)))
         };
         let (theirs, ours) = (look(&self.reference, "Prometheus"), look(&self.receiver, "the gateway"));
         compare(job, self.version, &theirs, &ours)
@@ -158,7 +158,7 @@ impl ComparisonSetup {
     /// Type and help of every family, as Prometheus has them of its targets and as our page shows them: 2.42 keeps none that are sent
     /// to it. Gives how many there were.
     fn compare_descriptions(&self, verdict: &mut Verdict) -> usize {
-        let theirs = self.reference.ask("/api/v1/metadata").expect("descriptions");
+        let theirs = self.reference.send_request("/api/v1/metadata").expect("descriptions");
         let ours = http::get(self.setup.http, "/api/v1/series?limit=2000").expect("the port answers").json();
         let mut known = 0;
         for row in ours["names"].as_array().expect("a list of names") {
@@ -179,9 +179,12 @@ impl ComparisonSetup {
     }
 
     /// Prints the figures, and fails if a difference is not on the list.
-    fn judge(&self, scenario: &str, verdict: &Verdict) {
+    fn evaluate(&self, scenario: &str, verdict: &Verdict) {
         let (major, minor) = self.version;
-        say(&format!("{scenario}: {verdict}; Prometheus {major}.{minor}, {:.0} s", self.begun.elapsed().as_secs_f64()));
+        print_line(&format!(
+            "{scenario}: {verdict}; Prometheus {major}.{minor}, {:.0} s",
+            self.begun.elapsed().as_secs_f64()
+        ));
         let known = INTENDED.iter().filter(|known| verdict.intended.contains_key(known.name));
         let known: Vec<String> = known.map(|known| format!("{}: {}", known.name, known.why)).collect();
         let found = verdict.unexplained.join("\n");
@@ -191,7 +194,7 @@ impl ComparisonSetup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nasty_targets_end_up_as_prometheus_stores_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "nasty_targets_end_up_as_prometheus_stores_them";
     let scripts = [
         "vanishing",
@@ -210,7 +213,7 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     let (_quoted, quoted) = scripted(&["utf8"]).await;
     let scratch = Scratch::default();
     let list = scratch.path().join("targets.json");
-    // Renamed into place: nobody may read half a list.
+    // Renamed into place: no scraper may read half a list.
     let write = |targets: String| {
         let new = list.with_extension("new");
         fs::write(&new, targets).and_then(|()| fs::rename(&new, &list)).expect("a list of targets");
@@ -218,18 +221,18 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     write(leaving.file_sd().to_string());
     let all: Vec<Job> = jobs.iter().chain(&quoted).cloned().collect();
     let Some(stage) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
-    wait_for("both have seen who will leave", PATIENCE, || {
+    wait_for("both have seen who will leave", TIMEOUT, || {
         let came = leaving.report(Duration::ZERO);
         (came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)).then_some(())
     });
     write("[]".into());
     let mut verdict = stage.compare_all(&jobs);
     verdict.add(stage.compare(&left[0].name, JobSeries::ended));
-    stage.judge(scenario, &verdict);
+    stage.evaluate(scenario, &verdict);
     assert!(verdict.series > 150, "only {verdict}");
     // 2.42 reads no quoted names, and stores what we make of them: frames that it knows, as Alloy does.
     let names = ["plain", "http_requests", "plain_quoted"];
-    wait_for("quoted names", PATIENCE, || {
+    wait_for("quoted names", TIMEOUT, || {
         let stored = stage.receiver.stored("script", "utf8");
         let named = |name: &&str| stored.keys().any(|labels| labels.get("__name__").is_some_and(|known| known == name));
         let code = stored.keys().any(|labels| labels.get("status_code").is_some_and(|code| code == "200"));
@@ -239,7 +242,7 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn live_exporters_end_up_as_prometheus_stores_them() {
-    let _stage = shared().await;
+    let _guard = shared().await;
     let scenario = "live_exporters_end_up_as_prometheus_stores_them";
     if let Err(why) = binary() {
         return skip(scenario, &why);
@@ -258,6 +261,6 @@ async fn live_exporters_end_up_as_prometheus_stores_them() {
     let Some(stage) = ComparisonSetup::start(scenario, &jobs, None) else { return };
     let mut verdict = stage.compare_all(&jobs);
     let described = stage.compare_descriptions(&mut verdict);
-    stage.judge(scenario, &verdict);
+    stage.evaluate(scenario, &verdict);
     assert!(described > 20, "only {described} families have a description");
 }

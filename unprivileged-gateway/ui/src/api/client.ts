@@ -5,7 +5,7 @@
 export type Trouble =
   | 'gone' /* no answer at all: process or network */
   | 'unauthorised' /* 401, 403: the cookie is missing or old */
-  | 'missing' /* 404: what was asked for is not (or no longer) held */
+  | 'missing' /* 404: what was requested is not (or no longer) held */
   | 'refused'; /* any other answer that is not 2xx */
 
 export class ApiError extends Error {
@@ -33,12 +33,12 @@ export function address(path: string, query: Query = {}): string {
   return `api/v1/${path}${text ? `?${text}` : ''}`;
 }
 
-export function ask<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
+export function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
   return call('GET', ANSWER_TIMEOUT_MS, path, query, signal);
 }
 
 /** Has something done, which may take its time. */
-export function order<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
+export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
   return call('POST', ORDER_TIMEOUT_MS, path, query, signal);
 }
 

@@ -1,11 +1,11 @@
-// The one event stream of the page: a tap that is turned on again by itself.
+// The one event stream of the web UI; it reconnects automatically.
 //
-// A stream that fails, or is silent for SILENCE_MS (the gateway speaks every second), is closed; after RETRY_MS the status is asked
-// for once, which also tells *why* the stream failed (EventSource hides the code), and only then the stream is opened again.
-// Limitation: changing the question of the tail opens a new stream; lines between the two are found by the page's own reload.
-import { ApiError, address, ask, type Query } from './client';
+// A stream that fails, or is silent for SILENCE_MS (the gateway speaks every second), is closed; after RETRY_MS the status is requested once, which
+// also shows *why* the stream failed (EventSource hides the code), and only then the stream is opened again. Limitation: changing the question of the
+// tail opens a new stream; lines between the two are found by the page's own reload.
+import { ApiError, address, getJson, type Query } from './client';
 import type { LogsEvent, Status } from './types';
-import { Topic } from '../event_emitter';
+import { EventEmitter } from '../event_emitter';
 
 export const RETRY_MS = 2_000;
 const SILENCE_MS = 5_000;
@@ -13,12 +13,12 @@ const SILENCE_MS = 5_000;
 export type Link = 'starting' | 'live' | 'gone' | 'unauthorised';
 
 export class Stream {
-  readonly status = new Topic<Status>();
-  readonly logs = new Topic<LogsEvent>();
-  readonly traces = new Topic<{ new: number }>();
-  readonly changed = new Topic<Link>();
+  readonly status = new EventEmitter<Status>();
+  readonly logs = new EventEmitter<LogsEvent>();
+  readonly traces = new EventEmitter<{ new: number }>();
+  readonly changed = new EventEmitter<Link>();
   link: Link = 'starting';
-  /** What the gateway said when it refused; empty while all is well. */
+  /** What the gateway returned when it refused; empty while all is well. */
   why = '';
   private source: EventSource | null = null;
   private opened = 0; // ms, when the stream was last opened
@@ -39,13 +39,13 @@ export class Stream {
 
   private async probe(): Promise<void> {
     try {
-      const status = await ask<Status>('status');
-      this.say('live', '');
-      this.status.tell(status);
+      const status = await getJson<Status>('status');
+      this.showMessage('live', '');
+      this.status.emit(status);
       this.open();
     } catch (cause) {
       const refused = cause instanceof ApiError && cause.trouble === 'unauthorised';
-      this.say(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
+      this.showMessage(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));
       this.later();
     }
   }
@@ -55,23 +55,23 @@ export class Stream {
     const source = new EventSource(address('events', this.tail ? { ...this.tail, logs: 1 } : {}));
     this.source = source;
     this.opened = Date.now();
-    this.heard();
+    this.received();
     source.addEventListener('status', (event) => {
-      this.heard();
-      this.say('live', '');
-      this.status.tell(parse<Status>(event));
+      this.received();
+      this.showMessage('live', '');
+      this.status.emit(parse<Status>(event));
     });
-    source.addEventListener('logs', (event) => this.logs.tell(parse<LogsEvent>(event)));
-    source.addEventListener('traces', (event) => this.traces.tell(parse<{ new: number }>(event)));
+    source.addEventListener('logs', (event) => this.logs.emit(parse<LogsEvent>(event)));
+    source.addEventListener('traces', (event) => this.traces.emit(parse<{ new: number }>(event)));
     source.onerror = () => this.fail();
   }
 
-  private heard(): void {
+  private received(): void {
     clearTimeout(this.silence);
     this.silence = setTimeout(() => this.fail(), SILENCE_MS);
   }
 
-  /** A stream that breaks as soon as it is opened must not be opened in a circle; the status then comes by asking every RETRY_MS. */
+  /** A stream that breaks as soon as it is opened must not be opened in a circle; the status then comes by polling every RETRY_MS. */
   private fail(): void {
     this.close();
     if (Date.now() - this.opened < RETRY_MS) return this.later();
@@ -89,11 +89,11 @@ export class Stream {
     this.source = null;
   }
 
-  private say(link: Link, why: string): void {
+  private showMessage(link: Link, why: string): void {
     this.why = why;
     if (link === this.link) return;
     this.link = link;
-    this.changed.tell(link);
+    this.changed.emit(link);
   }
 }
 

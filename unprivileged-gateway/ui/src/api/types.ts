@@ -47,7 +47,7 @@ export interface DestinationStatus {
   suspects?: Suspects | null;
   /** Label sets of the streams that it limits. */
   limited?: string[];
-  /** Records that it should have got and nobody holds any more. */
+  /** Records that it should have got and that are no longer stored. */
   given_up?: number;
 }
 
@@ -91,7 +91,7 @@ export interface Status {
   destinations: DestinationStatus[];
   view: { enabled: boolean; bytes: number; max_bytes: number; covers: Covers | null };
   damage: Record<string, number>;
-  /** What nobody has sent again. */
+  /** What has not been replayed. */
   quarantine?: { records: number };
   addresses: { ui?: string; otlp_grpc?: string; otlp_http?: string };
   config?: Reloads;
@@ -225,7 +225,7 @@ export interface ConfigAnswer extends Partial<Reloads> {
 
 export interface SeriesName {
   name: string;
-  /** `gauge`, `counter`, `histogram`, or empty where nobody said. */
+  /** `gauge`, `counter`, `histogram`, or empty where unknown. */
   type: string;
   help: string;
   series: number;
@@ -375,7 +375,7 @@ export interface ScrapeJob {
   up: number;
   down: number;
   unknown: number;
-  /** Targets that another node asks. */
+  /** Targets that another node scrapes. */
   elsewhere: number;
   dropped: number;
 }
@@ -387,7 +387,7 @@ export interface ClusterAnswer {
   self: string;
   /** Clustered targets that this member knows. */
   targets: number;
-  /** False: a gateway by itself. */
+  /** False: a standalone gateway. */
   enabled: boolean;
   name: string;
   notice: string | null;

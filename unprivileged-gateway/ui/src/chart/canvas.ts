@@ -1,5 +1,5 @@
 // A canvas that knows its size in device pixels and redraws when size or theme change.
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 import { themeChanged, token } from '../theme';
 
 export interface Canvas {
@@ -11,8 +11,8 @@ export interface Canvas {
 
 export type Draw = (g: CanvasRenderingContext2D, width: number, height: number) => void;
 
-/** `label` is the text twin: what a reader who does not see the drawing is told. Without one the canvas is decoration. */
-export function canvas(el: HTMLCanvasElement, scope: Scope, draw: Draw, label?: string): Canvas {
+/** `label` is the text alternative for screen readers. Without one the canvas is decoration. */
+export function canvas(el: HTMLCanvasElement, scope: PageLifecycle, draw: Draw, label?: string): Canvas {
   const g = el.getContext('2d');
   let width = 0;
   let height = 0;

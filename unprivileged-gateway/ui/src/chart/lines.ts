@@ -8,7 +8,7 @@ import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
 import { drawTimeAxis, roundUp } from './axis';
@@ -22,7 +22,7 @@ export interface Line {
 }
 
 export interface LinesOptions {
-  scope: Scope;
+  scope: PageLifecycle;
   time: TimeWindow;
   label: string;
   left?: number;
@@ -215,7 +215,7 @@ export class Lines {
     }
   }
 
-  /** The value that stood at `t`: that of the last point before, unless it is too old. */
+  /** The value at `t`: that of the last point before, unless it is too old. */
   valueAt(line: Line, t: number): number {
     let low = 0;
     let high = line.points.length;

@@ -1,9 +1,9 @@
-// A strip chart: lines, a filled line or stacked bars over the shared time window, with one crosshair and, if asked, a brush.
+// A strip chart: lines, a filled line or stacked bars over the shared time window, with one crosshair and, optionally, a brush.
 import { h } from '../dom/element';
 import { num, tick, time } from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, token } from '../theme';
 import type { TimeWindow } from '../timewindow';
 import { drawTimeAxis, roundUp } from './axis';
@@ -24,7 +24,7 @@ export interface Brush {
 }
 
 export interface StripOptions {
-  scope: Scope;
+  scope: PageLifecycle;
   time: TimeWindow;
   series: () => readonly Series[];
   mode: 'area' | 'bars';
@@ -34,7 +34,7 @@ export interface StripOptions {
   brush?: Brush;
   /** ms a column; the sample of a line otherwise follows the width. */
   column_ms?: () => number;
-  /** Where a column begins, ms, so that bars stand where the gateway counted them. */
+  /** Where a column begins, ms, so that bars are where the gateway counted them. */
   phase_ms?: () => number;
 }
 

@@ -1,12 +1,12 @@
-// Cluster: who is there, how far away, with how many targets, and does everybody see the same?
+// Cluster: who is there, how far away, with how many targets, and does every member see the same?
 import type { Page, PageContext } from '../app';
-import { ask } from '../api/client';
-import { attended } from '../user_activity';
+import { getJson } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { ClusterAnswer, ClusterEvent, Opinion, Peer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { button, head, paste, stateMark, type State } from '../dom/parts';
-import { dimmed, skeleton, trouble } from '../placeholders';
+import { button, head, copyableBlock, stateMark, type State } from '../dom/parts';
+import { dimmed, skeleton, errorNotice } from '../placeholders';
 
 const ASK_MS = 2_000;
 const ASK_ALONE_EACH = 5;
@@ -27,16 +27,16 @@ export const cluster: Page = {
     context.main.append(body);
     const view = new ClusterView(context, body);
     let turns = 0;
-    context.scope.every(ASK_MS, () => (attended() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
+    context.scope.every(ASK_MS, () => (isUserActive() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };
 
 class ClusterView {
   private turn = 0;
-  /** The members that were asked; others make a new question. */
+  /** The members that were queried; others make a new question. */
   private compared = '';
-  private asking = false;
+  private isRequesting = false;
   private readonly notice = h('div', { role: 'status' });
   private readonly shares = h('div.ringbar', { role: 'img' });
   private readonly peers = h('tbody');
@@ -49,13 +49,13 @@ class ClusterView {
     private readonly context: PageContext,
     private readonly body: HTMLElement,
   ) {
-    const again = button('Ask every member', () => void this.compare());
+    const again = button('Query every member', () => void this.compare());
     this.built = [
       h('section.sec', null, this.notice, h('div.head', null, h('h2', null, 'Members'), this.marks), this.shares, table(['Member', 'State', 'Address', 'Round trip', 'Share of the ring', 'Targets'], this.peers, 'Members of the cluster')),
       h(
         'div.cols.sec',
         null,
-        h('div.c7', null, h('section.sec', null, head('Does every member see the same?', 'each is asked whom it sees', again), this.opinions)),
+        h('div.c7', null, h('section.sec', null, head('Does every member see the same?', 'each reports the members that it sees', again), this.opinions)),
         h('div.c5', null, h('section.sec', null, head('Lately', 'as this member learnt of it'), table(['Time', 'Member', 'What'], this.events, 'Latest changes of the cluster'))),
       ),
     ];
@@ -64,24 +64,24 @@ class ClusterView {
   async load(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.body, ask<ClusterAnswer>('cluster', {}, this.context.scope.signal));
+      const answer = await dimmed(this.body, getJson<ClusterAnswer>('cluster', {}, this.context.scope.signal));
       if (turn === this.turn) this.show(answer);
     } catch (cause) {
       if (this.context.scope.signal.aborted || turn !== this.turn) return;
-      fill(this.body, trouble(cause, () => void this.load()));
+      fill(this.body, errorNotice(cause, () => void this.load()));
     }
   }
 
   private show(answer: ClusterAnswer): void {
     if (!answer.enabled) {
-      this.context.summary('this gateway works by itself');
+      this.context.summary('this gateway is standalone');
       return fill(this.body, alone(answer));
     }
     const { peers, ring, targets, name } = answer;
     this.context.summary(`${count(peers.length, 'member')}${name ? ` of ${name}` : ''}, ${count(targets, 'target')} shared out`);
     if (this.built[0]?.parentElement !== this.body) fill(this.body, this.built);
     const others = peers.filter((peer) => !peer.same_work && !peer.isSelf).map((peer) => peer.name);
-    const odd = others.length ? `${others.join(', ')} ${others.length > 1 ? 'have' : 'has'} other targets in the configuration than this member: some may be asked by nobody` : '';
+    const odd = others.length ? `${others.join(', ')} ${others.length > 1 ? 'have' : 'has'} other targets in the configuration than this member: some may have no owner` : '';
     fill(this.notice, [answer.notice, odd].filter(Boolean).map((text) => h('div.banner', { 'data-testid': 'notice' }, h('span', null, format.shown(text ?? '')))));
     fill(this.marks, `${format.int(ring.tokens)} tokens, version ${ring.version_hash}`);
     const colour = new Map(peers.map((peer, i) => [peer.name, `var(--c${(i % COLOURS) + 1})`]));
@@ -90,21 +90,21 @@ class ClusterView {
     fill(this.peers, peers.map((peer) => row(peer, colour.get(peer.name) ?? '')), gone(answer, this.context.app.time.now()).map(lost));
     fill(this.events, answer.events.slice(0, EVENTS_SHOWN).map(happened));
     const members = peers.map((peer) => `${peer.name} ${peer.state}`).join();
-    if (members !== this.compared && !this.asking) {
+    if (members !== this.compared && !this.isRequesting) {
       this.compared = members;
       void this.compare();
     }
   }
 
   private async compare(): Promise<void> {
-    this.asking = true;
+    this.isRequesting = true;
     try {
-      const opinions = await dimmed(this.opinions, ask<Opinion[]>('cluster/compare', {}, this.context.scope.signal));
-      fill(this.opinions, judged(opinions));
+      const opinions = await dimmed(this.opinions, getJson<Opinion[]>('cluster/compare', {}, this.context.scope.signal));
+      fill(this.opinions, assessed(opinions));
     } catch (cause) {
-      if (!this.context.scope.signal.aborted) fill(this.opinions, trouble(cause, () => void this.compare()));
+      if (!this.context.scope.signal.aborted) fill(this.opinions, errorNotice(cause, () => void this.compare()));
     } finally {
-      this.asking = false;
+      this.isRequesting = false;
     }
   }
 }
@@ -150,8 +150,8 @@ function happened(event: ClusterEvent): HTMLElement {
   return h('tr', { 'data-testid': 'event' }, h('td.mono', null, format.time(event.at_ms, true)), h('td', null, format.shown(event.member)), h('td', { class: event.what === 'lost' ? 'bad' : '' }, event.what));
 }
 
-function judged(opinions: readonly Opinion[]): Child {
-  if (!opinions.length) return h('p.dim', null, 'There is no other member to ask.');
+function assessed(opinions: readonly Opinion[]): Child {
+  if (!opinions.length) return h('p.dim', null, 'There is no other member to query.');
   const differ = opinions.filter((o) => !o.answered || o.misses.length || o.adds.length || o.differs.length);
   if (!differ.length) return h('p', { 'data-testid': 'agreed' }, stateMark('ok'), ` ${opinions.length === 1 ? 'The other member sees' : `All ${opinions.length} others see`} the same members in the same states.`);
   return h('ul.opinions', null, differ.map((o) => h('li', { 'data-testid': 'disagrees', 'data-name': o.of }, stateMark(o.answered ? 'risk' : 'wait'), h('b', null, format.shown(o.of)), ' ', format.shown(words(o)))), opinions.length > differ.length ? h('li.dim', null, `${count(opinions.length - differ.length, 'other')} agree${opinions.length - differ.length === 1 ? 's' : ''} with this one.`) : null);
@@ -171,8 +171,8 @@ function alone(answer: ClusterAnswer): Child {
   return h(
     'div.empty',
     { 'data-testid': 'no-cluster' },
-    h('p.big', null, 'This gateway works by itself.'),
-    h('p.t2', null, `It asks ${answer.targets ? `all ${count(answer.targets, 'target')}` : 'every target'} alone. Several gateways with the same targets share them out once each has these lines and the same key:`),
-    paste('cluster:\n  name: c1\n  join: [ "ADDRESS OF ANOTHER GATEWAY" ]\n  key_file: /etc/bulkhead/cluster-key', 'Lines to add').el,
+    h('p.big', null, 'This gateway is standalone.'),
+    h('p.t2', null, `It scrapes ${answer.targets ? `all ${count(answer.targets, 'target')}` : 'every target'} alone. Several gateways with the same targets share them out once each has these lines and the same key:`),
+    copyableBlock('cluster:\n  name: c1\n  join: [ "ADDRESS OF ANOTHER GATEWAY" ]\n  key_file: /etc/bulkhead/cluster-key', 'Lines to add').el,
   );
 }

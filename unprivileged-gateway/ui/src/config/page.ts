@@ -1,10 +1,10 @@
 // Config: what is in force, and from which layer? Secrets arrive masked; this page never has them.
 import type { Page, PageContext } from '../app';
-import { ask } from '../api/client';
+import { getJson } from '../api/client';
 import type { ConfigAnswer, Explained } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import { button, copy, field, segments } from '../dom/parts';
-import { skeleton, trouble } from '../placeholders';
+import { skeleton, errorNotice } from '../placeholders';
 import { pathsOf } from './paths';
 
 type Layer = 'all' | Explained['layer'];
@@ -20,13 +20,13 @@ export const config: Page = {
     context.main.append(body);
     body.append(skeleton([28, 400]));
     const load = () => {
-      ask<ConfigAnswer>('config', {}, context.scope.signal).then(
+      getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
         (answer) => {
           context.summary(answer.files.length ? `from ${answer.files.join(', ')}` : 'no file: defaults, flags and environment');
           fill(body, new ConfigView(context, answer).el);
         },
         (cause) => {
-          if (!context.scope.signal.aborted) fill(body, trouble(cause, load));
+          if (!context.scope.signal.aborted) fill(body, errorNotice(cause, load));
         },
       );
     };
@@ -90,7 +90,7 @@ class ConfigView {
   }
 }
 
-/** What the files say and this process does not do. */
+/** What the files specify and this process does not do. */
 function notes({ refused, needs_restart }: ConfigAnswer): Child {
   return [
     refused ? h('div.banner', { 'data-testid': 'config-refused' }, h('b', null, 'The files on the disk are refused; this is the configuration before.'), h('pre.tx', null, refused.text)) : null,

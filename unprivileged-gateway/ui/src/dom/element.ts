@@ -47,6 +47,6 @@ export function text(el: Element, value: string): void {
 }
 
 /** Sets a class name only if it differs. */
-export function dress(el: Element, value: string): void {
+export function setAttributes(el: Element, value: string): void {
   if (el.className !== value) el.className = value;
 }

@@ -10,7 +10,7 @@ export function keyValues(pairs: readonly (readonly [Child, Child, string?])[], 
   return h('dl.kv', { class: cls }, pairs.map(([key, value, c]) => [h('dt', null, key), h('dd', { class: c }, value)]));
 }
 
-/** State is shape, word and colour: round fine, diamond held, square at risk, ring off. The word stands beside it. */
+/** State is shape, word and colour: round fine, diamond held, square at risk, ring off. The word is beside it. */
 export type State = 'ok' | 'wait' | 'risk' | 'off';
 
 export function stateMark(state: State): HTMLElement {
@@ -68,7 +68,7 @@ export function link(label: Child, href: string): HTMLElement {
 }
 
 /** Lines to paste, with a button that copies exactly them. */
-export function paste(lines: string, label: string): { el: HTMLElement; show(lines: string): void } {
+export function copyableBlock(lines: string, label: string): { el: HTMLElement; show(lines: string): void } {
   const pre = h('pre.paste', { tabindex: '0', role: 'region', 'aria-label': label }, lines);
   return {
     el: h('div.copyable', null, pre, button('Copy', () => copy(pre.textContent ?? ''))),
@@ -95,13 +95,13 @@ export function copy(text: string): void {
 
 const spoken = h('div.vh', { 'aria-live': 'polite' });
 
-/** Says something to a screen reader without showing it. */
-export function say(text: string): void {
+/** Announces something to a screen reader without showing it. */
+export function announce(text: string): void {
   if (!spoken.isConnected) document.body.append(spoken);
   spoken.textContent = text;
 }
 
-/** Runs once things have been quiet for `ms`: typing into a filter asks one question, not one a letter. */
+/** Runs once things have been quiet for `ms`: typing into a filter sends one request, not one per key. */
 export function debounce(ms: number, run: () => void): () => void {
   let id: ReturnType<typeof setTimeout> | undefined;
   return () => {

@@ -1,4 +1,4 @@
-// One tooltip for pointers. What it says is always also said elsewhere (label, table), because touch and keyboard have none.
+// One tooltip for pointers. What it shows is always also shown elsewhere (label, table), because touch and keyboard have none.
 import { fill, h, type Child } from './element';
 
 const el = h('div.tip', { hidden: true, role: 'tooltip' });

@@ -3,7 +3,7 @@ import type { LogLine } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, keyValues } from '../dom/parts';
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { levelClass } from './facets';
 
@@ -11,7 +11,7 @@ const ROWS_MAX = 400;
 const NEAR_END_PX = 30;
 
 interface Actions {
-  scope: Scope;
+  scope: PageLifecycle;
   pause(): void;
   follow(): void;
   older(before: string): void;
@@ -22,7 +22,7 @@ interface Actions {
 export class LogList {
   readonly el = h('div.loglist', { tabindex: '0', role: 'group', 'aria-label': 'Log lines, newest last' });
   private readonly lines = new WeakMap<Element, LogLine>();
-  private readonly more = h('button.linklike.older', { type: 'button', onclick: () => this.askOlder() }, 'Older lines');
+  private readonly more = h('button.linklike.older', { type: 'button', onclick: () => this.loadOlder() }, 'Older lines');
   /** Where the list was put by us: the scroll event that follows is not the reader's. */
   private placed = -1;
 
@@ -34,7 +34,7 @@ export class LogList {
 
   show(lines: LogLine[], q: string, nothingHeld: boolean): void {
     const open = this.el.querySelector<HTMLElement>('.lg[aria-expanded=true]')?.dataset['id'];
-    if (!lines.length) return this.say(nothingHeld ? empty() : noMatch(this.actions.clear));
+    if (!lines.length) return this.showMessage(nothingHeld ? empty() : noMatch(this.actions.clear));
     fill(this.el, this.more, ordered(lines).map((line) => this.row(line, q)));
     const again = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
     if (again) this.toggle(again);
@@ -42,7 +42,7 @@ export class LogList {
   }
 
   /** Something other than lines. */
-  say(what: Child): void {
+  showMessage(what: Child): void {
     fill(this.el, what);
   }
 
@@ -69,7 +69,7 @@ export class LogList {
     this.trim('last');
   }
 
-  private askOlder(): void {
+  private loadOlder(): void {
     const [first = '', ...rest] = this.ids();
     this.actions.pause();
     if (first) this.actions.older(rest.reduce((a, b) => (a < b ? a : b), first));
@@ -181,6 +181,6 @@ function marked(line: string, q: string): Child {
   return at < 0 ? line : [line.slice(0, at), h('mark', null, line.slice(at, at + q.length)), line.slice(at + q.length)];
 }
 
-const empty = () => h('div.empty', null, h('p', null, 'No line has arrived yet. It appears here by itself.'), h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'));
+const empty = () => h('div.empty', null, h('p', null, 'No line has arrived yet. It appears here automatically.'), h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'));
 
 const noMatch = (clear: () => void) => h('div.empty', null, h('p', null, 'No line in this window matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')));

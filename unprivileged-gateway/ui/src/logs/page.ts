@@ -1,21 +1,21 @@
-// Logs: what is being said now, which service and level stand out, which trace belongs to this line?
+// Logs: what is being logged now, which service and level stand out, which trace belongs to this line?
 //
 // One question (filter, facets, range) is put three ways: the lines on screen, the facets with the histogram, and the live tail.
 // Scrolling up, opening a line or choosing a range pauses the tail: new lines are counted, not shown; the gateway keeps receiving.
 import type { Page, PageContext } from '../app';
-import { ask, type Query } from '../api/client';
+import { getJson, type Query } from '../api/client';
 import type { ConfigAnswer, LogLine, LogsAnswer, LogsEvent } from '../api/types';
-import { dress, fill, h, text } from '../dom/element';
+import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
-import { debounce, field, say, setMark, stateMark } from '../dom/parts';
+import { debounce, field, announce, setMark, stateMark } from '../dom/parts';
 import { narrow } from '../theme';
-import { dimmed, skeleton, trouble, viewOff } from '../placeholders';
+import { dimmed, skeleton, errorNotice, localViewOff } from '../placeholders';
 import { Facets, emptyChoice, type Choice } from './facets';
 import { histogram, type Histogram } from './histogram';
 import { LogList } from './list';
 
-const LINES_MAX = 200; // asked of the gateway at once
+const LINES_MAX = 200; // per request
 const FACETS_MS = 5_000;
 const TYPING_MS = 200;
 const GATHER_MS = 250;
@@ -41,9 +41,9 @@ export const logs: Page = {
 function start(context: PageContext, viewEnabled: boolean): void {
   if (viewEnabled) return void new LogsPage(context);
   context.summary('the local view is off');
-  ask<ConfigAnswer>('config', {}, context.scope.signal).then(
-    (config) => fill(context.main, viewOff(config.files[0])),
-    () => fill(context.main, viewOff(undefined)),
+  getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+    (config) => fill(context.main, localViewOff(config.files[0])),
+    () => fill(context.main, localViewOff(undefined)),
   );
 }
 
@@ -123,7 +123,7 @@ class LogsPage {
     this.refresh();
   }
 
-  /** The question changed: everything is asked again, and the address says it. */
+  /** The question changed: everything is requested again, and the address records it. */
   private refresh(): void {
     const { q, level, service, trace_id } = this.choice;
     this.context.keep({ q, level: [...level].join(','), service: [...service].join(','), trace_id });
@@ -141,22 +141,22 @@ class LogsPage {
   private async reload(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.list.el, ask<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), limit: LINES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), limit: LINES_MAX }, this.context.scope.signal));
       if (turn !== this.turn) return;
       this.list.show(answer.lines, this.choice.q, answer.total === 0);
       this.learn(answer);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.say(trouble(cause, () => void this.reload()));
+      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.reload()));
     }
     this.drawState();
   }
 
-  /** Facets and histogram, without the lines. Silent when it fails: the numbers before stay, and the list says what is wrong. */
+  /** Facets and histogram, without the lines. Silent when it fails: the numbers before stay, and the list shows what is wrong. */
   private async survey(): Promise<void> {
     const [from, to] = this.context.app.time.bounds();
     try {
       const wide = { from_ms: Math.round(from), ...(this.context.app.time.live ? {} : { to_ms: Math.round(to) }) };
-      this.learn(await ask<LogsAnswer>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal));
+      this.learn(await getJson<LogsAnswer>('logs', { ...this.query(), ...wide, limit: 1 }, this.context.scope.signal));
     } catch {
       return;
     }
@@ -166,17 +166,17 @@ class LogsPage {
     this.facets.learn(answer.facets);
     this.chart.learn(answer.histogram, this.choice.level);
     const { covers } = answer;
-    const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older let go` : '';
+    const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(answer.total ? `covers ${format.hourMinute(covers.from_ms)} to ${this.context.app.time.live ? 'now' : format.hourMinute(covers.to_ms)}${evicted}` : 'nothing held yet');
     text(this.count, `${format.int(answer.matched)} of ${format.int(answer.total)} lines match`);
   }
 
   private async older(before: string): Promise<void> {
     try {
-      const answer = await dimmed(this.list.el, ask<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), before, limit: LINES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), before, limit: LINES_MAX }, this.context.scope.signal));
       this.list.prepend(answer.lines, this.choice.q);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted) say(cause instanceof Error ? cause.message : String(cause));
+      if (!this.context.scope.signal.aborted) announce(cause instanceof Error ? cause.message : String(cause));
     }
   }
 
@@ -253,7 +253,7 @@ class LogsPage {
   private drawState(): void {
     setMark(this.mark, this.following ? 'ok' : 'off');
     text(this.state, this.following ? 'Live' : this.range ? 'Paused on a range' : 'Paused, still receiving');
-    dress(this.resume, this.following ? 'btn away' : 'btn');
+    setAttributes(this.resume, this.following ? 'btn away' : 'btn');
     this.resume.disabled = this.following;
     fill(this.resume, icon('down'), this.missed ? `${format.int(this.missed)} new, continue` : 'Continue');
   }

@@ -1,12 +1,12 @@
-// One small chart: asks for its series when it is seen, again while the window moves, and says what it shows and what it leaves out.
-import { ask } from '../api/client';
+// One small chart: requests its series when it is seen, again while the window moves, and states what it shows and what it leaves out.
+import { getJson } from '../api/client';
 import type { RangeAnswer, SeriesName } from '../api/types';
 import { Lines, last, type Line } from '../chart/lines';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import type { PageContext } from '../app';
 import type { Plan } from './host_dashboard';
-import { growing, nameOf, quantile, selector, splitting, summed, unitOf, type Labels } from './series_semantics';
+import { isCounter, nameOf, quantile, selector, splitting, summed, unitOf, type Labels } from './series_semantics';
 
 export const LINES_MAX = 8;
 const COLORS = ['--c1', '--c2', '--c3', '--c4', '--c5', '--c6', '--c7', '--c8'];
@@ -29,7 +29,7 @@ export class MetricChart {
   private readonly unit: ReturnType<typeof unitOf>;
   private shown: Line[] = [];
   private turn = 0;
-  private asked = 0;
+  private requested = 0;
   seen = false;
 
   constructor(
@@ -53,7 +53,7 @@ export class MetricChart {
   }
 
   private rate(name: string): boolean {
-    return growing(this.rows.get(name)?.type ?? '', name);
+    return isCounter(this.rows.get(name)?.type ?? '', name);
   }
 
   change(view: View): void {
@@ -61,9 +61,9 @@ export class MetricChart {
     void this.load();
   }
 
-  /** Every series of the name is scraped with the same step; the chart asks again when one may have come. */
+  /** Every series of the name is scraped with the same step; the chart queries again when one may have come. */
   due(now: number, every_ms: number): boolean {
-    return this.seen && now - this.asked >= every_ms;
+    return this.seen && now - this.requested >= every_ms;
   }
 
   redraw(): void {
@@ -72,11 +72,11 @@ export class MetricChart {
 
   async load(): Promise<void> {
     const turn = ++this.turn;
-    this.asked = Date.now();
+    this.requested = Date.now();
     const { app, scope } = this.context;
     const [from, to] = app.time.bounds();
     const one = (part: Plan['of'][number]) =>
-      ask<RangeAnswer>('query_range', { query: selector(part.name, { ...part.where, ...this.view.where }), from_ms: Math.round(from - BEFORE_MS), to_ms: Math.round(to), max_points: POINTS_MAX, rate: this.rate(part.name) ? 1 : 0 }, scope.signal);
+      getJson<RangeAnswer>('query_range', { query: selector(part.name, { ...part.where, ...this.view.where }), from_ms: Math.round(from - BEFORE_MS), to_ms: Math.round(to), max_points: POINTS_MAX, rate: this.rate(part.name) ? 1 : 0 }, scope.signal);
     try {
       const answers = await Promise.all(this.plan.of.map(one));
       if (turn === this.turn) this.show(answers);
@@ -112,7 +112,7 @@ export class MetricChart {
     if (by === '*') return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
     if (by) return summed(answer.series, by, answer.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));
     if (answer.series.length <= LINES_MAX) return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
-    // Too many to tell apart: the sums over the label with the fewest values that still say something.
+    // Too many to distinguish: the sums over the label with the fewest values that still differ.
     const row = this.rows.get(answer.name);
     const label = row && splitting(row).find((l) => (row.labels[l]?.length ?? 0) <= LINES_MAX);
     return answer.rate && label ? summed(answer.series, label, answer.step_ms) : answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));

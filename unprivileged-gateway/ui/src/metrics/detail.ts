@@ -7,7 +7,7 @@ import * as format from '../dom/format';
 import { button, copy } from '../dom/parts';
 import { MetricChart, type View } from './chart';
 import { planOf } from './host_dashboard';
-import { growing, selector, splitting } from './series_semantics';
+import { isCounter, selector, splitting } from './series_semantics';
 
 const ROWS_MAX = 60;
 const FILTERS_MAX = 6;
@@ -41,13 +41,13 @@ export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<
       change({ where });
     }),
   );
-  const kind = `${row.type || 'no type'}${growing(row.type, row.name) ? ', shown as rate a second' : ''}, ${format.int(row.series)} series`;
+  const kind = `${row.type || 'no type'}${isCounter(row.type, row.name) ? ', shown as rate a second' : ''}, ${format.int(row.series)} series`;
   const fixed = Object.entries(row.labels).filter(([, v]) => v.length === 1).map(([label, v]) => h('span.chip', null, h('span.dim', null, label), v[0]));
   const el = h(
     'div.metric',
     { 'data-testid': 'metric-detail' },
     h('div.row', null, button('All names', back), button('Copy the query', () => copy(selector(row.name, view.where)))),
-    h('p.t2', null, row.help || 'Nobody has described this series.', ' ', h('span.dim', null, kind)),
+    h('p.t2', null, row.help || 'This series has no help text.', ' ', h('span.dim', null, kind)),
     fixed.length ? h('div.chips.gap', null, fixed) : null,
     h('div.row.gap', null, labels.length || bucket ? split : null, filters),
     chart.el,

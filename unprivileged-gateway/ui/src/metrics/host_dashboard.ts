@@ -1,4 +1,4 @@
-// What somebody wants to see of a host first: five questions, each answered by names that node-exporter made common.
+// What an operator wants to see of a host first: five questions, each answered by names that node-exporter made common.
 import type { SeriesName } from '../api/types';
 import type { Labels } from './series_semantics';
 
@@ -24,7 +24,7 @@ const HOST: Plan[] = [
   { title: 'CPU', note: 'cores in use, by mode', of: [{ name: 'node_cpu_seconds_total' }], by: 'mode', stacked: true, without: ['idle', 'iowait'] },
   { title: 'Load', note: 'runnable and waiting threads', of: [{ name: 'node_load1', as: '1 m' }, { name: 'node_load5', as: '5 m' }, { name: 'node_load15', as: '15 m' }] },
   { title: 'Memory', note: 'of what the machine has', of: [{ name: 'node_memory_MemTotal_bytes', as: 'total' }, { name: 'node_memory_MemAvailable_bytes', as: 'available' }, { name: 'node_memory_Cached_bytes', as: 'cached' }, { name: 'node_memory_Dirty_bytes', as: 'dirty' }] },
-  { title: 'Pressure', note: 'share of time somebody waited', of: [{ name: 'node_pressure_cpu_waiting_seconds_total', as: 'CPU' }, { name: 'node_pressure_memory_waiting_seconds_total', as: 'memory' }, { name: 'node_pressure_io_waiting_seconds_total', as: 'disk' }] },
+  { title: 'Pressure', note: 'share of time a task waited', of: [{ name: 'node_pressure_cpu_waiting_seconds_total', as: 'CPU' }, { name: 'node_pressure_memory_waiting_seconds_total', as: 'memory' }, { name: 'node_pressure_io_waiting_seconds_total', as: 'disk' }] },
   { title: 'Disk reads', note: 'by device', of: [{ name: 'node_disk_read_bytes_total' }], by: 'device' },
   { title: 'Disk writes', note: 'by device', of: [{ name: 'node_disk_written_bytes_total' }], by: 'device' },
   { title: 'Disk busy', note: 'share of time, by device', of: [{ name: 'node_disk_io_time_seconds_total' }], by: 'device' },

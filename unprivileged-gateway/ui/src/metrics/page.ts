@@ -1,26 +1,26 @@
 // Metrics: what did this number do, and what did its neighbours do at the same moment?
 import type { Page, PageContext } from '../app';
-import { ask } from '../api/client';
-import { attended } from '../user_activity';
+import { getJson } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { SeriesAnswer, SeriesName } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, head, link } from '../dom/parts';
-import { Scope } from '../page_lifecycle';
+import { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { withView } from '../local_view_guard';
-import { dimmed, trouble } from '../placeholders';
+import { dimmed, errorNotice } from '../placeholders';
 import { MetricChart } from './chart';
 import { curated, planOf, type Plan } from './host_dashboard';
 import { detail } from './detail';
-import { growing } from './series_semantics';
+import { isCounter } from './series_semantics';
 
 const NAMES_MAX = 500;
 const CHARTS_STEP = 24;
 const TYPING_MS = 200;
 const NAMES_AGAIN_MS = 15_000;
 const LOOK_MS = 1_000;
-/** Charts ask again this often while the window moves; a screenful of small ones must not keep a core busy. */
+/** Charts query again this often while the window moves; a screenful of small ones must not keep a core busy. */
 const CHART_AGAIN_MS = 5_000;
 const CHART_AGAIN_ALONE_MS = 15_000;
 
@@ -39,7 +39,7 @@ class MetricsPage {
   private name: string;
   private rows = new Map<string, SeriesName>();
   private charts: MetricChart[] = [];
-  private inner = new Scope();
+  private inner = new PageLifecycle();
   private count = CHARTS_STEP;
   private turn = 0;
   private drawnKey = '';
@@ -83,10 +83,10 @@ class MetricsPage {
   private async load(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.list, ask<SeriesAnswer>('series', { q: this.q, limit: NAMES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(this.list, getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_MAX }, this.context.scope.signal));
       if (turn !== this.turn) return;
       this.rows = new Map(answer.names.map((row) => [row.name, row]));
-      const evicted = answer.covers.evicted ? `, ${format.int(answer.covers.evicted)} older let go` : '';
+      const evicted = answer.covers.evicted ? `, ${format.int(answer.covers.evicted)} older evicted` : '';
       const series = answer.names.reduce((sum, row) => sum + row.series, 0);
       this.context.summary(answer.names.length ? `${format.int(answer.total)} names, ${format.int(series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}` : this.q ? 'no name matches' : 'nothing held yet');
       text(this.found, answer.total > answer.names.length ? `${format.int(answer.total - answer.names.length)} more; type a part of the name` : '');
@@ -96,7 +96,7 @@ class MetricsPage {
     } catch (cause) {
       if (this.context.scope.signal.aborted || turn !== this.turn) return;
       this.drawnKey = '';
-      fill(this.pane, trouble(cause, () => void this.load()));
+      fill(this.pane, errorNotice(cause, () => void this.load()));
     }
   }
 
@@ -104,7 +104,7 @@ class MetricsPage {
     const focused = document.activeElement instanceof HTMLElement && this.list.contains(document.activeElement) ? document.activeElement.dataset['key'] : undefined;
     const row = (key: string, title: string, note: string, mono: boolean) =>
       h('button.pick', { type: 'button', 'aria-pressed': String(this.name === key), 'data-key': key, title, onclick: () => this.choose(key) }, h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)), h('span.c', null, note));
-    const rows = [...this.rows.values()].map((r) => row(r.name, r.name, `${r.type || 'no type'}${growing(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`, true));
+    const rows = [...this.rows.values()].map((r) => row(r.name, r.name, `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`, true));
     fill(this.list, row('', this.q ? 'All that match' : 'At a glance', this.q ? `${this.rows.size} names` : 'host, gateway, then everything', false), rows, this.found);
     if (focused !== undefined) this.list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
@@ -120,7 +120,7 @@ class MetricsPage {
   private drawCharts(key: string): void {
     this.drawnKey = key || JSON.stringify([this.q, this.name, this.count, [...this.rows.keys()]]);
     this.inner.end();
-    this.inner = new Scope();
+    this.inner = new PageLifecycle();
     this.charts = [];
     this.seer.disconnect();
     const row = this.rows.get(this.name);
@@ -180,14 +180,14 @@ class MetricsPage {
 
   private beat(): void {
     if (!this.context.app.time.live) return;
-    const every = attended() ? CHART_AGAIN_MS : CHART_AGAIN_ALONE_MS;
+    const every = isUserActive() ? CHART_AGAIN_MS : CHART_AGAIN_ALONE_MS;
     for (const chart of this.charts) {
       if (chart.due(Date.now(), every)) void chart.load();
-      else if (chart.seen && attended()) chart.redraw();
+      else if (chart.seen && isUserActive()) chart.redraw();
     }
   }
 
-  /** The window has changed: what is seen is asked again, the rest when it comes into view. */
+  /** The window has changed: what is seen is queried again, the rest when it comes into view. */
   private reload(): void {
     for (const chart of this.charts) if (chart.seen) void chart.load();
   }

@@ -1,4 +1,4 @@
-// What a series name says about its numbers: unit by suffix, rate for what only grows, quantiles for buckets. Pure.
+// What a series name implies about its numbers: unit by suffix, rate for what only grows, quantiles for buckets. Pure.
 import type { Point, RangeAnswer, SeriesName } from '../api/types';
 import * as format from '../dom/format';
 
@@ -9,7 +9,7 @@ export type Labels = Record<string, string>;
 export type Series = RangeAnswer['series'][number];
 
 /** Shown as a rate: a counter, or a part of a histogram; by suffix where no type was given. */
-export function growing(type: string, name: string): boolean {
+export function isCounter(type: string, name: string): boolean {
   if (type === 'counter' || type === 'histogram') return true;
   return !type && /_(total|count|sum|bucket)$/.test(name);
 }
@@ -67,7 +67,7 @@ export function selector(name: string, where: Labels): string {
   return matchers.length ? `${name}{${matchers.join(',')}}` : name;
 }
 
-/** Labels that tell series of this name apart, those with few values first. */
+/** Labels that distinguish series of this name, those with few values first. */
 export function splitting(row: SeriesName): string[] {
   const many = Object.entries(row.labels).filter(([, values]) => values.length > 1);
   return many.sort((a, b) => a[1].length - b[1].length || (a[0] < b[0] ? -1 : 1)).map(([label]) => label);
@@ -91,7 +91,7 @@ export function summed(series: readonly Series[], by: string, step_ms: number): 
   return [...groups].map(([name, points]) => ({ name, points: [...points.values()].sort((a, b) => a[0] - b[0]).map(([t, v]): Point => [t, v]) }));
 }
 
-/** What tells one series from its neighbours: only the labels in which they differ. */
+/** What distinguishes one series from its neighbours: only the labels in which they differ. */
 export function nameOf(labels: Labels, all: readonly Series[]): string {
   const differs = Object.keys(labels).filter((label) => all.some((s) => (s.labels[label] ?? '') !== labels[label]));
   const parts = differs.map((label) => labels[label] ?? '').filter(Boolean);

@@ -1,10 +1,10 @@
-// Nothing has arrived yet: the exact lines that change that. The page changes by itself with the first record.
+// Nothing has arrived yet: the exact lines that change that. The page changes automatically with the first record.
 import type { ConfigAnswer, Status } from '../api/types';
 import type { PageContext } from '../app';
-import { ask } from '../api/client';
+import { getJson } from '../api/client';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
-import { head, link, paste, segments, stateMark } from '../dom/parts';
+import { head, link, copyableBlock, segments, stateMark } from '../dom/parts';
 import type { Part } from './page';
 import { servedSignals } from './pipeline';
 
@@ -45,7 +45,7 @@ const demo = (status: Status) => (endpoint(status) === DEFAULT_HTTP ? 'gateway d
 
 function sending(status: Status): HTMLElement[] {
   const lines = linesFor(status);
-  const box = paste(lines.any, 'Lines to paste');
+  const box = copyableBlock(lines.any, 'Lines to paste');
   const choice = segments<Language>(
     'Language',
     [
@@ -58,13 +58,13 @@ function sending(status: Status): HTMLElement[] {
     'any',
     (language) => box.show(lines[language]),
   );
-  return [h('div.row', null, choice.el), box.el, h('p.t2.gap', null, 'Or sample data, until you stop it:'), paste(demo(status), 'Command for sample data').el];
+  return [h('div.row', null, choice.el), box.el, h('p.t2.gap', null, 'Or sample data, until you stop it:'), copyableBlock(demo(status), 'Command for sample data').el];
 }
 
 /** Destinations are configured, but nothing has come in: the lines, above the empty pipeline. */
 export function sendSomething(status: Status): Part {
   return {
-    el: h('section.sec.first', { 'data-testid': 'first-run' }, head('Nothing received over OTLP yet', 'paste this where your program starts; it appears by itself'), sending(status)),
+    el: h('section.sec.first', { 'data-testid': 'first-run' }, head('Nothing received over OTLP yet', 'paste this where your program starts; it appears automatically'), sending(status)),
     update: () => undefined,
   };
 }
@@ -72,7 +72,7 @@ export function sendSomething(status: Status): Part {
 export function firstRun(context: PageContext, status: Status): Part {
   const { view, addresses } = status;
   const lead = h('p.big', null, 'Running. Nothing leaves this machine.');
-  ask<ConfigAnswer>('config', {}, context.scope.signal).then(
+  getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
     (config) => text(lead, config.files.length ? 'Running, with no destination. Nothing leaves this machine.' : 'Running, with no configuration. Nothing leaves this machine.'),
     () => undefined, // the shorter sentence is true as well
   );
@@ -90,14 +90,14 @@ export function firstRun(context: PageContext, status: Status): Part {
     lead,
     h('p.t2', null, `${kept} Point a program at one of these addresses.`),
     h('dl.addr', null, shown.map(([name, at]) => h('div', null, h('dt', null, name), h('dd.mono', null, at ?? 'off')))),
-    h('div.cols', null, h('section.c7', null, head('Send something', 'then reload nothing: it appears by itself'), sending(status)), h('section.c5', null, head('Waiting for'), h('table', null, here), h('div.sec', null, head('Keep it', 'when you want a file to edit'), paste(keepIt(), 'Configuration to start from').el))),
+    h('div.cols', null, h('section.c7', null, head('Send something', 'then reload nothing: it appears automatically'), sending(status)), h('section.c5', null, head('Waiting for'), h('table', null, here), h('div.sec', null, head('Keep it', 'when you want a file to edit'), copyableBlock(keepIt(), 'Configuration to start from').el))),
   );
   return { el, update: (now) => fill(here, waitingFor(now)) };
 }
 
 function waitingFor(status: Status): HTMLElement[] {
   return servedSignals(status).map((signal) =>
-    h('tr', { class: signal.name }, h('td', null, stateMark('off'), signal.title), h('td.t2', null, 'no record yet'), h('td.r', null, link('Open, it fills by itself', `#/${signal.name}`))),
+    h('tr', { class: signal.name }, h('td', null, stateMark('off'), signal.title), h('td.t2', null, 'no record yet'), h('td.r', null, link('Open, it fills automatically', `#/${signal.name}`))),
   );
 }
 

@@ -1,13 +1,13 @@
 // The pipes between lanes and tank: two narrow canvases, so that a frame repaints little.
 //
-// Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once and stands still. With nothing
-// flowing, or reduced motion, nothing is drawn between the seconds. Where everything stands is measured once a second, not per frame.
+// Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once and stands still. With nothing flowing, or
+// reduced motion, nothing is drawn between the seconds. Positions are measured once a second, not per frame.
 import type { SignalName, Status } from '../api/types';
-import { attended } from '../user_activity';
+import { isUserActive } from '../user_activity';
 import type { PageContext } from '../app';
 import { canvas } from '../chart/canvas';
 import { h } from '../dom/element';
-import { alpha, calm, narrow, token } from '../theme';
+import { alpha, prefersReducedMotion, narrow, token } from '../theme';
 
 export type Valve = 'open' | 'refused' | 'shut-wait' | 'shut-risk';
 
@@ -30,7 +30,7 @@ interface Placed {
 }
 
 const FRAMES = 12;
-/** Of these, one in three is drawn when nobody has touched the page for a while: a frame costs 0.5 % of a core without a GPU. */
+/** Of these, one in three is drawn when the user has not touched the page for a while: a frame costs 0.5 % of a core without a GPU. */
 const UNATTENDED_EACH = 3;
 const DASH_PX: [number, number] = [7, 13];
 
@@ -62,7 +62,7 @@ export function pipes(context: PageContext, root: HTMLElement, tank: HTMLElement
     drawRight.redraw();
   };
   scope.frames(FRAMES, (at) => {
-    if (calm() || narrow() || (frame++ % UNATTENDED_EACH && !attended())) return;
+    if (prefersReducedMotion() || narrow() || (frame++ % UNATTENDED_EACH && !isUserActive())) return;
     seconds = at;
     if (flows(placedLeft)) drawLeft.redraw();
     if (flows(placedRight)) drawRight.redraw();
@@ -93,7 +93,7 @@ function drawPipe(g: CanvasRenderingContext2D, p: Placed, seconds: number, [x1, 
   if (!shut && p.bytes > 0) {
     g.setLineDash(DASH_PX);
     const speed = 8 + Math.log10(p.bytes + 1) * 7;
-    g.lineDashOffset = calm() ? 0 : -((seconds * speed) % (DASH_PX[0] + DASH_PX[1]));
+    g.lineDashOffset = prefersReducedMotion() ? 0 : -((seconds * speed) % (DASH_PX[0] + DASH_PX[1]));
     g.lineWidth = Math.max(1.2, wide * 0.34);
     g.strokeStyle = alpha(color, 0.9);
     g.stroke();

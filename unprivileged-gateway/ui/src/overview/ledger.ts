@@ -1,7 +1,7 @@
 // The ledger: for each destination accepted = sent + waiting + quarantined + dropped + damaged, or by how much it is not.
 // The numbers are those of /api/v1/status and /metrics, exact and not rounded.
 import type { DestinationStatus, SignalName, Status } from '../api/types';
-import { h, text, dress } from '../dom/element';
+import { h, text, setAttributes } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
 import { isView, nameOf, titleOf } from '../health';
@@ -74,6 +74,6 @@ function write(cells: HTMLElement[], d: DestinationStatus, refused: number | nul
     const [el, cell] = [cells[i], column.cell(d, refused)];
     if (!el) return;
     text(el, cell.text);
-    dress(el, `r ${cell.style}`.trim());
+    setAttributes(el, `r ${cell.style}`.trim());
   });
 }

@@ -4,9 +4,9 @@ import type { Status } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { head } from '../dom/parts';
-import { acceptedOf, judge, keepsLocal } from '../health';
+import { acceptedOf, assessHealth, keepsLocal } from '../health';
 import { paceOf } from '../fill_rate';
-import { Scope } from '../page_lifecycle';
+import { PageLifecycle } from '../page_lifecycle';
 import { skeleton } from '../placeholders';
 import { facts } from './facts';
 import { firstRun, sendSomething } from './firstrun';
@@ -31,7 +31,7 @@ export const overview: Page = {
     const body = h('div.stack');
     main.append(banner, body);
     let shape = '';
-    let inner = new Scope();
+    let inner = new PageLifecycle();
     let parts: Part[] = [];
     scope.add(() => inner.end());
     const update = () => {
@@ -41,7 +41,7 @@ export const overview: Page = {
       if (now !== shape) {
         shape = now;
         inner.end();
-        inner = new Scope();
+        inner = new PageLifecycle();
         parts = build({ ...context, scope: inner }, status);
         fill(body, parts.map((part) => part.el));
       }
@@ -62,7 +62,7 @@ export const overview: Page = {
   },
 };
 
-/** What decides which parts stand where. While it is the same, only numbers change, and nothing moves. */
+/** What decides the layout. While it is the same, only numbers change, and nothing moves. */
 function shapeOf(status: Status): string {
   const served = Object.entries(status.signals).filter(([, s]) => s?.served);
   return JSON.stringify([
@@ -86,12 +86,12 @@ function build(context: PageContext, status: Status): Part[] {
     update: facts_.update,
   };
   const parts = [pipeline(context, status), strips(context, status), ledger(), quarantine(context), below];
-  // Beside what the machine says of itself: nobody has sent anything yet, so the lines that change it stand where they are found.
+  // Only the machine's own telemetry has arrived, so the instructions for sending are shown.
   return silent ? [sendSomething(status), ...parts] : pushed(status) === 0 ? [...parts.slice(0, -1), sendSomething(status), below] : parts;
 }
 
 function drawBanner(el: HTMLElement, status: Status, context: PageContext): void {
-  const health = judge(status, paceOf(status, context.app.history));
+  const health = assessHealth(status, paceOf(status, context.app.history));
   if (!health.lead) return el.childElementCount ? el.replaceChildren() : undefined;
   const line = `${health.lead} ${health.detail}`;
   if (el.textContent === line) return;

@@ -1,15 +1,15 @@
 // Sources, tank, destinations: every pipe is a real flow, every closed valve a destination that does not take data.
 import type { DestinationStatus, SignalName, SourceStatus, Status } from '../api/types';
 import type { PageContext } from '../app';
-import { dress, fill, h, text } from '../dom/element';
+import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { setMark, stateMark, type State } from '../dom/parts';
-import { catchingUp, destinationState, isView, nameOf, pressed, titleOf } from '../health';
+import { catchingUp, destinationState, isView, nameOf, isUnderPressure, titleOf } from '../health';
 import { paceOf } from '../fill_rate';
 import type { Part } from './page';
 import { pipes, type Pipe } from './flow_animation';
 import { setAside } from './setaside';
-import { tank } from './wal_gauge';
+import { walGauge } from './wal_gauge';
 
 export const SIGNALS: readonly { name: SignalName; title: string; unit: string }[] = [
   { name: 'logs', title: 'Logs', unit: 'records/s' },
@@ -50,7 +50,7 @@ export function pipeline(context: PageContext, status: Status): Part {
     left.push(...lane.pipes);
     root.append(lane.el);
   });
-  const water = tank(context);
+  const water = walGauge(context);
   root.append(water.el);
   updates.push(water.update);
   const outs = h('div.outs');
@@ -94,7 +94,7 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
       const refused = history.sourceRate(source, 'refused');
       text(value, format.num(history.sourceRate(source, 'accepted')));
       text(note, refused > 0 ? `${format.num(refused)}/s refused, sender keeps it` : via);
-      dress(note, refused > 0 ? 'risk' : 'dim');
+      setAttributes(note, refused > 0 ? 'risk' : 'dim');
     });
     drawn.push({
       signal: signal.name,
@@ -146,12 +146,12 @@ function destinationRow(context: PageContext, first: DestinationStatus): Row {
     el,
     update(status) {
       const d = find(status, first);
-      const state = destinationState(d, pressed(status, paceOf(status, context.app.history)));
+      const state = destinationState(d, isUnderPressure(status, paceOf(status, context.app.history)));
       setMark(mark, state);
       el.dataset['state'] = state;
       text(rate, format.num(context.app.history.sentRate(d)));
       text(sub, sentence(d, status.now_ms));
-      dress(sub, `sub ${tone(state)}`.trim());
+      setAttributes(sub, `sub ${tone(state)}`.trim());
       text(more, figures(d, status.now_ms));
       aside.update(d);
     },
@@ -163,7 +163,7 @@ const tone = (state: State) => (state === 'wait' || state === 'risk' ? state : '
 function sentence(d: DestinationStatus, now_ms: number): string {
   if (d.summary && d.state !== 'removed') return format.shown(d.summary);
   const held = `${format.bytes(d.waiting.bytes)} held, oldest ${format.dur(d.waiting.oldest_age_s ?? 0)}`;
-  if (d.state === 'removed') return `not configured any more, ${held}; gateway wal forget ${nameOf(d)} lets go`;
+  if (d.state === 'removed') return `not configured any more, ${held}; gateway wal forget ${nameOf(d)} deletes them`;
   if (d.state === 'retrying') {
     const next = d.next_try_ms === null ? '' : `, next try in ${Math.max(0, Math.ceil((d.next_try_ms - now_ms) / 1000))} s`;
     return `down, ${held}${next}`;
@@ -203,7 +203,7 @@ function destinationPipe(context: PageContext, d: DestinationStatus, signal: Sig
     valve() {
       const status = app.status();
       const now = find(status, d);
-      if (now.state === 'retrying' && status) return destinationState(now, pressed(status, paceOf(status, app.history))) === 'risk' ? 'shut-risk' : 'shut-wait';
+      if (now.state === 'retrying' && status) return destinationState(now, isUnderPressure(status, paceOf(status, app.history))) === 'risk' ? 'shut-risk' : 'shut-wait';
       return now.state === 'stopped' || now.state === 'removed' ? 'shut-wait' : 'open';
     },
   };

@@ -1,13 +1,13 @@
-// Quarantine: what destinations have refused for good, why, and a way to send it again once the reason is gone.
+// Quarantine: what destinations have refused permanently, why, and a way to send it again once the reason is gone.
 //
-// Stands here only while there is something in it. The list is read from the disk, so it is asked for when the number changes, not by the clock.
-import { ask, order } from '../api/client';
+// Is here only while there is something in it. The list is read from the disk, so it is requested when the number changes, not by the clock.
+import { getJson, postJson } from '../api/client';
 import type { QuarantineAnswer, QuarantinedPiece, ReplayAnswer } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head } from '../dom/parts';
-import { trouble } from '../placeholders';
+import { errorNotice } from '../placeholders';
 import type { Part } from './page';
 
 const ROWS = 20;
@@ -16,36 +16,36 @@ const COLUMNS = ['Refused', 'Destination', 'Reason', 'In its words', 'Labels'];
 export function quarantine({ scope }: PageContext): Part {
   const el = h('section.sec', { 'data-testid': 'quarantine' });
   const note = h('span');
-  const said = h('div.said', { role: 'status' });
+  const reported = h('div.said', { role: 'status' });
   const rows = h('tbody');
   const again = button('Send again', () => void send());
   const table = h('table.quarantine', null, h('thead', null, h('tr', null, COLUMNS.map((name) => h('th', null, name)), h('th.r', null, 'Records'))), rows);
-  const inside = [head('Quarantine', note, again), said, h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table)];
+  const inside = [head('Quarantine', note, again), reported, h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Quarantine' }, table)];
   let held = 0;
 
   const load = async () => {
     try {
-      const answer = await ask<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
+      const answer = await getJson<QuarantineAnswer>('wal/quarantine', { limit: ROWS }, scope.signal);
       const more = answer.total > answer.items.length ? `, the newest ${answer.items.length} are shown` : '';
       text(note, `${counted(answer.records, 'record')} in ${counted(answer.total, 'piece')}, kept until sent again${more}`);
       fill(rows, answer.items.map(row));
-      // Whoever has just sent everything still wants to read what became of it.
-      if (answer.total || said.childElementCount) fill(el, inside);
+      // A user who has just sent everything still wants to read what became of it.
+      if (answer.total || reported.childElementCount) fill(el, inside);
       else fill(el);
       again.disabled = answer.total === 0;
     } catch (cause) {
-      if (!scope.signal.aborted) fill(el, trouble(cause, () => void load()));
+      if (!scope.signal.aborted) fill(el, errorNotice(cause, () => void load()));
     }
   };
 
   const send = async () => {
     again.disabled = true;
-    fill(said, h('p.dim', null, 'Sending, the oldest first\u2026'));
+    fill(reported, h('p.dim', null, 'Sending, the oldest first\u2026'));
     try {
-      const answer = await order<ReplayAnswer>('wal/quarantine/replay', {}, scope.signal);
-      fill(said, answer.destinations.map(outcome));
+      const answer = await postJson<ReplayAnswer>('wal/quarantine/replay', {}, scope.signal);
+      fill(reported, answer.destinations.map(outcome));
     } catch (cause) {
-      if (!scope.signal.aborted) fill(said, trouble(cause));
+      if (!scope.signal.aborted) fill(reported, errorNotice(cause));
     }
     if (!scope.signal.aborted) await load();
   };

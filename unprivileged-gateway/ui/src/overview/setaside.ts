@@ -1,13 +1,13 @@
 // The way out for a destination that fails on some records: they go to quarantine, and the others get through.
 //
-// Asks once more before it does anything, and says where the records are afterwards. Stands there only while there is something to set aside.
-import { order } from '../api/client';
+// Requires a confirmation, and shows where the records are afterwards. Is there only while there is something to set aside.
+import { postJson } from '../api/client';
 import type { DestinationStatus, SetAsideAnswer } from '../api/types';
 import type { PageContext } from '../app';
 import { fill, h } from '../dom/element';
 import { button } from '../dom/parts';
 import { failsOnSome, nameOf } from '../health';
-import { trouble } from '../placeholders';
+import { errorNotice } from '../placeholders';
 
 export function setAside({ scope }: PageContext, first: DestinationStatus): { el: HTMLElement; update(d: DestinationStatus): void } {
   const el = h('div.aside', { 'data-testid': 'set-aside' });
@@ -22,10 +22,10 @@ export function setAside({ scope }: PageContext, first: DestinationStatus): { el
   const send = async () => {
     fill(el, h('p.dim', { role: 'status' }, 'Setting aside\u2026'));
     try {
-      await order<SetAsideAnswer>(`wal/set-aside/${encodeURIComponent(first.kind)}/${encodeURIComponent(first.name)}`, {}, scope.signal);
+      await postJson<SetAsideAnswer>(`wal/set-aside/${encodeURIComponent(first.kind)}/${encodeURIComponent(first.name)}`, {}, scope.signal);
       fill(el, h('p.dim', { role: 'status' }, 'They go to quarantine with the next try.'));
     } catch (cause) {
-      if (!scope.signal.aborted) fill(el, trouble(cause, offer));
+      if (!scope.signal.aborted) fill(el, errorNotice(cause, offer));
     }
   };
 

@@ -39,13 +39,13 @@ export function strips(context: PageContext, first: Status): Part {
   };
 }
 
-/** What comes in bursts is shown as the mean of the interval that ends there: a comb would say nothing. */
+/** What comes in bursts is shown as the mean of the interval that ends there: spikes would be unreadable. */
 function accepted(context: PageContext, signal: SignalName, t: number, span: number): number {
   const wide = spanOf(signal) > RATE_WINDOW_MS ? Math.max(span, spanOf(signal)) : span;
   return context.app.history.mean(`in.${signal}`, t + span - wide, wide);
 }
 
-/** Destinations of this signal alone: one that takes several cannot say how its records divide. */
+/** Destinations of this signal alone: one that takes several cannot report how its records divide. */
 function delivered(context: PageContext, status: Status, signal: SignalName) {
   const alone = status.destinations.filter((d) => d.signals.length === 1 && d.signals[0] === signal);
   return alone.map((d) => ({ name: destinationKey(d), color: '--t3', at: (t: number, span: number) => context.app.history.mean(`out.${destinationKey(d)}`, t, span) }));

@@ -1,16 +1,16 @@
 // The tank is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
-// thresholds; the right edge is now. Drawn once a second: water that ripples would stand for nothing.
+// thresholds; the right edge is now. Drawn once a second.
 //
 // Limitation: a gateway whose history has the total only (`waiting_bytes` without `waiting.logs` …) leaves the water of the time before
 // this page was opened without a hue.
 import type { Status } from '../api/types';
 import type { PageContext } from '../app';
 import { canvas, font } from '../chart/canvas';
-import { dress, fill, h, text } from '../dom/element';
+import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import { isView, judge, keepsLocal, secondsToFull } from '../health';
+import { isView, assessHealth, keepsLocal, secondsToFull } from '../health';
 import { paceOf } from '../fill_rate';
 import { alpha, token } from '../theme';
 import type { Part } from './page';
@@ -20,7 +20,7 @@ const COLUMN_PX = 3;
 const LEAST_PX = 1.5;
 const THRESHOLD_WORDS = ['warn', 'high', 'critical'];
 
-export function tank(context: PageContext): Part {
+export function walGauge(context: PageContext): Part {
   const { app, scope } = context;
   const big = h('div.big');
   const share = h('span');
@@ -50,10 +50,10 @@ export function tank(context: PageContext): Part {
       text(share, shareOf(waiting, status, oldest));
       const full_s = secondsToFull(status, pace);
       const alone_s = (status.storage.max_bytes - status.storage.bytes) / pace.inflow_bps;
-      const health = judge(status, pace);
+      const health = assessHealth(status, pace);
       const line = roomFor(status, full_s, alone_s, health.state !== 'ok');
       text(room, line);
-      dress(room, health.state === 'risk' ? 'risk' : health.state === 'wait' ? 'wait' : '');
+      setAttributes(room, health.state === 'risk' ? 'risk' : health.state === 'wait' ? 'wait' : '');
       el.setAttribute('aria-label', `Write-ahead log. ${big.textContent ?? ''}. ${share.textContent ?? ''}. ${line}.`);
     },
   };
@@ -82,7 +82,7 @@ function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Statu
   const Y = (bytes: number) => Math.min(hgt - LEAST_PX, hgt - (bytes / cap) * hgt);
   const sample = (name: string) => Array.from({ length: columns + 1 }, (_, i) => history.at(name, at(i)));
   const live = (list: number[], name: string) => {
-    // The newest column may not have begun yet: now is what was heard last.
+    // The newest column may not have begun yet: now is what was received last.
     if (!Number.isFinite(list[columns])) list[columns] = time.live ? history.last(name) : NaN;
     return list;
   };

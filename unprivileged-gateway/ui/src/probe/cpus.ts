@@ -6,7 +6,7 @@ import { h, text } from '../dom/element';
 
 const SHOWN_MS = 120_000;
 const KEPT = 200;
-const STEP_MS = 10_000; // the page may ask this rarely when nobody looks
+const STEP_MS = 10_000; // the page may poll this rarely when no user looks
 /** Room above the wanted rate, so that its mark is seen. */
 const HEADROOM = 1.15;
 
@@ -14,7 +14,7 @@ const memory = new Map<number, Point[]>();
 let start = '';
 
 /** Called with every answer, so that going to another page and back loses nothing but the time between. */
-export function remember(answer: ProbeAnswer, now_ms: number): void {
+export function savePreference(answer: ProbeAnswer, now_ms: number): void {
   const begun = answer.hello?.start ?? '';
   if (begun !== start) memory.clear();
   start = begun;

@@ -1,15 +1,15 @@
 // Probe: is a sample or a byte lost, what does it cost, which privilege is really held?
 import type { Page, PageContext } from '../app';
-import { ask } from '../api/client';
-import { attended } from '../user_activity';
+import { getJson } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { ProbeAnswer, ProbeHello, ProbeStatus } from '../api/types';
 import { fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { head, keyValues, stateMark } from '../dom/parts';
-import { Scope } from '../page_lifecycle';
-import { dimmed, skeleton, trouble } from '../placeholders';
+import { PageLifecycle } from '../page_lifecycle';
+import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { capabilities, endTitle, mask, seccompMode, whole } from './caps';
-import { cpuStrips, remember } from './cpus';
+import { cpuStrips, savePreference } from './cpus';
 import { disconnected } from './state';
 
 const ASK_MS = 2_000;
@@ -27,7 +27,7 @@ export const probe: Page = {
     body.append(skeleton([60, 220, 220]));
     const view = new ProbeView(context, body);
     let turns = 0;
-    context.scope.every(ASK_MS, () => (attended() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
+    context.scope.every(ASK_MS, () => (isUserActive() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };
@@ -38,7 +38,7 @@ interface Parts {
 
 class ProbeView {
   private shape = '';
-  private inner = new Scope();
+  private inner = new PageLifecycle();
   private parts: Parts | null = null;
   private turn = 0;
 
@@ -52,12 +52,12 @@ class ProbeView {
   async load(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.body, ask<ProbeAnswer>('probe', {}, this.context.scope.signal));
+      const answer = await dimmed(this.body, getJson<ProbeAnswer>('probe', {}, this.context.scope.signal));
       if (turn === this.turn) this.show(answer);
     } catch (cause) {
       if (this.context.scope.signal.aborted || turn !== this.turn) return;
       this.shape = '';
-      fill(this.body, trouble(cause, () => void this.load()));
+      fill(this.body, errorNotice(cause, () => void this.load()));
     }
   }
 
@@ -68,14 +68,14 @@ class ProbeView {
     if (shape !== this.shape) {
       this.shape = shape;
       this.inner.end();
-      this.inner = new Scope();
+      this.inner = new PageLifecycle();
       this.parts = null;
       if (!answer.connected) fill(this.body, disconnected(answer));
       else if (!status) fill(this.body, h('div.empty', null, h('p', null, 'The probe is connected and has not reported yet. It does so every second.')));
       else this.build(status);
     }
     if (status && this.parts) {
-      remember(answer, this.context.app.time.now());
+      savePreference(answer, this.context.app.time.now());
       this.parts.update(answer, hello ?? null, status);
     }
   }
@@ -104,7 +104,7 @@ class ProbeView {
           h('section.sec', null, head('Cost'), boxes.cost),
           h('section.sec', null, head('Log bytes'), boxes.log),
           h('section.sec', null, head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
-          h('section.sec', null, head('Nursery', 'the process that starts the parsers of program files'), boxes.nursery),
+          h('section.sec', null, head('Parser sandbox', 'the process that starts the parsers of program files'), boxes.nursery),
         ),
       ),
     );
@@ -142,7 +142,7 @@ function endsNote(status: ProbeStatus): string {
   return `${format.percent(sum(status.ends.filter((e) => whole(e.name))) / total, 2)} whole of ${format.int(total)} since its start`;
 }
 
-/** Complete first, then by number: what is not whole is hatched, and says so. */
+/** Complete first, then by number: what is not whole is hatched, and reports it. */
 function endRows(status: ProbeStatus): HTMLElement[] {
   const total = sum(status.ends);
   const order = [...status.ends].sort((a, b) => Number(b.name === 'complete') - Number(a.name === 'complete') || Number(whole(b.name)) - Number(whole(a.name)) || b.value - a.value);
@@ -162,7 +162,7 @@ function endRows(status: ProbeStatus): HTMLElement[] {
 function lostRows(status: ProbeStatus): HTMLElement[] {
   const rows: [string, string, number, (n: number) => string][] = [
     ...status.lost.map((c): [string, string, number, (n: number) => string] => ['Samples', c.name, c.value, format.int]),
-    ['Samples', 'ring of the door full', status.stacks_dropped, format.int],
+    ['Samples', 'socket buffer full', status.stacks_dropped, format.int],
     ...status.log_dropped.map((c): [string, string, number, (n: number) => string] => ['Log bytes', c.name, c.value, format.bytes]),
     ...status.files_refused.map((c): [string, string, number, (n: number) => string] => ['Files not opened', c.name, c.value, format.int]),
   ];

@@ -6,9 +6,9 @@
 import { canvas, font, type Canvas } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
-import { keyValues, say } from '../dom/parts';
+import { keyValues, announce } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 import { alpha, themeChanged, token } from '../theme';
 import { KERNEL, KINDS, PYTHON, TRUNCATED, matching, nameAt, pathTo, type Tree } from './tree';
 
@@ -21,7 +21,7 @@ const TIP_NAME_MAX = 400;
 const COLORS = ['--f-user', '--f-kernel', '--f-python', '--f-cut'];
 
 export interface FlameOptions {
-  scope: Scope;
+  scope: PageLifecycle;
   /** A node was clicked or entered: the graph now begins there. */
   zoomed(node: number): void;
   /** Nanoseconds that one sample stands for. */
@@ -61,7 +61,7 @@ export class Flame {
     el.addEventListener('blur', () => this.leave());
   }
 
-  /** Somebody points at it or walks in it: it must not change under them. */
+  /** The user points at it or walks in it: it must not change under them. */
   get busy(): boolean {
     return this.hover >= 0 || document.activeElement === this.face.el;
   }
@@ -86,7 +86,7 @@ export class Flame {
     hideTip();
     this.reveal(node);
     this.face.redraw();
-    say(`${nameAt(this.tree, node)} fills the width`);
+    announce(`${nameAt(this.tree, node)} fills the width`);
     this.o.zoomed(node);
   }
 
@@ -265,7 +265,7 @@ export class Flame {
     const tree = this.tree;
     if (!exists || !tree) return;
     this.focus = node;
-    // What lies outside the zoom brings the view with it.
+    // What is outside the zoom brings the view with it.
     if (!pathTo(tree, node).includes(this.zoom) && !pathTo(tree, this.zoom).includes(node)) {
       this.zoom = tree.parent[node] ?? 0;
       this.o.zoomed(this.zoom);
@@ -274,7 +274,7 @@ export class Flame {
     this.face.redraw();
     const kids = (tree.first[node + 1] ?? 0) - (tree.first[node] ?? 0);
     const kind = node === 0 ? '' : `, ${KINDS[tree.kind[node] ?? 0] ?? ''}`;
-    say(`${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${kids} callees`);
+    announce(`${nameAt(tree, node)}${kind}, ${format.percent((tree.total[node] ?? 0) / (tree.total[0] || 1))} of samples, self ${format.percent((tree.self[node] ?? 0) / (tree.total[0] || 1))}, ${kids} callees`);
     const box = this.face.el.getBoundingClientRect();
     const [x] = this.box(tree, node, box.width);
     showTip(box.left + Math.max(0, x) + 20, box.top + (tree.depth[node] ?? 0) * ROW_PX - this.el.scrollTop, this.about(tree, node));

@@ -1,21 +1,21 @@
 // Profiles: which process and function use the CPU, when did it change, how much of it is not known?
 import type { Page, PageContext } from '../app';
-import { ask, type Query } from '../api/client';
-import { attended } from '../user_activity';
+import { getJson, type Query } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { ProbeAnswer, ProcessesAnswer, ProfileAnswer } from '../api/types';
 import { Strip } from '../chart/strip';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, debounce, field, link, segments } from '../dom/parts';
 import { endTitle, whole } from '../probe/caps';
-import { absence, disconnected } from '../probe/state';
+import { probeMissingNotice, disconnected } from '../probe/state';
 import { narrow } from '../theme';
 import { withView } from '../local_view_guard';
-import { dimmed, trouble } from '../placeholders';
+import { dimmed, errorNotice } from '../placeholders';
 import { Flame } from './flame';
 import { ProcessList, type Picked } from './processes';
-import { legend, ranked, sandwich, topTable } from './tables';
-import { around, grow, keyOf, matched, matching, nameAt, pathTo, same, type Fn, type Tree } from './tree';
+import { legend, ranked, callersAndCallees, topTable } from './tables';
+import { around, buildTree, keyOf, matched, matching, nameAt, pathTo, same, type Fn, type Tree } from './tree';
 
 const TYPING_MS = 200;
 /** The probe sends a window each 15 s; more often there is nothing new. */
@@ -51,7 +51,7 @@ class ProfilesPage {
   private key = -1;
   private path: string[] = [];
   private turn = 0;
-  private asked = 0;
+  private requested = 0;
   private processes: ProcessesAnswer | null = null;
   private probe: ProbeAnswer | null = null;
   private readonly flame: Flame;
@@ -120,16 +120,16 @@ class ProfilesPage {
   /** Processes of the window, the graph of what is picked and, without either, why there is nothing. */
   private async load(): Promise<void> {
     const turn = ++this.turn;
-    this.asked = Date.now();
+    this.requested = Date.now();
     const { signal } = this.context.scope;
     try {
       const [processes, profile, probe] = await dimmed(
         this.flame.el,
         Promise.all([
-          ask<ProcessesAnswer>('processes', this.bounds(), signal),
-          ask<ProfileAnswer>('profile', { ...this.bounds(), service: this.picked.service, pid: this.picked.pid }, signal),
-          // Only says why: a gateway that cannot answer it still shows what it holds.
-          ask<ProbeAnswer>('probe', {}, signal).catch(() => null),
+          getJson<ProcessesAnswer>('processes', this.bounds(), signal),
+          getJson<ProfileAnswer>('profile', { ...this.bounds(), service: this.picked.service, pid: this.picked.pid }, signal),
+          // Only gives the reason: a gateway that cannot answer it still shows what it holds.
+          getJson<ProbeAnswer>('probe', {}, signal).catch(() => null),
         ]),
       );
       if (turn !== this.turn) return;
@@ -137,7 +137,7 @@ class ProfilesPage {
     } catch (cause) {
       if (signal.aborted || turn !== this.turn) return;
       this.answer = null;
-      this.swap(trouble(cause, () => void this.load()));
+      this.swap(errorNotice(cause, () => void this.load()));
     }
   }
 
@@ -148,14 +148,14 @@ class ProfilesPage {
     if (!held) return this.swap(this.nothing());
     this.swap(null);
     const { covers } = processes;
-    const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older let go` : '';
+    const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(`${format.int(processes.groups.length)} services, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`);
-    this.tree = grow(profile);
+    this.tree = buildTree(profile);
     this.fns = ranked(this.tree);
     if (this.key >= 0 && !this.fns.some((fn) => fn.key === this.key)) this.key = -1;
     this.strip.update();
     this.strip.relabel(`${format.num(this.coresAt(covers.to_ms - processes.timeline.step_ms))} cores in the newest window`);
-    const gone = probe && !probe.connected ? absence(probe) : null;
+    const gone = probe && !probe.connected ? probeMissingNotice(probe) : null;
     fill(this.notice, gone ? h('div.banner', { 'data-testid': 'probe-gone' }, h('b', null, 'No probe connected: '), h('span', null, `${gone} What is shown is older. `, link('What to do', '#/probe'))) : null);
     this.drawCovers(profile);
     this.drawGraph(true);
@@ -167,10 +167,10 @@ class ProfilesPage {
     if (probe && !probe.connected) return disconnected(probe);
     const off = probe?.hello?.features.find((f) => f.name === 'cpu' && !f.on);
     if (off) return h('div.empty', { 'data-testid': 'no-cpu' }, h('p.big', null, 'The probe is connected, and does not sample.'), h('p', null, `Its feature "cpu" is off: ${off.reason || 'no reason given'}.`), h('p', null, link('Everything the probe says', '#/probe')));
-    return h('div.empty', { 'data-testid': 'no-profile' }, h('p.big', null, 'No stack has arrived yet.'), h('p.t2', null, 'The probe gathers a window of 15 s before it sends one; the first appears here by itself.'));
+    return h('div.empty', { 'data-testid': 'no-profile' }, h('p.big', null, 'No stack has arrived yet.'), h('p.t2', null, 'The probe gathers a window of 15 s before it sends one; the first appears here automatically.'));
   }
 
-  /** The graph, or what stands in its place. */
+  /** The graph, or what is in its place. */
   private swap(instead: Child): void {
     this.pane.hidden = instead !== null;
     this.empty.hidden = instead === null;
@@ -211,7 +211,7 @@ class ProfilesPage {
     const fn = this.fn();
     if (!tree || !this.answer) return;
     const choose = (key: number) => this.choose(key);
-    fill(this.table, this.view !== 'all' && fn ? sandwich(tree, fn, choose) : topTable(tree, this.fns, this.q, this.answer.period_ns, choose));
+    fill(this.table, this.view !== 'all' && fn ? callersAndCallees(tree, fn, choose) : topTable(tree, this.fns, this.q, this.answer.period_ns, choose));
   }
 
   private drawShare(): void {
@@ -298,8 +298,8 @@ class ProfilesPage {
     const { live } = this.context.app.time;
     if (!live) return;
     this.strip.update();
-    const late = Date.now() - this.asked;
+    const late = Date.now() - this.requested;
     if (late < (this.empty.hidden ? AGAIN_MS : AGAIN_EMPTY_MS)) return;
-    if (!this.flame.busy && (attended() || late > 2 * AGAIN_MS || !this.empty.hidden)) void this.load();
+    if (!this.flame.busy && (isUserActive() || late > 2 * AGAIN_MS || !this.empty.hidden)) void this.load();
   }
 }

@@ -34,7 +34,7 @@ export function topTable(tree: Tree, all: readonly Fn[], q: string, period_ns: n
 }
 
 /** Callers and callees one step away, with their share of what this function used. */
-export function sandwich(tree: Tree, fn: Fn, choose: (key: number) => void): Child {
+export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => void): Child {
   const whole = tree.total[0] || 1;
   const side = (title: string, direction: 'callers' | 'callees', own: string): HTMLElement => {
     const near = around(tree, fn.key, direction);

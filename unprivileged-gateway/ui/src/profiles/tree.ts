@@ -1,7 +1,7 @@
-// A flame graph as numbers: who calls whom, how wide, how deep; and the questions that are asked of it. Pure, no recursion.
+// A flame graph as numbers: who calls whom, how wide, how deep; and the queries on it. Pure, no recursion.
 //
-// Columns instead of objects, children of each node side by side and widest first: 50,000 nodes are laid out once, and a drawing walks
-// down only while a box is wide enough to be seen. Limitation: widest first means that neighbours in time do not stand side by side.
+// Columns instead of objects, children of each node side by side and widest first: 50,000 nodes are laid out once, and a drawing walks down only
+// while a box is wide enough to be seen. Limitation: widest first means that neighbours in time are not side by side.
 import type { ProfileAnswer, ProfileNode } from '../api/types';
 import { shown } from '../dom/format';
 
@@ -36,7 +36,7 @@ export interface Tree {
 type Source = Pick<ProfileAnswer, 'names' | 'files'> & { nodes: readonly ProfileNode[] };
 
 /** A node that names a parent behind it, or text that is not there, hangs on the root or is unnamed; nothing throws. */
-export function grow({ names, files, nodes }: Source): Tree {
+export function buildTree({ names, files, nodes }: Source): Tree {
   const count = Math.max(1, nodes.length);
   const int = () => new Int32Array(count);
   const [parent, name, file, depth, kids] = [int(), int(), int(), int(), int()];
@@ -207,7 +207,7 @@ export function around(tree: Tree, key: number, direction: 'callers' | 'callees'
     if (direction === 'callers') climb(node, middle, weight);
     else descend(node, middle);
   });
-  return grow({ names: tree.names as string[], files: tree.files as string[], nodes });
+  return buildTree({ names: tree.names as string[], files: tree.files as string[], nodes });
 }
 
 /** The node at the end of the same names, after new samples have come; the nearest that still exists. */

@@ -1,4 +1,4 @@
-// Keys of the whole page. None fires while somebody types, inside a dialog, or with a modifier (Ctrl K apart).
+// Keys of the whole page. None fires while the user types, inside a dialog, or with a modifier (Ctrl K apart).
 
 export interface KeyActions {
   palette(): void;

@@ -1,11 +1,11 @@
-// What stands above every page while the gateway does not answer or does not let us in. The numbers below stay, dimmed.
+// What is above every page while the gateway does not answer or does not let us in. The numbers below stay, dimmed.
 import { RETRY_MS, type Stream } from '../api/stream';
 import type { Status } from '../api/types';
 import { h, type Child } from '../dom/element';
 import { time } from '../dom/format';
 
 export function linkNotice(stream: Stream, status: Status | null): Child {
-  const retry = `Trying again every ${RETRY_MS / 1000} s; the page picks up by itself.`;
+  const retry = `Trying again every ${RETRY_MS / 1000} s; the page reconnects automatically.`;
   if (stream.link === 'gone') {
     const old = status ? `The numbers below are of ${time(status.now_ms)}. ` : '';
     return h('div.banner.lost', { 'data-testid': 'gone' }, h('b', null, 'No answer from the gateway.'), h('span', null, old, retry));

@@ -82,7 +82,7 @@ export class Palette {
   }
 }
 
-/** All words must occur; the earlier they stand in the name, the better. */
+/** All words must occur; the earlier they are in the name, the better. */
 export function rank(all: readonly Entry[], words: readonly string[]): Entry[] {
   const scored: [number, Entry][] = [];
   for (const entry of all) {

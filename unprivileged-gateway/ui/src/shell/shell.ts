@@ -1,14 +1,14 @@
 // The frame around every page: rail, header, state pill, dialogs, and the change from one page to the next.
 import { PAGES, type App, type Page, type PageName } from '../app';
-import { dress, fill, h, text } from '../dom/element';
+import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
 import { segments, setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
-import { judge, nameOf, type Health } from '../health';
+import { assessHealth, nameOf, type Health } from '../health';
 import { paceOf } from '../fill_rate';
-import { Scope } from '../page_lifecycle';
-import { calm, flipTheme } from '../theme';
+import { PageLifecycle } from '../page_lifecycle';
+import { prefersReducedMotion, flipTheme } from '../theme';
 import { RANGES } from '../timewindow';
 import { helpDialog } from './help';
 import { listenKeys } from './keyboard';
@@ -18,7 +18,7 @@ import { readRoute, rewrite, routeOf } from './router';
 
 export class Shell {
   private current: PageName = 'overview';
-  private scope = new Scope();
+  private scope = new PageLifecycle();
   private filter: HTMLInputElement | null = null;
   private readonly main = h('main.main', { id: 'main', tabindex: '-1' });
   private readonly title = h('h1');
@@ -79,7 +79,7 @@ export class Shell {
     this.app.time.changed.on(() => this.drawTools());
     this.app.stream.status.on(() => {
       if (document.hidden) return;
-      if (!calm()) this.dot.classList.toggle('beat');
+      if (!prefersReducedMotion()) this.dot.classList.toggle('beat');
       this.beat();
     });
     this.app.stream.changed.on(() => this.beat());
@@ -100,14 +100,14 @@ export class Shell {
     const { page: name, args } = readRoute();
     const page = this.pages[name];
     this.scope.end();
-    this.scope = new Scope();
+    this.scope = new PageLifecycle();
     this.current = name;
     this.filter = null;
     this.app.time.setCross(null);
     hideTip();
     this.drawer(false);
     this.main.replaceChildren();
-    dress(this.main, page.fill ? 'main fill' : 'main');
+    setAttributes(this.main, page.fill ? 'main fill' : 'main');
     this.main.scrollTop = 0;
     text(this.title, page.title);
     text(this.sum, '');
@@ -131,13 +131,13 @@ export class Shell {
     const status = this.app.status();
     this.frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.drawNotice();
-    const health = status ? judge(status, paceOf(status, this.app.history)) : null;
+    const health = status ? assessHealth(status, paceOf(status, this.app.history)) : null;
     this.drawPill(health);
     const badge = health && health.state !== 'ok' && status ? format.percent(status.storage.bytes / status.storage.max_bytes, 0) : '';
     const overview = this.links.get('overview');
     if (overview) {
       text(overview.n, badge);
-      dress(overview.n, `n ${badge ? (health?.state ?? '') : ''}`.trim());
+      setAttributes(overview.n, `n ${badge ? (health?.state ?? '') : ''}`.trim());
     }
     if (status) {
       const local = status.destinations.every((d) => d.kind === 'view');
@@ -162,7 +162,7 @@ export class Shell {
       link === 'gone' ? (['off', 'No answer'] as const) : link === 'unauthorised' ? (['off', 'No access'] as const) : health ? ([health.state, health.word] as const) : (['off', 'Connecting'] as const);
     setMark(this.mark, state);
     text(this.word, word);
-    dress(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
+    setAttributes(this.pill, state === 'wait' || state === 'risk' ? `pill ${state}` : 'pill');
   }
 
   private drawTools(): void {

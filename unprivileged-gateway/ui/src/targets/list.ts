@@ -5,10 +5,10 @@ import type { Target } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { stateMark, type State } from '../dom/parts';
-import type { Scope } from '../page_lifecycle';
+import type { PageLifecycle } from '../page_lifecycle';
 
 const ROW_PX = 27;
-/** Rows asked for at once; more than any screen shows. */
+/** Rows per request; more than any screen shows. */
 export const WINDOW = 200;
 const BEYOND = 10;
 
@@ -24,7 +24,7 @@ export class TargetList {
   private selected = '';
 
   constructor(
-    scope: Scope,
+    scope: PageLifecycle,
     private readonly need: (offset: number) => void,
     private readonly select: (target: Target) => void,
   ) {
@@ -57,7 +57,7 @@ export class TargetList {
   }
 
   /** Something other than rows. */
-  say(what: Child): void {
+  showMessage(what: Child): void {
     this.total = 0;
     this.rows.clear();
     this.el.setAttribute('role', 'group'); // a listbox must hold options
@@ -65,7 +65,7 @@ export class TargetList {
     fill(this.el, what);
   }
 
-  /** The first row in sight, for those who ask again for what is seen. */
+  /** The first row in sight, for refreshing the visible rows. */
   get first(): number {
     return Math.floor(this.el.scrollTop / ROW_PX);
   }
@@ -110,7 +110,7 @@ export class TargetList {
       stateMark(STATES[t.health]),
       h('span.mono', null, h('span.vh', null, `${t.health} `), t.scrapeUrl.replace(/^http:\/\//, '')),
       h('span.dim', null, t.labels['job'] ?? t.scrapePool),
-      t.lastError ? h('span.risk', null, format.shown(t.lastError)) : h('span.r', null, t.health === 'up' ? format.dur(t.lastScrapeDuration) : 'not asked yet'),
+      t.lastError ? h('span.risk', null, format.shown(t.lastError)) : h('span.r', null, t.health === 'up' ? format.dur(t.lastScrapeDuration) : 'not scraped yet'),
     );
   }
 

@@ -1,21 +1,21 @@
-// Targets: who is asked for metrics, who does not answer and why, and who is not asked at all?
+// Targets: which are scraped, which fail and why, and which are dropped.
 import type { Page, PageContext } from '../app';
-import { ask, type Query } from '../api/client';
-import { attended } from '../user_activity';
+import { getJson, type Query } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { Health, ScrapeJob, Target, TargetsAnswer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { debounce, field, head, keyValues, paste, segments, stateMark } from '../dom/parts';
-import { dimmed, skeleton, trouble } from '../placeholders';
+import { debounce, field, head, keyValues, copyableBlock, segments, stateMark } from '../dom/parts';
+import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { keyOf, TargetList, WINDOW } from './list';
 
 const TYPING_MS = 150;
-const AGAIN_MS = 5_000; // what is seen is asked for again this often,
-const AGAIN_EACH = 6; // and one time in six of that when nobody has touched the page for a while
+const AGAIN_MS = 5_000; // what is seen is requested again this often,
+const AGAIN_EACH = 6; // and one time in six of that when the user has not touched the page for a while
 const DROPPED_MAX = 500;
 
 type Show = 'all' | Health | 'dropped';
-const SHOWS: readonly (readonly [Show, string])[] = [['all', 'All'], ['down', 'Down'], ['up', 'Up'], ['unknown', 'Not asked yet'], ['dropped', 'Dropped']];
+const SHOWS: readonly (readonly [Show, string])[] = [['all', 'All'], ['down', 'Down'], ['up', 'Up'], ['unknown', 'Not scraped yet'], ['dropped', 'Dropped']];
 
 export const targets: Page = {
   title: 'Targets',
@@ -51,20 +51,20 @@ class TargetsPage {
     const need = (offset: number) => void (offset === this.pending || this.load(offset));
     this.list = new TargetList(scope, need, (target) => this.select(target));
     const input = field('Address, label, error', this.q, () => typed(), 'target-filter');
-    const typed = debounce(TYPING_MS, () => this.ask({ q: input.input.value }));
+    const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
-    this.shows = segments<Show>('Show', SHOWS, this.show, (show) => this.ask({ show }));
+    this.shows = segments<Show>('Show', SHOWS, this.show, (show) => this.request({ show }));
     main.append(h('div.toolbar', null, h('div.grow', null, input.el), this.shows.el), this.jobs, h('div.two', null, this.list.el, this.detail));
-    this.list.say(skeleton([300]));
+    this.list.showMessage(skeleton([300]));
     fill(this.detail, h('p.dim.pad', null, 'Choose a target.'));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load(0)));
     let turns = 0;
     scope.every(AGAIN_MS, () => {
-      if (turns++ % AGAIN_EACH === 0 || attended()) void this.load(Math.floor(this.list.first / WINDOW) * WINDOW);
+      if (turns++ % AGAIN_EACH === 0 || isUserActive()) void this.load(Math.floor(this.list.first / WINDOW) * WINDOW);
     });
   }
 
-  private ask(change: { q?: string; show?: Show; job?: string }): void {
+  private request(change: { q?: string; show?: Show; job?: string }): void {
     this.q = change.q ?? this.q;
     this.show = change.show ?? this.show;
     this.job = change.job ?? this.job;
@@ -87,20 +87,20 @@ class TargetsPage {
     const turn = ++this.turn;
     this.pending = offset;
     try {
-      const { data } = await dimmed(this.list.el, ask<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal));
+      const { data } = await dimmed(this.list.el, getJson<TargetsAnswer>('targets', this.query(offset), this.context.scope.signal));
       if (turn !== this.turn) return;
       this.pending = -1;
       this.sum(data.jobs);
-      if (this.show === 'dropped') return this.list.say(dropped(data));
-      if (!data.total) return this.list.say(data.jobs.length ? this.noMatch() : nothing());
+      if (this.show === 'dropped') return this.list.showMessage(dropped(data));
+      if (!data.total) return this.list.showMessage(data.jobs.length ? this.noMatch() : nothing());
       this.list.show(offset, data.activeTargets, data.total);
       this.again(data.activeTargets);
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.say(trouble(cause, () => void this.load(offset)));
+      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.load(offset)));
     }
   }
 
-  /** The target that is open may have been asked again meanwhile. */
+  /** The target that is open may have been scraped again meanwhile. */
   private again(shown: readonly Target[]): void {
     const open = shown.find((target) => keyOf(target) === this.selected);
     if (open) this.select(open, false);
@@ -118,18 +118,18 @@ class TargetsPage {
     const of = (key: 'up' | 'down' | 'unknown' | 'dropped') => jobs.reduce((sum, job) => sum + job[key], 0);
     const all = of('up') + of('down') + of('unknown');
     const down = of('down');
-    this.context.summary(jobs.length ? `${format.int(all)} asked by this node, ${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules` : 'nothing is scraped');
+    this.context.summary(jobs.length ? `${format.int(all)} scraped by this node, ${down ? `${format.int(down)} down` : 'none down'}, ${format.int(of('dropped'))} dropped by rules` : 'nothing is scraped');
     const pick = (job: ScrapeJob) => {
       const on = job.id === this.job;
       const state = job.problem || job.down ? (job.up ? 'wait' : 'risk') : 'ok';
       return h(
         'button.job',
-        { type: 'button', 'aria-pressed': String(on), 'data-testid': 'scrape-job', title: job.problem ?? '', onclick: () => this.ask({ job: on ? '' : job.id }) },
+        { type: 'button', 'aria-pressed': String(on), 'data-testid': 'scrape-job', title: job.problem ?? '', onclick: () => this.request({ job: on ? '' : job.id }) },
         stateMark(state),
         h('b', null, job.id),
         h('span.dim', null, `${format.int(job.up)} up`),
         job.down ? h('span.risk', null, `${format.int(job.down)} down`) : null,
-        job.unknown ? h('span.dim', null, `${format.int(job.unknown)} not asked yet`) : null,
+        job.unknown ? h('span.dim', null, `${format.int(job.unknown)} not scraped yet`) : null,
         job.elsewhere ? h('span.dim', null, `${format.int(job.elsewhere)} on other nodes`) : null,
         job.dropped ? h('span.dim', null, `${format.int(job.dropped)} dropped`) : null,
         job.problem ? h('span.why', null, format.shown(job.problem)) : null,
@@ -143,7 +143,7 @@ class TargetsPage {
   private noMatch(): Child {
     const clear = () => {
       this.shows.set('all');
-      this.ask({ q: '', show: 'all', job: '' });
+      this.request({ q: '', show: 'all', job: '' });
     };
     return h('div.empty', null, h('p', null, 'No target matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')));
   }
@@ -153,19 +153,19 @@ const worstFirst = (a: ScrapeJob, b: ScrapeJob) => Number(Boolean(b.problem)) - 
 
 function details(t: Target): Child {
   const labels = (of: Record<string, string>) => keyValues(Object.entries(of).map(([name, value]) => [name, format.shown(value)] as const));
-  const asked = Date.parse(t.lastScrape);
-  const when = asked > 0 ? `${format.time(asked)}, took ${format.dur(t.lastScrapeDuration)}` : 'not yet';
+  const requested = Date.parse(t.lastScrape);
+  const when = requested > 0 ? `${format.time(requested)}, took ${format.dur(t.lastScrapeDuration)}` : 'not yet';
   return h(
     'div.pad',
     { 'data-testid': 'target-details' },
     head(t.scrapeUrl),
     t.lastError ? h('p.risk', { 'data-testid': 'target-error' }, format.shown(t.lastError)) : null,
     keyValues([
-      ['state', t.health === 'unknown' ? 'not asked yet' : t.health],
+      ['state', t.health === 'unknown' ? 'not scraped yet' : t.health],
       ['last scrape', when],
       ['every', `${t.scrapeInterval}, given up after ${t.scrapeTimeout}`],
       ['job', t.scrapePool],
-      ['asked by', t.owner],
+      ['scraped by', t.owner],
     ]),
     h('section.sec', null, head('Labels of its series'), labels(t.labels)),
     h('section.sec', null, head('Before relabelling'), labels(t.discoveredLabels)),
@@ -187,5 +187,5 @@ const nothing = () =>
     { 'data-testid': 'no-targets' },
     h('p.big', null, 'Nothing is scraped.'),
     h('p.t2', null, 'Name a target in the configuration and start the gateway again; every program that shows Prometheus metrics is one:'),
-    paste('scrape: { static: { node: { targets: [ "127.0.0.1:9100" ] } } }', 'Line to add').el,
+    copyableBlock('scrape: { static: { node: { targets: [ "127.0.0.1:9100" ] } } }', 'Line to add').el,
   );

@@ -9,7 +9,7 @@ const SHOWN = 200;
 export class TraceList {
   readonly el = h('div.traces', { role: 'listbox', 'aria-label': 'Traces', tabindex: '0' });
   private ids: string[] = [];
-  /** Rows that are shown, so that a list that grows by one is not built anew. */
+  /** Rows that are shown, so that a list that grows by one is not built again. */
   private rows = new Map<string, HTMLElement>();
 
   constructor(private readonly select: (id: string) => void) {
@@ -35,12 +35,12 @@ export class TraceList {
     }
     this.rows = next;
     this.el.replaceChildren(...next.values());
-    if (!shown.length) this.say(nothingHeld ? empty() : h('p.dim.pad', null, 'No trace matches. Clear the filter, or choose All.'));
+    if (!shown.length) this.showMessage(nothingHeld ? empty() : h('p.dim.pad', null, 'No trace matches. Clear the filter, or choose All.'));
     this.mark(selected);
     this.el.scrollTop = top;
   }
 
-  say(what: Child): void {
+  showMessage(what: Child): void {
     this.ids = [];
     this.rows.clear();
     this.el.setAttribute('role', 'group'); // a listbox must hold options

@@ -1,12 +1,12 @@
 // Traces: what is slow or failed, and in which span does the time go?
 import type { Page, PageContext } from '../app';
-import { ApiError, ask, type Query } from '../api/client';
-import { attended } from '../user_activity';
+import { ApiError, getJson, type Query } from '../api/client';
+import { isUserActive } from '../user_activity';
 import type { ConfigAnswer, TraceAnswer, TraceRow, TracesAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
 import { debounce, field, segments } from '../dom/parts';
-import { dimmed, skeleton, trouble, viewOff } from '../placeholders';
+import { dimmed, skeleton, errorNotice, localViewOff } from '../placeholders';
 import { scatter } from './scatter';
 import { TraceList } from './list';
 import { waterfall } from './waterfall';
@@ -15,8 +15,8 @@ const TRACES_MAX = 200;
 const SLOW_MS = 400;
 const TYPING_MS = 200;
 const SCROLLED_PX = 40;
-const AGAIN_MS = 2_000; // the list is asked for at most this often while traces arrive,
-const AGAIN_EACH = 5; // and one time in five of that when nobody has touched the page for a while
+const AGAIN_MS = 2_000; // the list is requested at most this often while traces arrive,
+const AGAIN_EACH = 5; // and one time in five of that when the user has not touched the page for a while
 
 type Show = 'all' | 'error' | 'slow';
 type Order = 'new' | 'slow';
@@ -30,9 +30,9 @@ export const traces: Page = {
     const begin = (enabled: boolean) => {
       if (enabled) return void new TracesPage(context);
       context.summary('the local view is off');
-      ask<ConfigAnswer>('config', {}, context.scope.signal).then(
-        (config) => fill(context.main, viewOff(config.files[0])),
-        () => fill(context.main, viewOff(undefined)),
+      getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
+        (config) => fill(context.main, localViewOff(config.files[0])),
+        () => fill(context.main, localViewOff(undefined)),
       );
     };
     const status = context.app.status();
@@ -62,7 +62,7 @@ class TracesPage {
   private readonly list: TraceList;
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected trace', tabindex: '0' });
   private readonly dots: { update(): void };
-  private readonly services = h('select', { 'aria-label': 'Service', onchange: () => this.ask({ service: this.services.value }) });
+  private readonly services = h('select', { 'aria-label': 'Service', onchange: () => this.request({ service: this.services.value }) });
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
@@ -74,10 +74,10 @@ class TracesPage {
     this.span = args.get('span') ?? '';
     this.list = new TraceList((id) => this.select(id));
     const input = field('Name, service, trace id', this.q, () => typed(), 'trace-filter');
-    const typed = debounce(TYPING_MS, () => this.ask({ q: input.input.value }));
+    const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
     const host = h('div.chart', { 'data-testid': 'chart' });
-    const shows = segments<Show>('Show', [['all', 'All'], ['error', 'Failed'], ['slow', `Over ${SLOW_MS} ms`]], this.show, (v) => this.ask({ show: v }));
+    const shows = segments<Show>('Show', [['all', 'All'], ['error', 'Failed'], ['slow', `Over ${SLOW_MS} ms`]], this.show, (v) => this.request({ show: v }));
     const orders = segments<Order>('Order', [['new', 'Newest'], ['slow', 'Slowest']], 'new', (v) => {
       this.order = v;
       void this.load();
@@ -89,9 +89,9 @@ class TracesPage {
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load()));
     let turns = 0;
     scope.every(AGAIN_MS, () => {
-      // Somebody who has scrolled down reads: rows must not move under the eyes.
+      // A user who has scrolled down reads: rows must not move under the eyes.
       if (this.list.el.scrollTop > SCROLLED_PX) return;
-      if (this.stale && app.time.live && (turns++ % AGAIN_EACH === 0 || attended())) void this.load();
+      if (this.stale && app.time.live && (turns++ % AGAIN_EACH === 0 || isUserActive())) void this.load();
     });
     this.drawServices([]);
     if (this.selected) void this.open();
@@ -99,7 +99,7 @@ class TracesPage {
     void this.load();
   }
 
-  private ask(change: { q?: string; show?: Show; service?: string }): void {
+  private request(change: { q?: string; show?: Show; service?: string }): void {
     this.q = change.q ?? this.q;
     this.show = change.show ?? this.show;
     this.service = change.service ?? this.service;
@@ -120,7 +120,7 @@ class TracesPage {
     const turn = ++this.turn;
     this.stale = false;
     try {
-      const answer = await dimmed(this.list.el, ask<TracesAnswer>('traces', this.query(), this.context.scope.signal));
+      const answer = await dimmed(this.list.el, getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal));
       if (turn !== this.turn) return;
       this.rows = answer.traces;
       this.drawServices(answer.services);
@@ -130,7 +130,7 @@ class TracesPage {
       const row = this.rows.find((t) => t.trace_id === this.selected);
       if (row && row.spans > this.opened) void this.open(); // more of it has arrived
     } catch (cause) {
-      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.say(trouble(cause, () => void this.load()));
+      if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.load()));
     }
   }
 
@@ -158,7 +158,7 @@ class TracesPage {
   private async open(): Promise<void> {
     const id = this.selected;
     try {
-      const answer = await dimmed(this.detail, ask<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal));
+      const answer = await dimmed(this.detail, getJson<TraceAnswer>(`traces/${encodeURIComponent(id)}`, {}, this.context.scope.signal));
       if (id !== this.selected) return;
       this.opened = answer.spans.length;
       fill(
@@ -170,7 +170,7 @@ class TracesPage {
       );
     } catch (cause) {
       if (this.context.scope.signal.aborted || id !== this.selected) return;
-      fill(this.detail, cause instanceof ApiError && cause.trouble === 'missing' ? notHeld(id) : trouble(cause, () => void this.open()));
+      fill(this.detail, cause instanceof ApiError && cause.trouble === 'missing' ? notHeld(id) : errorNotice(cause, () => void this.open()));
     }
   }
 
@@ -187,7 +187,7 @@ function notHeld(id: string): HTMLElement {
   return h(
     'div.empty',
     null,
-    h('p', null, h('b', null, 'This trace is not held here. '), 'The local view keeps the newest traces only; it may have been let go, or its spans have not arrived.'),
+    h('p', null, h('b', null, 'This trace is not held here. '), 'The local view keeps the newest traces only; it may have been evicted, or its spans have not arrived.'),
     h('p', null, h('code', null, id)),
     h('p', null, h('a.linklike', { href: `#/logs?trace_id=${encodeURIComponent(id)}` }, 'Logs of this trace')),
   );

@@ -12,7 +12,7 @@ export interface Placed {
 
 const time = (text: string) => (/^\d{1,20}$/.test(text) ? BigInt(text) : 0n);
 
-export function plant(spans: readonly Span[]): Placed[] {
+export function buildSpanTree(spans: readonly Span[]): Placed[] {
   const byStart = [...spans].sort((a, b) => {
     const d = time(a.start_ns) - time(b.start_ns);
     return d < 0n ? -1 : d > 0n ? 1 : 0;

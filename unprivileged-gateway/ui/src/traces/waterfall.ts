@@ -3,7 +3,7 @@ import type { Span, TraceAnswer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, copy, keyValues } from '../dom/parts';
-import { plant, type Placed } from './tree';
+import { buildSpanTree, type Placed } from './tree';
 
 const ROWS_MAX = 500;
 const INDENT_PX = 13;
@@ -16,7 +16,7 @@ interface Axis {
 }
 
 export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: string) => void): HTMLElement {
-  const placed = plant(answer.spans);
+  const placed = buildSpanTree(answer.spans);
   const axis = axisOf(answer.spans);
   const hue = hues(placed);
   const failed = answer.spans.filter((s) => s.status === 'error').length;

@@ -1,4 +1,4 @@
-//! From samples to the points of a chart: cut to the asked time, made into rates, thinned to what a screen can show.
+//! From samples to the points of a chart: cut to the requested time, made into rates, thinned to what a screen can show.
 //!
 //! Thinning keeps the lowest and highest sample of each column, so no spike is lost. A decrease of a counter is a reset, as in
 //! Prometheus. A rate over a gap is its average.
@@ -7,7 +7,7 @@ use super::RangeQuery;
 
 /// Points of one series in one answer.
 pub const POINTS_MAX: usize = 2000;
-/// Fewest points that may be asked for: one column with a lowest and a highest.
+/// Fewest points that may be requested: one column with a lowest and a highest.
 const POINTS_MIN: usize = 2;
 
 /// What every series of one answer has in common.
@@ -18,7 +18,7 @@ pub(super) struct Window {
     rate: bool,
     /// Of the widest thinning so far.
     thinned: u64,
-    /// Usual time between two samples, of the first series that can say.
+    /// Usual time between two samples, of the first series that has two.
     usual: u64,
 }
 

@@ -1,6 +1,6 @@
-//! `NAME{label="value", other=~"pattern"}`, as people know it from Prometheus.
+//! `NAME{label="value", other=~"pattern"}`, as users know it from Prometheus.
 //!
-//! A label that a series does not have is the empty text. Patterns are anchored at both ends and run in linear time, whatever they say.
+//! A label that a series does not have is the empty text. Patterns are anchored at both ends and run in linear time, whatever they contain.
 //! Limitation: Rust's patterns, not RE2's: `\d` and `\w` know more letters than ASCII's, and `[a&&b]` is an intersection.
 
 use regex::{Regex, RegexBuilder};
@@ -33,7 +33,7 @@ enum Test {
     Like(Regex),
 }
 
-/// The text is no selector; the sentence says where and what to write.
+/// The text is no selector; the sentence explains where and what to write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("query is not a selector: {0}; write NAME{{label=\"value\", other=~\"pattern\"}}")]
 pub struct BadSelector(String);
@@ -85,7 +85,7 @@ impl Selector {
             let operators = [("=~", true, false), ("!~", true, true), ("!=", false, true), ("=", false, false)];
             let operator = operators.into_iter().find(|(sign, ..)| rest.starts_with(sign));
             let Some((sign, like, not)) = operator else {
-                return Err(bad(format!("after `{label}` stands none of =, !=, =~ and !~")));
+                return Err(bad(format!("after `{label}` comes none of =, !=, =~ and !~")));
             };
             rest = rest[sign.len()..].trim_start();
             let value = quoted(&mut rest)?;
@@ -100,7 +100,7 @@ impl Selector {
         }
     }
 
-    /// True if every matcher passes what `value_of` says of its label; an absent one is the empty text.
+    /// True if every matcher passes what `value_of` returns for its label; an absent one is the empty text.
     pub(super) fn holds<'a>(&self, value_of: impl Fn(&str) -> &'a str) -> bool {
         self.matchers.iter().all(|matcher| {
             let value = value_of(&matcher.label);
@@ -132,7 +132,7 @@ fn word<'a>(rest: &mut &'a str, colons: bool) -> &'a str {
 /// A text between quotes of either kind, with the usual escapes; between backticks there are none.
 fn quoted(rest: &mut &str) -> Result<String, BadSelector> {
     let quote = rest.chars().next().filter(|c| matches!(c, '"' | '\'' | '`'));
-    let Some(quote) = quote else { return Err(bad("a value must stand between quotes")) };
+    let Some(quote) = quote else { return Err(bad("a value must be between quotes")) };
     let mut value = String::new();
     let mut characters = rest.char_indices().skip(1);
     while let Some((at, c)) = characters.next() {
@@ -148,7 +148,7 @@ fn quoted(rest: &mut &str) -> Result<String, BadSelector> {
             Some((_, 'n')) => value.push('\n'),
             Some((_, 't')) => value.push('\t'),
             Some((_, c @ ('\\' | '"' | '\'' | '`'))) => value.push(c),
-            // Prometheus wants `\\.` for a dot in a pattern; whoever writes `\.` means the same.
+            // Prometheus wants `\\.` for a dot in a pattern; a user who writes `\.` means the same.
             Some((_, c)) => value.extend(['\\', c]),
             None => break,
         }
@@ -228,11 +228,11 @@ mod tests {
 
     #[test]
     fn no_text_brings_the_reader_down() {
-        let mut dice = fastrand::Rng::with_seed(11);
+        let mut rng = fastrand::Rng::with_seed(11);
         let pieces =
             ["m", "{", "}", "a", "=", "!", "~", "\"", "'", "`", "\\", ",", " ", "[", "(", "*", "ä", "\0", "x=\"y\""];
         for _ in 0..20_000 {
-            let text: String = (0..dice.usize(0..12)).map(|_| pieces[dice.usize(0..pieces.len())]).collect();
+            let text: String = (0..rng.usize(0..12)).map(|_| pieces[rng.usize(0..pieces.len())]).collect();
             if let Ok(selector) = Selector::parse(&text) {
                 assert!(!selector.name.is_empty(), "{text}");
                 let _ = selector.holds(|_| "value");

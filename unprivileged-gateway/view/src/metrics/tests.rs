@@ -26,7 +26,7 @@ fn view() -> View {
     View::new(64 << 20, Duration::from_secs(900))
 }
 
-/// A gauge that says its own number once a second, and a counter that is reset in the middle.
+/// A gauge that reports its own number once a second, and a counter that is reset in the middle.
 fn minute(view: &View) {
     for second in 0..60 {
         let at_ms = T0_MS + second * 1000;
@@ -36,7 +36,7 @@ fn minute(view: &View) {
     }
 }
 
-fn ask(view: &View, selector: &str, max_points: usize, rate: bool) -> RangeAnswer {
+fn query(view: &View, selector: &str, max_points: usize, rate: bool) -> RangeAnswer {
     let selector = Selector::parse(selector).unwrap();
     view.range(&RangeQuery { selector, from_ms: None, to_ms: None, max_points, rate })
 }
@@ -72,7 +72,7 @@ fn names_are_found_with_type_help_and_label_values() {
 fn the_points_of_a_series_are_its_samples_where_they_fit() {
     let view = view();
     minute(&view);
-    let answer = ask(&view, "node_load1", 300, false);
+    let answer = query(&view, "node_load1", 300, false);
     assert_eq!(values(&answer), (0..60).map(|i| Some(f64::from(i))).collect::<Vec<_>>());
     assert_eq!((answer.step_ms, answer.cut, answer.kind), (1000, 0, "gauge"));
     let labels: Vec<_> = answer.series[0].labels.iter().map(|(n, v)| format!("{n}={v}")).collect();
@@ -85,14 +85,14 @@ fn the_points_of_a_series_are_its_samples_where_they_fit() {
         rate: false,
     };
     assert_eq!(values(&view.range(&part)), [Some(10.0), Some(11.0), Some(12.0)]);
-    assert!(ask(&view, "none", 300, false).series.is_empty());
+    assert!(query(&view, "none", 300, false).series.is_empty());
 }
 
 #[test]
 fn a_rate_survives_the_reset_of_its_counter() {
     let view = view();
     minute(&view);
-    let answer = ask(&view, "node_cpu_seconds_total{mode=\"idle\"}", 300, true);
+    let answer = query(&view, "node_cpu_seconds_total{mode=\"idle\"}", 300, true);
     let rates = values(&answer);
     assert_eq!(rates.len(), 59);
     assert_eq!((rates[0], rates[28], rates[29], rates[30]), (Some(2.0), Some(2.0), Some(0.0), Some(4.0)));
@@ -120,7 +120,7 @@ fn thinning_loses_no_spike() {
         };
         view.series(second as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
     }
-    let answer = ask(&view, "node_load1", 50, false);
+    let answer = query(&view, "node_load1", 50, false);
     let points = &answer.series[0].points;
     assert!(points.len() <= 50, "{} points", points.len());
     assert!(points.is_sorted_by_key(|(at, _)| *at));
@@ -135,8 +135,8 @@ fn a_value_that_is_no_number_is_null() {
         let at_ms = T0_MS + seq as i64 * 1000;
         view.series(seq as u64 + 1, &intake_meta(at_ms), &scrape(at_ms, &[("node_load1", "", value)])).unwrap();
     }
-    assert_eq!(values(&ask(&view, "node_load1", 300, false)), [None, None, Some(3.0)]);
-    let json = serde_json::to_value(ask(&view, "node_load1", 300, false)).unwrap();
+    assert_eq!(values(&query(&view, "node_load1", 300, false)), [None, None, Some(3.0)]);
+    let json = serde_json::to_value(query(&view, "node_load1", 300, false)).unwrap();
     assert_eq!(json["series"][0]["points"][0], serde_json::json!([T0_MS, null]));
     assert_eq!((json["type"].as_str(), json["rate"].as_bool()), (Some("gauge"), Some(false)));
 }
@@ -148,7 +148,7 @@ fn a_frame_is_shown_once_and_a_damaged_one_not_at_all() {
     assert_eq!(view.series(5, &intake_meta(T0_MS), &raw).unwrap(), 1);
     assert_eq!(view.series(5, &intake_meta(T0_MS), &raw).unwrap(), 0);
     assert!(view.series(6, &intake_meta(T0_MS), &raw[..raw.len() - 3]).unwrap_err().to_string().contains("frame 6"));
-    assert_eq!(values(&ask(&view, "node_load1", 300, false)), [Some(1.0)]);
+    assert_eq!(values(&query(&view, "node_load1", 300, false)), [Some(1.0)]);
 }
 
 #[test]
@@ -177,9 +177,9 @@ fn the_view_keeps_to_its_bytes_and_says_what_it_let_go() {
         view.series(second as u64 + 1, &intake_meta(T0_MS + second), &scrape(T0_MS + second, &rows)).unwrap();
         assert!(view.stats().bytes <= 1 << 20);
     }
-    let answer = ask(&view, "node_load1{mode=\"mode7\"}", 2000, false);
+    let answer = query(&view, "node_load1{mode=\"mode7\"}", 2000, false);
     assert!(answer.covers.evicted > 0 && answer.series[0].points.len() > 100, "{:?}", answer.covers);
-    assert_eq!(ask(&view, "node_load1", 2, false).series.len(), SERIES_ANSWERED_MAX);
+    assert_eq!(query(&view, "node_load1", 2, false).series.len(), SERIES_ANSWERED_MAX);
     view.expire(u64::MAX);
     assert_eq!((view.stats().series, view.stats().bytes), (0, 0));
 }
@@ -219,8 +219,8 @@ fn metrics_that_come_as_otlp_show_their_sums_and_histograms_their_count() {
         assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS + 1000 * second as i64), &raw).unwrap(), 4);
         assert_eq!(view.otlp_metrics(second, &intake_meta(T0_MS), &raw).unwrap(), 0, "shown already");
     }
-    assert_eq!(values(&ask(&view, "hits_total", 100, false)), [1.0, 3.0, 6.0].map(Some), "deltas add up");
-    assert_eq!(values(&ask(&view, "wait_count", 100, false)), [2.0, 3.0, 4.0].map(Some));
-    assert_eq!(values(&ask(&view, "wait_sum", 100, false)), [0.5; 3].map(Some));
+    assert_eq!(values(&query(&view, "hits_total", 100, false)), [1.0, 3.0, 6.0].map(Some), "deltas add up");
+    assert_eq!(values(&query(&view, "wait_count", 100, false)), [2.0, 3.0, 4.0].map(Some));
+    assert_eq!(values(&query(&view, "wait_sum", 100, false)), [0.5; 3].map(Some));
     assert!(view.otlp_metrics(9, &intake_meta(T0_MS), b"\xff\xff").is_err());
 }

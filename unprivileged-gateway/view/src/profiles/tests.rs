@@ -166,7 +166,7 @@ fn old_windows_leave_and_room_is_kept() {
 }
 
 #[test]
-fn what_is_no_profile_is_left_out_and_said() {
+fn what_is_no_profile_is_left_out_and_reported() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     assert!(view.profiles(1, &IntakeMetadata::default(), b"no gzip").is_err());
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -23,13 +23,13 @@ pub struct Unreadable {
     pub from: u64,
     /// Behind the last byte.
     pub to: u64,
-    /// Below a synced offset: what stood there was acknowledged. Otherwise it may have been.
+    /// Below a synced offset: what was stored there was acknowledged. Otherwise it may have been.
     pub was_synced: bool,
     /// What is wrong.
     pub why: String,
 }
 
-/// What a whole record says.
+/// What a whole record contains.
 #[derive(Clone, Debug)]
 pub enum Entry {
     /// A frame.
@@ -75,7 +75,7 @@ pub enum Entry {
     },
 }
 
-/// A whole record and where it stands.
+/// A whole record and its position.
 #[derive(Clone, Debug)]
 pub struct LocatedRecord {
     /// Which of [`LogView::segments`].
@@ -88,7 +88,7 @@ pub struct LocatedRecord {
     pub bytes: u64,
     /// The start that wrote it.
     pub epoch: Epoch,
-    /// What it says.
+    /// The content.
     pub entry: Entry,
 }
 
@@ -151,7 +151,7 @@ impl<'a> Walk<'a> {
         let Some(nonce) = span.nonce else {
             return all(match span.info.cover {
                 HeaderCondition::Later => "written by a later version, which forbids reading it".into(),
-                _ => "neither its cover page nor a sync marker can be read".into(),
+                _ => "neither its segment header nor a sync marker can be read".into(),
             });
         };
         let file = match self.view.disk.open(&span.info.file) {
@@ -168,7 +168,7 @@ impl<'a> Walk<'a> {
         None
     }
 
-    /// To the last known place before the first frame that is wanted, if that frame still stands there.
+    /// To the last known place before the first frame that is wanted, if that frame still is there.
     fn skip_ahead(&self, span: &SegmentRange, nonce: u64, scanner: &mut Scanner) {
         let known = span.points.iter().rev().find(|p| p.seq <= self.from).copied();
         let listed = || self.view.index.as_ref()?.place(&self.view.name, span.n, nonce, self.from);

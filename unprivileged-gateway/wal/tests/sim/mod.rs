@@ -1,10 +1,9 @@
 //! A small world around the log: a disk that forgets, two senders with a memory, destinations with a backend, and an
 //! oracle that remembers everything. Rules and names (I1 to I8) follow the executable model of the design:
 //!
-//! I1 an acknowledged frame is delivered or waiting, for every destination registered then; I2 nothing is stored twice
-//! per origin; I3 order; I4 no cursor goes back behind a synced one, duplicates only after a fault and within the bound;
-//! I5 the log opens; I6 deletion never takes what somebody needs (seen through I1 at the next start); I7 a seq names one
-//! frame; I8 `waiting` is exact.
+//! I1 an acknowledged frame is delivered or waiting, for every destination registered then; I2 nothing is stored twice per origin; I3 order; I4 no
+//! cursor goes back behind a synced one, duplicates only after a fault and within the bound; I5 the log opens; I6 deletion never takes what a
+//! destination needs (seen through I1 at the next start); I7 a seq names one frame; I8 `waiting` is exact.
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its part of this module")]
 
 mod oracle;
@@ -89,7 +88,7 @@ pub struct Sim {
     pub takers: Vec<SimDestination>,
     hop_next: u64,
     file_next: u64,
-    /// Up to here the senders have let go.
+    /// Up to here the senders have released their data.
     hop_released: u64,
     file_released: u64,
     file_fids: BTreeMap<u64, u64>,
@@ -107,11 +106,11 @@ pub const FILE: FileKey = FileKey { id: [3; 16], generation: 1 };
 const FILE_STEP: u64 = 10;
 
 pub fn payload(fid: u64, bytes: u64) -> Vec<u8> {
-    let mut dice = Prng(fid);
+    let mut rng = Prng(fid);
     let mut p = fid.to_le_bytes().to_vec();
     p.extend(bytes.to_le_bytes());
     while (p.len() as u64) < 16 + bytes {
-        p.extend(dice.next().to_le_bytes());
+        p.extend(rng.next().to_le_bytes());
     }
     p.truncate(16 + bytes as usize);
     p
@@ -127,7 +126,7 @@ fn d(name: &str, from: From, was: Option<&str>, on_remove: OnRemove) -> Destinat
     Destination { kind: "sink".into(), name: name.into(), from, was: was.map(str::to_string), on_remove }
 }
 
-/// Slot 0 is renamed on the way, slot 1 never takes anything unless told to, slot 2 is discarded in the end.
+/// Slot 0 is renamed on the way, slot 1 never takes anything unless a step requires it, slot 2 is discarded in the end.
 fn configuration(i: usize) -> Vec<Destination> {
     let a = d("a", From::Now, None, OnRemove::Keep);
     let b = d("b", From::Oldest, None, OnRemove::Keep);
@@ -175,13 +174,13 @@ impl Sim {
         for op in ops {
             self.step(op)?;
         }
-        // The end of every story: the lights go out once more, and everything owed is still there.
+        // The end of every story: the lights go out again, and everything owed is still there.
         self.power();
         self.start()?;
         self.check()
     }
 
-    /// Tells a story aloud, with the segment table behind every step: for the one who has to understand a failure.
+    /// Prints a history with the segment table after every step, for debugging.
     pub fn run_verbose(&mut self, ops: &[Op]) -> Check {
         self.start()?;
         for op in ops {
@@ -197,7 +196,7 @@ impl Sim {
         match op {
             Op::Append { source, bytes } => self.append(*source, *bytes)?,
             Op::Commit => self.commit()?,
-            Op::Deliver { slot, frames, told } => self.deliver(*slot, *frames, *told)?,
+            Op::Deliver { slot, frames, notified } => self.deliver(*slot, *frames, *notified)?,
             Op::Configure => {
                 self.config = (self.config + 1).min(3);
                 self.register()?;
@@ -228,7 +227,7 @@ impl Sim {
         self.log.clone().expect("a step begins with a running log")
     }
 
-    // ---- life and death --------------------------------------------------------------------------------------------
+    // Starts and crashes.
 
     fn power(&mut self) {
         self.drop_log();
@@ -269,13 +268,13 @@ impl Sim {
                 return Err("I5 the log does not start".into());
             }
             self.starts += 1;
-            let mut dice = Prng(self.seed ^ (self.starts << 32));
-            let epoch = Epoch { counter: self.starts, random: dice.next() };
+            let mut rng = Prng(self.seed ^ (self.starts << 32));
+            let epoch = Epoch { counter: self.starts, random: rng.next() };
             let space = Space::new(self.space_bytes, &["logs"]);
             let options = LogOptions {
                 segment_bytes: self.segment_bytes,
                 tail_bytes: 8192,
-                ..LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || dice.next()))
+                ..LogOptions::new("logs", NodeId([1; 16]), epoch, space, Box::new(move || rng.next()))
             };
             let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
             let (log, recovery) = Log::open(disk, options, self.now).map_err(|e| format!("I5 {e}"))?;
@@ -307,7 +306,7 @@ impl Sim {
                 return Err(format!("I4 cursor of {id} went back from {} to {}", t.synced, cursor.seq));
             }
         }
-        // Senders connect again: what the log holds synced, they let go of; the rest they send again.
+        // Senders connect again: what the log holds synced, they release; the rest they send again.
         let hop = Stream::Gateway(HOP_NODE, HOP_EPOCH);
         log.set_stream_start(&hop, 0);
         self.hop_next = log.synced_watermark(&hop).and_then(|m| m.contiguous_end()).unwrap_or(0);
@@ -434,7 +433,7 @@ impl Sim {
         Ok(())
     }
 
-    /// Asks for every outstanding frame what may be said.
+    /// Requests every outstanding frame what may be reported.
     fn settle(&mut self) {
         let log = self.log();
         let frames = &self.frames;
@@ -454,7 +453,7 @@ impl Sim {
 
     // ---- destinations ----------------------------------------------------------------------------------------------
 
-    fn deliver(&mut self, slot: usize, frames: u64, told: bool) -> Check {
+    fn deliver(&mut self, slot: usize, frames: u64, notified: bool) -> Check {
         let log = self.log();
         let Some(id) = self.takers[slot].id.clone() else { return Ok(()) };
         let Some(cursor) = log.cursor(&id) else { return Ok(()) };
@@ -465,7 +464,7 @@ impl Sim {
             self.may_be_missing(&batch.skipped, cursor.seq)?;
             items += batch.skipped.iter().map(|s| s.items).sum::<u64>();
             let Some(f) = batch.frames.first() else { break };
-            let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what nobody wrote", f.seq))?;
+            let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what was never written", f.seq))?;
             let t = &mut self.takers[slot];
             if f.seq < last {
                 return Err(format!("I3 {id} got seq {} after {last}", f.seq));
@@ -478,10 +477,10 @@ impl Sim {
             items += u64::from(f.items);
             last = f.seq + 1;
         }
-        if told {
+        if notified {
             log.advance(&id, last, items, last);
         } else {
-            // The backend has them and we were not told: they go out again without any fault of the log.
+            // The backend has them and its response was lost: they go out again without any fault of the log.
             self.tally.duplicates_allowed += frames;
         }
         Ok(())

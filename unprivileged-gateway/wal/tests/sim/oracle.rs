@@ -1,4 +1,4 @@
-//! What must hold, asked of the log as anybody could ask it.
+//! The invariants, checked through the WAL's public interface.
 
 use super::{Check, Sim, fid_of};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ impl Sim {
     pub fn check(&mut self) -> Check {
         let log = self.log();
         if !log.is_writable() {
-            // A tail that could not be copied is shown to nobody; the next start shows it.
+            // A tail that could not be copied is shown to no reader; the next start shows it.
             return Ok(());
         }
         let (now, holes) = self.see(&log)?;
@@ -31,13 +31,13 @@ impl Sim {
                 }
             }
             let items: u64 = now.iter().filter(|(_, s)| **s >= cursor.seq).map(|(f, _)| fid_items(*f)).sum();
-            // What a torn tail took counts as waiting until the destination is told that it is gone. A cursor that was
-            // registered inside such a hole counts some of it.
+            // What a torn tail took counts as waiting until the destination learns that it is gone. A cursor that was registered inside such a hole
+            // counts some of it.
             let after: u64 = holes.iter().filter(|h| h.from >= cursor.seq).map(|h| h.items).sum();
             let around: u64 = holes.iter().filter(|h| h.to > cursor.seq).map(|h| h.items).sum();
-            let told = log.waiting(&log_id(&log, id)).items;
-            if !(items + after..=items + around).contains(&told) && !self.rot {
-                return Err(format!("I8 {id}: {} records wait, {told} are reported", items + after));
+            let notified = log.waiting(&log_id(&log, id)).items;
+            if !(items + after..=items + around).contains(&notified) && !self.rot {
+                return Err(format!("I8 {id}: {} records wait, {notified} are reported", items + after));
             }
         }
         self.nothing_was_let_go(&now)?;
@@ -50,7 +50,7 @@ impl Sim {
         Ok(())
     }
 
-    /// What a sender was told is held, it holds no more: it must have been stored.
+    /// A sender discards what was acknowledged, so it must have been stored.
     fn nothing_was_let_go(&self, now: &BTreeMap<u64, u64>) -> Check {
         let delivered = |fid: &u64| self.takers.iter().any(|t| t.delivered.contains_key(fid));
         let seen = |fid: &u64| now.contains_key(fid) || self.visible.values().any(|f| f == fid);
@@ -90,7 +90,7 @@ impl Sim {
                 return Ok((now, holes));
             }
             for f in batch.frames {
-                let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what nobody wrote", f.seq))?;
+                let fid = fid_of(&f.payload).ok_or_else(|| format!("seq {} holds what was never written", f.seq))?;
                 if *self.visible.entry(f.seq).or_insert(fid) != fid {
                     return Err(format!("I7 seq {} names frame {} and frame {fid}", f.seq, self.visible[&f.seq]));
                 }

@@ -18,11 +18,11 @@ pub enum Op {
         bytes: u64,
     },
     Commit,
-    /// The backend takes up to so many frames; `told` false: the answer is lost.
+    /// The backend takes up to so many frames; `notified` false: the answer is lost.
     Deliver {
         slot: usize,
         frames: u64,
-        told: bool,
+        notified: bool,
     },
     /// The next configuration.
     Configure,
@@ -68,12 +68,12 @@ pub struct Weights {
 }
 
 /// A story of `n` steps.
-pub fn story(dice: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
+pub fn history(rng: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
     let kinds = [w.append, w.commit, w.deliver, w.configure, w.time, w.crash, w.fail, w.kill, w.power, w.full];
     let total: u64 = kinds.iter().sum();
     let mut ops = Vec::new();
     while ops.len() < n {
-        let mut at = dice.below(total);
+        let mut at = rng.below(total);
         let kind = kinds.iter().position(|k| {
             let here = at < *k;
             at = at.saturating_sub(*k);
@@ -81,24 +81,23 @@ pub fn story(dice: &mut Prng, n: usize, w: &Weights) -> Vec<Op> {
         });
         ops.push(match kind {
             Some(0) => {
-                let source = [Source::Plain, Source::Plain, Source::Hop, Source::File][dice.below(4) as usize];
-                let bytes = if dice.below(8) == 0 { dice.below(9000) } else { dice.below(400) };
+                let source = [Source::Plain, Source::Plain, Source::Hop, Source::File][rng.below(4) as usize];
+                let bytes = if rng.below(8) == 0 { rng.below(9000) } else { rng.below(400) };
                 Op::Append { source, bytes }
             }
             Some(1) => Op::Commit,
             Some(2) => {
-                let slot = if w.b_takes { dice.below(3) } else { dice.below(2) * 2 } as usize;
-                Op::Deliver { slot, frames: dice.below(6), told: dice.below(8) > 0 }
+                let slot = if w.b_takes { rng.below(3) } else { rng.below(2) * 2 } as usize;
+                Op::Deliver { slot, frames: rng.below(6), notified: rng.below(8) > 0 }
             }
             Some(3) => Op::Configure,
-            Some(4) => Op::Time { seconds: dice.below(90) },
-            Some(5) => Op::Arm { after: dice.below(8), fault: Fault::Crash },
-            Some(6) => Op::Arm { after: dice.below(6), fault: Fault::Fail },
+            Some(4) => Op::Time { seconds: rng.below(90) },
+            Some(5) => Op::Arm { after: rng.below(8), fault: Fault::Crash },
+            Some(6) => Op::Arm { after: rng.below(6), fault: Fault::Fail },
             Some(7) => Op::Kill,
-            Some(8) if dice.below(3) == 0 => Op::PowerTwice { after: dice.below(7) },
+            Some(8) if rng.below(3) == 0 => Op::PowerTwice { after: rng.below(7) },
             Some(8) => Op::Power,
-            _ => [Op::Reopen, Op::Full { left: Some(dice.below(4000)) }, Op::Full { left: None }]
-                [dice.below(3) as usize]
+            _ => [Op::Reopen, Op::Full { left: Some(rng.below(4000)) }, Op::Full { left: None }][rng.below(3) as usize]
                 .clone(),
         });
     }

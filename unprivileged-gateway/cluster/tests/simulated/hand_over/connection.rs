@@ -1,7 +1,7 @@
 //! A connection between a member that leaves, or comes back, and one that takes over: messages in their order, late, or none at all.
 //!
-//! What is said is what the daemons say (`docs/wire.md`, "Hand-over"), without the bytes. The leaving node's side of the log is [`wal::HandOverReader`], the
-//! successor's is [`wal::Log::begin_epoch`] and what belongs to it: the daemons' own.
+//! The messages are those of the real protocol (`docs/wire.md`, "Hand-over"), without the bytes. The leaving node's side of the log is
+//! [`wal::HandOverReader`], the successor's is [`wal::Log::begin_epoch`] and what belongs to it: the daemons' own.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::delivery_log::DeliveryLog;
 use super::member::{Phase, SINKS, SimMember, record, sink, stamp};
 use crate::network::{MS, Prng, SECOND};
 
-/// A connection that hears nothing ends after this time.
+/// A connection that receives nothing ends after this time.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
-/// How long what is laid may take to reach the successor's disk before it refuses the rest.
+/// How long what is appended may take to reach the successor's disk before it refuses the rest.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Messages on the way at once, at most.
+/// Maximum number of messages in flight.
 const WINDOW: u64 = 40;
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ struct ReceiverStream {
     stream: Stream,
     ids: Vec<DestinationId>,
     next: u64,
-    told: u64,
+    notified: u64,
     ended: bool,
 }
 
@@ -56,20 +56,20 @@ pub(super) struct HandOverConnection {
     up: VecDeque<(Duration, ToSuccessor)>,
     down: VecDeque<(Duration, FromSuccessor)>,
     silent_since: Option<Duration>,
-    /// The successor was asked what it has, and waits for its disk.
-    asked: bool,
-    seat: Option<ReceiverStream>,
+    /// The successor was queried, and waits for its disk.
+    requested: bool,
+    slot: Option<ReceiverStream>,
     refuses_at: Option<Duration>,
-    /// For whoever reads the story.
+    /// For the event log.
     pub(super) why: String,
     /// The leaving node's side.
     held: Option<u64>,
     transfer: Option<HandOverReader>,
-    /// All of the open stream is said.
+    /// All of the open stream is reported.
     ended: bool,
 }
 
-/// Under which a leaving node's numbers stand at its successors.
+/// Under which a leaving node's numbers are at its successors.
 fn legacy(node: NodeId) -> NodeId {
     NodeId(node.0.map(|byte| byte ^ 0x80))
 }
@@ -79,18 +79,18 @@ impl HandOverConnection {
         leaving_node: &SimMember,
         successor: &SimMember,
         now: Duration,
-        dice: &mut Prng,
+        rng: &mut Prng,
     ) -> HandOverConnection {
         HandOverConnection {
-            window: 1 + dice.below(WINDOW) as usize,
+            window: 1 + rng.below(WINDOW) as usize,
             leaving_node: leaving_node.at,
             successor: successor.at,
             starts: (leaving_node.starts, successor.starts),
             up: [(now + 2 * MS, ToSuccessor::Hello)].into(),
             down: VecDeque::new(),
             silent_since: None,
-            asked: false,
-            seat: None,
+            requested: false,
+            slot: None,
             refuses_at: None,
             why: String::new(),
             held: None,
@@ -99,7 +99,7 @@ impl HandOverConnection {
         }
     }
 
-    /// Frames that are given and not signed for.
+    /// Frames that are given and not acknowledged.
     pub(super) fn unsigned(&self) -> usize {
         self.transfer.as_ref().map_or(0, HandOverReader::unacked_count)
     }
@@ -111,7 +111,7 @@ impl HandOverConnection {
             self.silent_since = None;
             return true;
         }
-        // A process in its place says at once that it knows nothing.
+        // A restarted process resets the connection immediately.
         let since = *self.silent_since.get_or_insert(now);
         now - since < SILENCE && (cut || successor.phase == Phase::Away)
     }
@@ -121,13 +121,19 @@ impl HandOverConnection {
         self.silent_since.is_some()
     }
 
-    /// The successor reads, and says what has become safe.
-    pub(super) fn hear(&mut self, member: &mut SimMember, now: Duration, dice: &mut Prng, book: &mut DeliveryLog) {
-        let mut say = Vec::new();
+    /// The successor reads, and acknowledges synced frames.
+    pub(super) fn receive(
+        &mut self,
+        member: &mut SimMember,
+        now: Duration,
+        rng: &mut Prng,
+        deliveries: &mut DeliveryLog,
+    ) {
+        let mut emit = Vec::new();
         while self.refuses_at.is_none()
-            && let Some((_, said)) = self.up.pop_front_if(|(at, _)| *at <= now)
+            && let Some((_, reported)) = self.up.pop_front_if(|(at, _)| *at <= now)
         {
-            if let Err(why) = self.take(said, member, now, book) {
+            if let Err(why) = self.take(reported, member, now, deliveries) {
                 if self.why.is_empty() {
                     self.why = why;
                 }
@@ -137,63 +143,68 @@ impl HandOverConnection {
         let reach = |stream| member.log().stream_progress(stream);
         let of = legacy(NodeId([self.leaving_node as u8 + 1; 16]));
         let whole = member.log().node_progress(of);
-        if self.asked && whole.synced >= whole.appended {
-            self.asked = false;
-            say.push(FromSuccessor::Held { upto: whole.synced });
+        if self.requested && whole.synced >= whole.appended {
+            self.requested = false;
+            emit.push(FromSuccessor::Held { upto: whole.synced });
         }
-        if let Some(seat) = &mut self.seat {
-            let reach = reach(&seat.stream);
-            let upto = reach.synced.min(seat.next);
-            if upto > seat.told {
-                seat.told = upto;
-                say.push(FromSuccessor::Durable { upto });
+        if let Some(slot) = &mut self.slot {
+            let reach = reach(&slot.stream);
+            let upto = reach.synced.min(slot.next);
+            if upto > slot.notified {
+                slot.notified = upto;
+                emit.push(FromSuccessor::Durable { upto });
             }
-            let lost = reach.appended < seat.next;
-            let settled = seat.told == seat.next || lost;
+            let lost = reach.appended < slot.next;
+            let settled = slot.notified == slot.next || lost;
             if lost {
                 self.refuses_at.get_or_insert(now);
             }
             if self.refuses_at.is_some_and(|at| settled || now >= at) {
-                self.seat = None;
-            } else if seat.ended && settled {
-                self.seat = None;
-                say.push(FromSuccessor::Finished);
+                self.slot = None;
+            } else if slot.ended && settled {
+                self.slot = None;
+                emit.push(FromSuccessor::Finished);
             }
         }
-        if self.seat.is_none() && self.refuses_at.take().is_some() {
-            say.push(FromSuccessor::Refused);
+        if self.slot.is_none() && self.refuses_at.take().is_some() {
+            emit.push(FromSuccessor::Refused);
         }
-        for said in say {
-            let way = dice.between(MS, 20 * MS);
+        for reported in emit {
+            let way = rng.between(MS, 20 * MS);
             let at = self.down.back().map_or(now, |(at, _)| *at).max(now + way);
-            self.down.push_back((at, said));
+            self.down.push_back((at, reported));
         }
     }
 
     /// Errors: the successor refuses.
     fn take(
         &mut self,
-        said: ToSuccessor,
+        reported: ToSuccessor,
         member: &mut SimMember,
         now: Duration,
-        book: &mut DeliveryLog,
+        deliveries: &mut DeliveryLog,
     ) -> Result<(), String> {
         let log = member.log().clone();
-        let seat = self.seat.as_mut().ok_or("nothing was begun");
-        match said {
-            ToSuccessor::Hello => self.asked = true,
+        let slot = self.slot.as_mut().ok_or("nothing was begun");
+        match reported {
+            ToSuccessor::Hello => self.requested = true,
             ToSuccessor::Begin { opening: EpochRange { epoch, first, next, .. }, ids } => {
                 let node = legacy(NodeId([self.leaving_node as u8 + 1; 16]));
                 log.adopt(&ids, stamp(now)).map_err(|e| e.to_string())?;
                 log.begin_epoch(node, epoch, (first, next), stamp(now)).map_err(|e| e.to_string())?;
-                self.seat =
-                    Some(ReceiverStream { stream: Stream::Gateway(node, epoch), ids, next, told: next, ended: false });
+                self.slot = Some(ReceiverStream {
+                    stream: Stream::Gateway(node, epoch),
+                    ids,
+                    next,
+                    notified: next,
+                    ended: false,
+                });
             }
             ToSuccessor::Frame { frame, done } => {
-                let seat = seat?;
+                let slot = slot?;
                 let has = |(bit, id): (usize, &DestinationId)| (done >> bit & 1 == 1).then(|| id.delivered());
-                let done: Vec<DestinationId> = seat.ids.iter().enumerate().filter_map(has).collect();
-                let Stream::Gateway(node, epoch) = seat.stream else { return Err("no stream of a node".to_owned()) };
+                let done: Vec<DestinationId> = slot.ids.iter().enumerate().filter_map(has).collect();
+                let Stream::Gateway(node, epoch) = slot.stream else { return Err("no stream of a node".to_owned()) };
                 let origin = Origin::Gateway { node, epoch, seq: frame.seq };
                 let new = NewFrame {
                     parts: &[&frame.payload],
@@ -203,38 +214,38 @@ impl HandOverConnection {
                     appended_at: stamp(now),
                     ..NewFrame::default()
                 };
-                if frame.seq != seat.next {
-                    return Err(format!("{} came where {} was due", frame.seq, seat.next));
+                if frame.seq != slot.next {
+                    return Err(format!("{} came where {} was due", frame.seq, slot.next));
                 }
                 match log.append(new).map_err(|e| e.to_string())? {
                     Appended::New { seq } => {
                         member.records.insert(seq, record(&frame.payload));
-                        book.handed(self.leaving_node, self.successor, record(&frame.payload));
+                        deliveries.handed(self.leaving_node, self.successor, record(&frame.payload));
                     }
                     Appended::Duplicate { .. } => {}
                     other => return Err(format!("{} is answered with {other:?}", frame.seq)),
                 }
-                seat.next = frame.seq + 1;
+                slot.next = frame.seq + 1;
             }
             ToSuccessor::Gap { from, to } => {
-                let seat = seat?;
-                if seat.next != from {
-                    return Err(format!("a gap from {from} came where {} was due", seat.next));
+                let slot = slot?;
+                if slot.next != from {
+                    return Err(format!("a gap from {from} came where {} was due", slot.next));
                 }
-                log.gap(&seat.stream, from, to, "delivered", stamp(now)).map_err(|e| e.to_string())?;
-                seat.next = to;
+                log.gap(&slot.stream, from, to, "delivered", stamp(now)).map_err(|e| e.to_string())?;
+                slot.next = to;
             }
-            ToSuccessor::End => seat?.ended = true,
+            ToSuccessor::End => slot?.ended = true,
         }
         Ok(())
     }
 
-    /// The leaving node reads, crosses off, and puts more on the way. Some: it is over.
+    /// The leaving node applies acknowledgements and sends more. Some: it is over.
     pub(super) fn give(
         &mut self,
         member: &SimMember,
         now: Duration,
-        dice: &mut Prng,
+        rng: &mut Prng,
         rule: InjectedBug,
     ) -> Result<Option<HandOverOutcome>, String> {
         let log = member.log().clone();
@@ -244,10 +255,10 @@ impl HandOverConnection {
                 return Ok(Some(HandOverOutcome::All));
             }
         }
-        while let Some((_, said)) = self.down.pop_front_if(|(at, _)| *at <= now) {
+        while let Some((_, reported)) = self.down.pop_front_if(|(at, _)| *at <= now) {
             let transfer = self.transfer.as_mut().ok_or("a desk was opened")?;
-            match said {
-                FromSuccessor::Held { .. } => return Err("nobody had asked".to_owned()),
+            match reported {
+                FromSuccessor::Held { .. } => return Err("nothing was requested".to_owned()),
                 FromSuccessor::Durable { upto } => {
                     for crossed in transfer.ack(upto).map_err(|liar| liar.to_string())? {
                         log.advance(&crossed.id, crossed.upto, crossed.items, crossed.upto);
@@ -259,7 +270,7 @@ impl HandOverConnection {
                 }
                 FromSuccessor::Finished => {
                     if transfer.unacked_count() > 0 {
-                        return Err(format!("{} frames were never signed for", transfer.unacked_count()));
+                        return Err(format!("{} frames were never acknowledged", transfer.unacked_count()));
                     }
                     if !self.open(now)? {
                         self.transfer = None;
@@ -270,7 +281,7 @@ impl HandOverConnection {
         }
         while self.up.len() < self.window && !self.ended {
             let Some(transfer) = &mut self.transfer else { break };
-            let said = match transfer.next_item().map_err(|e| e.to_string())? {
+            let reported = match transfer.next_item().map_err(|e| e.to_string())? {
                 HandOverItem::Gap { from, to, .. } => ToSuccessor::Gap { from, to },
                 HandOverItem::Frame { frame, done } => {
                     if rule == InjectedBug::Unsigned {
@@ -284,7 +295,7 @@ impl HandOverConnection {
                     ToSuccessor::End
                 }
             };
-            self.send(said, now, dice.between(MS, 20 * MS));
+            self.send(reported, now, rng.between(MS, 20 * MS));
         }
         Ok(None)
     }
@@ -299,12 +310,12 @@ impl HandOverConnection {
         Ok(true)
     }
 
-    fn send(&mut self, said: ToSuccessor, now: Duration, way: Duration) {
+    fn send(&mut self, reported: ToSuccessor, now: Duration, way: Duration) {
         let at = self.up.back().map_or(now, |(at, _)| *at).max(now + way);
-        self.up.push_back((at, said));
+        self.up.push_back((at, reported));
     }
 
-    /// The successor has let the leaving node in, and said what it holds.
+    /// The successor has admitted the leaving node and reported what it has.
     pub(super) fn welcomed(&mut self, now: Duration) -> bool {
         if let Some((_, FromSuccessor::Held { upto })) = self.down.pop_front_if(|(at, _)| *at <= now) {
             self.held = Some(upto);
@@ -312,7 +323,7 @@ impl HandOverConnection {
         self.held.is_some()
     }
 
-    /// Crosses that off in the leaving node's log.
+    /// Marks that as delivered in the leaving node's WAL.
     pub(super) fn settle(&self, member: &SimMember) -> Result<(), String> {
         let log = member.log();
         for crossed in
@@ -324,5 +335,5 @@ impl HandOverConnection {
     }
 }
 
-/// How long a member may take to let somebody in.
+/// Timeout of the handshake.
 pub(super) const WELCOME: Duration = SECOND.saturating_mul(3);

@@ -1,8 +1,8 @@
-//! The book in which everything stands: what senders were promised, and what has arrived where.
+//! Records what was acknowledged to senders and what arrived at each sink.
 //!
-//! A record that arrives twice breaks the promise, unless it is excused. There are two excuses, both written down when they arise and not when
-//! they are needed: a process ended before the cursor of what it had sent was on its disk; and a member continued although the successor that had got a part
-//! of his records could not be asked.
+//! A record that arrives twice breaks the promise, unless it is excused. Duplicates are allowed in two cases, both recorded when they arise and not
+//! when they are needed: a process ended before the cursor of what it had sent was on its disk; and a member continued although the successor that
+//! had got a part of its records could not be queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ impl DeliveryLog {
         self.handed.entry((leaving_node, successor)).or_default().insert(record);
     }
 
-    /// `leaving_node` goes on without a word from `successor`. `owes`: whether it would send a record to a sink now.
+    /// `leaving_node` continues without a word from `successor`. `owes`: whether it would send a record to a sink now.
     pub(super) fn unanswered(&mut self, leaving_node: usize, successor: usize, owes: impl Fn(usize, u64) -> bool) {
         for record in self.handed.get(&(leaving_node, successor)).into_iter().flatten() {
             let owed = (0..SINKS.len()).filter(|sink| owes(*sink, *record)).map(|sink| (sink, *record));
@@ -61,7 +61,7 @@ impl DeliveryLog {
         }
     }
 
-    /// Every sink has every record that anybody was promised.
+    /// Every sink has every acknowledged record.
     pub(super) fn complete(&self) -> Result<(), String> {
         let missing =
             |sink| self.acknowledged.iter().filter(move |record| !self.delivered.contains_key(&(sink, **record)));

@@ -11,12 +11,12 @@ use wal::{Appended, Destination, DestinationId, Disk, Epoch, Log, LogOptions, Ne
 use super::delivery_log::DeliveryLog;
 use crate::network::Prng;
 
-/// Everybody sends to the same places.
+/// All members have the same destinations.
 pub(super) const SINKS: [&str; 2] = ["a", "b"];
 /// Small, so that segments end and are deleted in a short story.
 const SEGMENT_BYTES: u64 = 16 << 10;
 const SPACE_BYTES: u64 = 64 << 20;
-/// What a sink takes at once. Unit: bytes.
+/// What a sink takes at a time. Unit: bytes.
 const TAKES: usize = 64 << 10;
 /// Cursors alone are written this often.
 const IDLE_COMMIT: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) fn sink(at: usize) -> DestinationId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Away,
-    /// Asks who had taken over from it; nothing is taken in or sent.
+    /// Queries its successors; nothing is taken in or sent.
     Returning,
     Serving,
     Leaving,
@@ -47,11 +47,11 @@ pub(super) struct SimMember {
     pub(super) state_disk: SimulatedDisk,
     pub(super) orphans: OrphanedLogs,
     log: Option<Log>,
-    /// Laid, and their senders wait: number and record.
+    /// Appended, and their senders wait: number and record.
     unsure: Vec<(u64, u64)>,
     /// Records by their number in this log.
     pub(super) records: BTreeMap<u64, u64>,
-    /// Sent, while the cursor that says so is not on the disk: sink, number.
+    /// Sent, while the cursor that reports it is not on the disk: sink, number.
     unkept: Vec<(usize, u64)>,
     committed: Duration,
     seed: u64,
@@ -92,7 +92,7 @@ impl SimMember {
         self.log.as_ref().expect("only who is away has no log")
     }
 
-    /// Opens the log as it lies there. A start that its disk spoils ends the process, and another one follows.
+    /// Opens the log as it is there. A start that its disk spoils ends the process, and another one follows.
     pub(super) fn open(&mut self, now: Duration) -> Result<(), String> {
         if self.start(now).is_err() {
             self.log = None;
@@ -105,13 +105,13 @@ impl SimMember {
 
     fn start(&mut self, now: Duration) -> Result<(), String> {
         self.starts += 1;
-        let mut dice = Prng(self.seed ^ (self.starts << 32));
-        let epoch = Epoch { counter: self.starts, random: dice.roll() };
+        let mut rng = Prng(self.seed ^ (self.starts << 32));
+        let epoch = Epoch { counter: self.starts, random: rng.roll() };
         let space = Space::new(SPACE_BYTES, &["logs"]);
         let options = LogOptions {
             segment_bytes: SEGMENT_BYTES,
             tail_bytes: 16 << 10,
-            ..LogOptions::new("logs", self.node, epoch, space, Box::new(move || dice.roll()))
+            ..LogOptions::new("logs", self.node, epoch, space, Box::new(move || rng.roll()))
         };
         let (log, _) = Log::open(Arc::new(self.disk.clone()), options, stamp(now)).map_err(|e| e.to_string())?;
         let wanted = SINKS.map(|name| Destination { kind: "sink".into(), name: name.into(), ..Destination::default() });
@@ -121,13 +121,13 @@ impl SimMember {
     }
 
     /// The process is gone, however it ended. `power`: and what the disk had not synced.
-    pub(super) fn end(&mut self, power: bool, book: &mut DeliveryLog) {
+    pub(super) fn end(&mut self, power: bool, deliveries: &mut DeliveryLog) {
         self.log = None;
         self.phase = Phase::Away;
         self.unsure.clear();
         // What was sent beyond the cursor on the disk may be sent again: every log does that after a crash.
         for (sink, number) in self.unkept.drain(..) {
-            book.allow_duplicate(sink, self.records.get(&number).copied());
+            deliveries.allow_duplicate(sink, self.records.get(&number).copied());
         }
         for disk in [&self.disk, &self.state_disk] {
             if power {
@@ -149,7 +149,7 @@ impl SimMember {
     }
 
     /// What the log's own thread does.
-    pub(super) fn commit(&mut self, now: Duration, book: &mut DeliveryLog) {
+    pub(super) fn commit(&mut self, now: Duration, deliveries: &mut DeliveryLog) {
         let Some(log) = self.log.clone() else { return };
         if log.pending().frames > 0 || now >= self.committed + IDLE_COMMIT {
             self.committed = now;
@@ -161,7 +161,7 @@ impl SimMember {
         self.unsure.retain(|(seq, record)| match log.outcome(*seq) {
             Outcome::Pending => true,
             Outcome::Synced => {
-                book.acknowledged(*record);
+                deliveries.acknowledged(*record);
                 false
             }
             Outcome::Refused => false,
@@ -172,7 +172,7 @@ impl SimMember {
     }
 
     /// Sends what waits for a sink that is up.
-    pub(super) fn send(&mut self, at: usize, book: &mut DeliveryLog) -> Result<(), String> {
+    pub(super) fn send(&mut self, at: usize, deliveries: &mut DeliveryLog) -> Result<(), String> {
         let (log, id) = (self.log().clone(), sink(at));
         let Some(cursor) = log.cursor(&id).filter(|cursor| cursor.seq < log.stats().synced_seq) else { return Ok(()) };
         let batch = log.reader(cursor.seq).read(TAKES).map_err(|e| e.to_string())?;
@@ -181,7 +181,7 @@ impl SimMember {
         };
         for frame in batch.frames.iter().filter(|frame| !frame.is_done(&id)) {
             self.unkept.push((at, frame.seq));
-            book.delivered(at, record(&frame.payload), self.at)?;
+            deliveries.delivered(at, record(&frame.payload), self.at)?;
         }
         log.advance(&id, last + 1, batch.frames.iter().map(|f| u64::from(f.items)).sum(), last + 1);
         Ok(())

@@ -1,12 +1,13 @@
 //! What members hold, and what becomes of it when they leave: real logs over forgetful disks, in a cluster that suffers.
 //!
-//! The decisions are the daemon's own: whom to ask ([`LeavePlan`]), what to ask after a start ([`ReturnPlan`]), what is crossed off ([`wal::HandOverReader`]),
-//! who is listed as gone ([`cluster::OrphanedLogs`]). Here are senders, two places to send to, a network and a clock. The promises:
+//! The decisions are the daemon's own: whom to contact ([`LeavePlan`]), what to query after a start ([`ReturnPlan`]), what is marked as delivered
+//! ([`wal::HandOverReader`]), who is listed as gone ([`cluster::OrphanedLogs`]). Here are senders, two places to send to, a network and a clock. The
+//! promises:
 //!
 //! - what a sender was promised reaches both places;
 //! - nothing arrives twice, but for the two excuses in [`delivery_log`];
 //! - a leaving member hands everything over if another could take it, and otherwise a member knows what stays;
-//! - once all is well again everything is sent, and nobody is listed as gone.
+//! - once all is well again everything is sent, and no member is listed as gone.
 
 mod connection;
 mod delivery_log;
@@ -37,17 +38,17 @@ const QUIET: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InjectedBug {
     None,
-    /// Nobody is asked after a start.
+    /// No successor is queried after a start.
     Question,
     /// Nothing is written before the first record changes hands.
     Note,
     /// The note is taken down before the cursors are on the disk.
     Kept,
-    /// Records are crossed off when they are given, not when they are signed for.
+    /// Records are marked as delivered when they are given, not when they are acknowledged.
     Unsigned,
     /// An unreachable member is not tried again.
-    Patience,
-    /// Nobody is told what stays.
+    Deadline,
+    /// Orphaned WALs are not reported.
     Word,
 }
 
@@ -58,7 +59,7 @@ impl InjectedBug {
         InjectedBug::Note,
         InjectedBug::Kept,
         InjectedBug::Unsigned,
-        InjectedBug::Patience,
+        InjectedBug::Deadline,
         InjectedBug::Word,
     ];
 }
@@ -85,10 +86,10 @@ struct LeaveRun {
     /// Members that could take everything, and since when.
     well: BTreeMap<usize, Duration>,
     /// Its own disk has failed it.
-    hurt: bool,
-    /// Members that may have more than they could sign for.
+    faulted: bool,
+    /// Members that may have more than they could acknowledge.
     unsure: BTreeSet<usize>,
-    /// Nobody else stays.
+    /// No other member stays.
     last: bool,
 }
 
@@ -104,11 +105,11 @@ pub(super) struct SimCluster {
     pub(super) world: SimNetwork,
     members: Vec<SimMember>,
     tasks: Vec<Option<Operation>>,
-    book: DeliveryLog,
+    deliveries: DeliveryLog,
     /// Whether each sink takes anything.
     open: [bool; 2],
     records: u64,
-    /// Senders have nothing to say.
+    /// Senders are idle.
     quiet: bool,
     rule: InjectedBug,
     /// Members that ended with nothing left, and with something.
@@ -124,7 +125,7 @@ impl SimCluster {
             world,
             members,
             tasks,
-            book: DeliveryLog::default(),
+            deliveries: DeliveryLog::default(),
             open: [true; 2],
             records: 0,
             quiet: false,
@@ -133,7 +134,7 @@ impl SimCluster {
         }
     }
 
-    fn say(&self, at: usize, what: &str) {
+    fn emit(&self, at: usize, what: &str) {
         if self.world.trace {
             println!("{:>10.3?} house {at} {what}", self.world.now);
         }
@@ -144,7 +145,7 @@ impl SimCluster {
         let now = self.world.now;
         self.members[at].open(now)?;
         let plan = ReturnPlan::new(self.members[at].note());
-        self.say(
+        self.emit(
             at,
             &format!(
                 "is back with {} letters, and a note {:?}",
@@ -158,30 +159,30 @@ impl SimCluster {
 
     /// A process ends without a word.
     fn kill(&mut self, at: usize, power: bool) {
-        self.say(at, if power { "loses power" } else { "is killed" });
+        self.emit(at, if power { "loses power" } else { "is killed" });
         self.tasks[at] = None;
-        self.members[at].end(power, &mut self.book);
+        self.members[at].end(power, &mut self.deliveries);
         if self.world.hosts[at].node.is_some() {
             self.world.crash(at);
         }
     }
 
-    /// SIGTERM, and it is for good. `too`: others that are about to leave.
+    /// SIGTERM, and it is permanently. `too`: others that are about to leave.
     fn leave(&mut self, at: usize, too: &[usize]) {
         let now = self.world.now;
         let members = self.world.with(at, |node, _| node.members());
         let mut successors = Vec::new();
-        for member in members.iter().filter(|member| !member.is_self && member.card.state != MemberState::Terminating) {
-            let goes_too = too.iter().any(|other| self.world.hosts[*other].addr == member.card.addr);
-            successors.push(Successor { name: member.card.name.clone(), at: member.card.addr, is_leaving: goes_too });
+        for member in members.iter().filter(|member| !member.is_self && member.info.state != MemberState::Terminating) {
+            let goes_too = too.iter().any(|other| self.world.hosts[*other].addr == member.info.addr);
+            successors.push(Successor { name: member.info.name.clone(), at: member.info.addr, is_leaving: goes_too });
         }
         let host = &mut self.members[at];
         host.phase = Phase::Leaving;
         let plan = LeavePlan::new(successors.clone(), host.note(), false, GRACE);
-        self.say(at, &format!("leaves for good with {} letters", self.members[at].waits()));
+        self.emit(at, &format!("leaves permanently with {} records", self.members[at].waits()));
         let (well, unsure) = Default::default();
         let last = successors.iter().all(|successor| successor.is_leaving);
-        let going = LeaveRun { plan, begun: now, link: None, doing: Doing::Decide, well, hurt: false, unsure, last };
+        let going = LeaveRun { plan, begun: now, link: None, doing: Doing::Decide, well, faulted: false, unsure, last };
         self.tasks[at] = Some(Operation::Leave(going));
         self.world.with(at, |node, now| node.set_state(now, MemberState::Terminating));
         self.world.leave(at);
@@ -202,7 +203,7 @@ impl SimCluster {
                 continue;
             }
             if self.members[at].disk.is_dead() {
-                let power = self.world.dice.chance(500);
+                let power = self.world.rng.chance(500);
                 self.kill(at, power);
                 continue;
             }
@@ -211,7 +212,7 @@ impl SimCluster {
                 Some(Operation::Leave(going)) => self.tasks[at] = self.go(at, going)?.map(Operation::Leave),
                 None => self.serve(at)?,
             }
-            self.members[at].commit(self.world.now, &mut self.book);
+            self.members[at].commit(self.world.now, &mut self.deliveries);
         }
         Ok(())
     }
@@ -219,31 +220,31 @@ impl SimCluster {
     fn serve(&mut self, at: usize) -> Result<(), String> {
         let now = self.world.now;
         // As many in a short look as in ten, or a tenth.
-        if !self.quiet && (!self.busy() || self.world.dice.chance(100)) {
-            for _ in 0..self.world.dice.below(8) {
+        if !self.quiet && (!self.busy() || self.world.rng.chance(100)) {
+            for _ in 0..self.world.rng.below(8) {
                 self.records += 1;
                 self.members[at].take(self.records, now);
             }
         }
         for sink in 0..2 {
             if self.open[sink] {
-                self.members[at].send(sink, &mut self.book)?;
+                self.members[at].send(sink, &mut self.deliveries)?;
             }
         }
         if let Some(node) = &self.world.hosts[at].node {
             for member in node.members() {
-                self.members[at].orphans.owner_returned(&member.card.name, member.card.incarnation);
+                self.members[at].orphans.owner_returned(&member.info.name, member.info.incarnation);
             }
         }
         Ok(())
     }
 
-    /// To the member at an address, if a process there lets anybody in.
-    fn knock(&mut self, at: usize, addr: SocketAddr) -> Option<HandOverConnection> {
+    /// To the member at an address, if a process there accepts connections.
+    fn contact(&mut self, at: usize, addr: SocketAddr) -> Option<HandOverConnection> {
         let other = self.world.hosts.iter().position(|host| host.addr == addr)?;
         let (leaving_node, successor) = (&self.members[at], &self.members[other]);
         (successor.phase == Phase::Serving)
-            .then(|| HandOverConnection::new(leaving_node, successor, self.world.now, &mut self.world.dice))
+            .then(|| HandOverConnection::new(leaving_node, successor, self.world.now, &mut self.world.rng))
     }
 
     /// Both ends of a link do what is due. `false`: it is gone.
@@ -252,17 +253,18 @@ impl SimCluster {
         let cut = self.cut(link.leaving_node, link.successor);
         let lives = link.lives(now, &self.members[link.successor], cut);
         if lives && !link.rests() {
-            link.hear(&mut self.members[link.successor], now, &mut self.world.dice, &mut self.book);
+            link.receive(&mut self.members[link.successor], now, &mut self.world.rng, &mut self.deliveries);
         }
         lives
     }
 
-    /// `at` goes on without an answer from a member that may have a part.
+    /// `at` continues without an answer from a member that may have a part.
     fn unanswered(&mut self, at: usize, successor: usize) {
         let member = &self.members[at];
         let from = [0, 1].map(|sink| member.log().cursor(&member::sink(sink)).map_or(0, |cursor| cursor.seq));
         let numbers: BTreeMap<u64, u64> = member.records.iter().map(|(number, record)| (*record, *number)).collect();
-        self.book.unanswered(at, successor, |sink, record| numbers.get(&record).is_some_and(|n| *n >= from[sink]));
+        self.deliveries
+            .unanswered(at, successor, |sink, record| numbers.get(&record).is_some_and(|n| *n >= from[sink]));
     }
 
     fn come(&mut self, at: usize, mut coming: ReturnRun) -> Result<Option<ReturnRun>, String> {
@@ -276,14 +278,14 @@ impl SimCluster {
                 match link.as_ref().filter(|_| welcomed) {
                     Some(link) => {
                         link.settle(&self.members[at])?;
-                        self.say(
+                        self.emit(
                             at,
                             &format!("has asked house {successor}, and keeps {} letters", self.members[at].waits()),
                         );
                     }
                     None if lives && !late => return Ok(Some(coming)),
                     None => {
-                        self.say(at, &format!("cannot ask house {successor}"));
+                        self.emit(at, &format!("cannot ask house {successor}"));
                         self.unanswered(at, successor);
                     }
                 }
@@ -298,11 +300,11 @@ impl SimCluster {
                 coming.plan.cursors_saved(kept);
             }
             match coming.plan.step() {
-                ReturnStep::Ask { .. } if self.rule == InjectedBug::Question => {}
-                ReturnStep::Ask { name, at: addr } => {
+                ReturnStep::Query { .. } if self.rule == InjectedBug::Question => {}
+                ReturnStep::Query { name, at: addr } => {
                     let successor =
-                        (0..self.members.len()).find(|other| self::name(*other) == name).ok_or("a stranger")?;
-                    coming.asks = Some((self.knock(at, addr), successor, now));
+                        (0..self.members.len()).find(|other| self::name(*other) == name).ok_or("an unknown peer")?;
+                    coming.asks = Some((self.contact(at, addr), successor, now));
                 }
                 ReturnStep::Keep if self.rule == InjectedBug::Kept => coming.plan.cursors_saved(true),
                 ReturnStep::Keep => coming.keeps = true,
@@ -312,7 +314,7 @@ impl SimCluster {
                     self.world.start(at);
                     let node = self.world.hosts[at].node.as_ref().ok_or("it has just started")?;
                     let me = node.members().into_iter().find(|member| member.is_self).ok_or("a node sees itself")?;
-                    self.members[at].life = me.card.incarnation;
+                    self.members[at].life = me.info.incarnation;
                     return Ok(None);
                 }
             }
@@ -322,7 +324,7 @@ impl SimCluster {
     fn go(&mut self, at: usize, mut going: LeaveRun) -> Result<Option<LeaveRun>, String> {
         let now = self.world.now;
         let since = |now: Duration| now - going.begun;
-        going.hurt |= self.members[at].log().is_closed();
+        going.faulted |= self.members[at].log().is_closed();
         for successor in 0..self.members.len() {
             let well = successor != at
                 && self.members[successor].phase == Phase::Serving
@@ -344,7 +346,7 @@ impl SimCluster {
                     if !welcomed && !hopeless && now - begun < WELCOME {
                         return Ok(Some(going));
                     }
-                    self.say(at, &format!("{} house {successor}", if welcomed { "meets" } else { "cannot meet" }));
+                    self.emit(at, &format!("{} house {successor}", if welcomed { "meets" } else { "cannot meet" }));
                     if !welcomed {
                         going.link = None;
                     }
@@ -352,19 +354,19 @@ impl SimCluster {
                     going.doing = Doing::Decide;
                 }
                 Doing::Give => {
-                    let Some(link) = &mut going.link else { return Err("nobody is there".to_owned()) };
+                    let Some(link) = &mut going.link else { return Err("no member is there".to_owned()) };
                     if link.unsigned() > wal::UNACKED_MAX {
                         return Err(format!("{} frames wait for a signature", link.unsigned()));
                     }
                     let gave = match lives {
                         false => Some(HandOverOutcome::Broken),
                         true if link.rests() => None,
-                        true => link.give(&self.members[at], now, &mut self.world.dice, self.rule)?,
+                        true => link.give(&self.members[at], now, &mut self.world.rng, self.rule)?,
                     };
                     match gave {
                         Some(gave) => {
                             let why = going.link.as_ref().map_or("", |link| &link.why);
-                            self.say(at, &format!("{gave:?}, and keeps {} letters {why}", self.members[at].waits()));
+                            self.emit(at, &format!("{gave:?}, and keeps {} letters {why}", self.members[at].waits()));
                             going.plan.finished_attempt(since(now), gave);
                             if gave == HandOverOutcome::Broken {
                                 going.unsure.extend(going.link.as_ref().map(|link| link.successor));
@@ -382,15 +384,15 @@ impl SimCluster {
                     LeaveStep::Meet(successor) => {
                         let other = (0..self.members.len())
                             .find(|other| *name(*other) == *successor.name)
-                            .ok_or("a stranger")?;
-                        let link = self.knock(at, successor.at);
+                            .ok_or("an unknown peer")?;
+                        let link = self.contact(at, successor.at);
                         (going.link, lives) = (link, true);
                         going.doing = Doing::Meet { successor: other, since: now };
                     }
                     LeaveStep::Note(_) if self.rule == InjectedBug::Note => going.plan.record_saved(since(now), true),
                     LeaveStep::Note(note) => {
                         let written = self.members[at].write_note(&note).is_ok();
-                        going.hurt |= !written;
+                        going.faulted |= !written;
                         going.plan.record_saved(since(now), written);
                     }
                     LeaveStep::Give => {
@@ -401,7 +403,7 @@ impl SimCluster {
                         going.unsure.iter().for_each(|successor| self.unanswered(at, *successor));
                         going.doing = Doing::Give;
                     }
-                    LeaveStep::Wait(_) if self.rule == InjectedBug::Patience => {
+                    LeaveStep::Wait(_) if self.rule == InjectedBug::Deadline => {
                         return self.gone(at, going, true).map(|()| None);
                     }
                     LeaveStep::Wait(pause) => going.doing = Doing::Pause { until: now + pause },
@@ -414,9 +416,9 @@ impl SimCluster {
     /// The last message of a leaving member.
     fn gone(&mut self, at: usize, going: LeaveRun, rest: bool) -> Result<(), String> {
         let (now, waits) = (self.world.now, self.members[at].waits());
-        self.say(at, &format!("is gone, and leaves {waits} letters"));
-        let told = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
-        if let Some(successor) = told.filter(|_| self.rule != InjectedBug::Word) {
+        self.emit(at, &format!("is gone, and leaves {waits} letters"));
+        let notified = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
+        if let Some(successor) = notified.filter(|_| self.rule != InjectedBug::Word) {
             let orphan = OrphanedLog {
                 records: waits,
                 bytes: 0,
@@ -425,10 +427,10 @@ impl SimCluster {
             };
             self.members[successor].orphans.note(&name(at), orphan);
         }
-        if rest && !going.hurt && !going.last && now < going.begun + GRACE {
+        if rest && !going.faulted && !going.last && now < going.begun + GRACE {
             return Err(format!("house {at} left {waits} letters behind before its time was over"));
         }
-        if rest && !going.hurt {
+        if rest && !going.faulted {
             let could = going.well.iter().find(|(_, since)| **since <= going.begun + MS);
             if let Some((successor, _)) = could {
                 return Err(format!(
@@ -439,18 +441,18 @@ impl SimCluster {
         let known = self.members.iter().any(|host| host.orphans.all().any(|(member, _)| member == name(at)));
         let reachable = going.well.values().any(|since| now - *since >= GRACE / 2);
         if rest && reachable && !known {
-            return Err(format!("house {at} left {waits} letters behind, and nobody knows"));
+            return Err(format!("member {at} left {waits} records behind, and no other knows"));
         }
         match rest {
             true => self.left.1 += 1,
             false => self.left.0 += 1,
         }
         // The log is closed: its last commit takes the cursors along.
-        self.members[at].commit(now + 2 * SECOND, &mut self.book);
+        self.members[at].commit(now + 2 * SECOND, &mut self.deliveries);
         if !going.plan.has_unconfirmed() && !self.members[at].log().pending().cursors {
             self.members[at].forget_note();
         }
-        self.members[at].end(false, &mut self.book);
+        self.members[at].end(false, &mut self.deliveries);
         if self.world.hosts[at].node.is_some() {
             self.world.crash(at);
         }

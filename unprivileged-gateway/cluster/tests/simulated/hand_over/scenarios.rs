@@ -34,10 +34,10 @@ impl std::ops::AddAssign for Report {
 
 /// Once all is well, everything is sent within this time.
 const SENT: Duration = Duration::from_secs(60);
-/// And everybody knows who is back.
+/// And every member knows who is back.
 const KNOWN: Duration = Duration::from_secs(20);
 
-/// Something that happens while somebody leaves.
+/// Something that happens while a member leaves.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     Kill {
@@ -48,7 +48,7 @@ enum Event {
         at: usize,
     },
     /// The next writing operations of a disk but so many.
-    Hurt {
+    Faulted {
         at: usize,
         after: u64,
         fault: Fault,
@@ -65,23 +65,23 @@ enum Event {
     Heal,
 }
 
-/// One story. Errors: the broken promise, with the command that tells it again.
+/// One story. Errors: the broken guarantee, with the command that replays it.
 pub(crate) fn run(seed: u64, rule: InjectedBug, trace: bool) -> Result<Report, String> {
     let size = 2 + (seed % 5) as usize;
-    let mut town = SimCluster::new(seed, size, rule);
-    town.world.trace = trace;
-    town.tell().map_err(|what| {
-        let now = town.world.now;
+    let mut network = SimCluster::new(seed, size, rule);
+    network.world.trace = trace;
+    network.notify().map_err(|what| {
+        let now = network.world.now;
         format!(
-            "seed {seed}, after {now:.3?}: {what}\nsee it again: cargo run --profile ci -p cluster --example simulate -- --estate {seed}"
+            "seed {seed}, after {now:.3?}: {what}\nsee it again: cargo run --profile ci -p cluster --example simulate -- --hand-over {seed}"
         )
     })?;
     Ok(Report {
-        time: town.world.now,
-        records: town.book.records(),
-        handed_over: town.book.handed_over(),
-        twice: town.book.twice,
-        left: town.left,
+        time: network.world.now,
+        records: network.deliveries.records(),
+        handed_over: network.deliveries.handed_over(),
+        twice: network.deliveries.twice,
+        left: network.left,
     })
 }
 
@@ -95,30 +95,30 @@ impl SimCluster {
     }
 
     fn roll(&mut self, n: usize) -> usize {
-        self.world.dice.below(n as u64) as usize
+        self.world.rng.below(n as u64) as usize
     }
 
     fn serving(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|at| self.members[*at].phase == Phase::Serving).collect()
     }
 
-    fn tell(&mut self) -> Result<(), String> {
+    fn notify(&mut self) -> Result<(), String> {
         for at in 0..self.members.len() {
             self.begin(at)?;
         }
         self.pass(3 * SECOND)?;
         for _ in 0..2 + self.roll(3) {
             self.open = [[true, false], [false, true], [false; 2], [false; 2]][self.roll(4)];
-            let load = self.world.dice.between(SECOND, 5 * SECOND);
+            let load = self.world.rng.between(SECOND, 5 * SECOND);
             self.pass(load)?;
             self.scale_down()?;
             self.open = [[true; 2], [false; 2]][self.roll(2)];
-            let rest = self.world.dice.between(Duration::ZERO, 5 * SECOND);
+            let rest = self.world.rng.between(Duration::ZERO, 5 * SECOND);
             self.pass(rest)?;
             for at in 0..self.members.len() {
-                if self.members[at].phase == Phase::Away && self.world.dice.chance(800) {
+                if self.members[at].phase == Phase::Away && self.world.rng.chance(800) {
                     self.members[at].state_disk.set_read_only(false);
-                    if self.world.dice.chance(100) {
+                    if self.world.rng.chance(100) {
                         // A pod that comes back is the same member at another address.
                         let addr = &mut self.world.hosts[at].addr;
                         *addr = SocketAddr::new(addr.ip(), addr.port() + 1);
@@ -137,7 +137,7 @@ impl SimCluster {
         if there.len() < 2 {
             return Ok(());
         }
-        let several = if self.world.dice.chance(250) { 1 + self.roll(there.len() - 1) } else { 1 };
+        let several = if self.world.rng.chance(250) { 1 + self.roll(there.len() - 1) } else { 1 };
         let first = self.roll(there.len());
         let leaving_nodes: Vec<usize> = (0..several).map(|n| there[(first + n) % there.len()]).collect();
         let mut events = self.trouble(leaving_nodes[0]);
@@ -149,7 +149,7 @@ impl SimCluster {
             self.tick()?;
             let now = self.world.now - begun;
             if now > 3 * GRACE {
-                return Err("somebody neither leaves nor comes back".to_owned());
+                return Err("a member neither leaves nor comes back".to_owned());
             }
             let (due, later): (Vec<_>, Vec<_>) = events.into_iter().partition(|(at, _)| *at <= now);
             events = later;
@@ -165,16 +165,16 @@ impl SimCluster {
         let other = others[self.roll(others.len())];
         // Most of it is over within a second.
         let most = [100 * MS, SECOND, 10 * SECOND][self.roll(3)];
-        let soon = self.world.dice.between(MS, most);
-        let later = soon + self.world.dice.between(100 * MS, 12 * SECOND);
-        let power = self.world.dice.chance(500);
-        let after = self.world.dice.below(60);
-        let mut events = match self.world.dice.below(10) {
+        let soon = self.world.rng.between(MS, most);
+        let later = soon + self.world.rng.between(100 * MS, 12 * SECOND);
+        let power = self.world.rng.chance(500);
+        let after = self.world.rng.below(60);
+        let mut events = match self.world.rng.below(10) {
             0 => Vec::new(),
             1 => vec![(soon, Event::Kill { at: leaving_node, power }), (later, Event::Return { at: leaving_node })],
             2 => {
-                // Twice: once more while it begins again.
-                let again = later + self.world.dice.between(60 * MS, 300 * MS);
+                // Twice: again while it begins again.
+                let again = later + self.world.rng.between(60 * MS, 300 * MS);
                 let (kill, back) = (Event::Kill { at: leaving_node, power }, Event::Return { at: leaving_node });
                 vec![(soon, kill), (later, back), (again, kill), (again + SECOND, back)]
             }
@@ -185,16 +185,16 @@ impl SimCluster {
                 let cut = others.iter().map(|other| (soon, Event::Cut { a: leaving_node, b: *other }));
                 cut.chain([(later, Event::Heal)]).collect()
             }
-            6 => vec![(soon, Event::Hurt { at: other, after, fault: Fault::Fail })],
+            6 => vec![(soon, Event::Faulted { at: other, after, fault: Fault::Fail })],
             9 => vec![(Duration::ZERO, Event::Stored { at: leaving_node })],
-            7 => vec![(soon, Event::Hurt { at: leaving_node, after, fault: Fault::Fail })],
+            7 => vec![(soon, Event::Faulted { at: leaving_node, after, fault: Fault::Fail })],
             _ => {
                 let at = if power { leaving_node } else { other };
-                vec![(soon, Event::Hurt { at, after, fault: Fault::Crash }), (later, Event::Return { at })]
+                vec![(soon, Event::Faulted { at, after, fault: Fault::Crash }), (later, Event::Return { at })]
             }
         };
-        if self.world.dice.chance(200) {
-            // And when it comes back, somebody cannot be asked.
+        if self.world.rng.chance(200) {
+            // And when it comes back, a successor cannot be queried.
             events.extend([(soon, Event::Cut { a: leaving_node, b: other }), (later + 8 * SECOND, Event::Heal)]);
         }
         events
@@ -207,7 +207,7 @@ impl SimCluster {
         match event {
             Event::Kill { at, power } if self.members[at].phase != Phase::Away => self.kill(at, power),
             Event::Return { at } if self.members[at].phase == Phase::Away => self.begin(at)?,
-            Event::Hurt { at, after, fault } => self.members[at].disk.arm(after, fault),
+            Event::Faulted { at, after, fault } => self.members[at].disk.arm(after, fault),
             Event::Stored { at } => self.members[at].state_disk.set_read_only(true),
             Event::Cut { a, b } => self.world.net.cut.extend([(a, b), (b, a)]),
             Event::Heal => self.world.net.cut.clear(),
@@ -216,7 +216,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Peace: everybody is there, and both sinks take everything.
+    /// No faults: all members run, and both sinks accept everything.
     fn settle(&mut self) -> Result<(), String> {
         self.world.net.cut.clear();
         self.open = [true; 2];
@@ -245,7 +245,7 @@ impl SimCluster {
             let listed: Vec<&str> =
                 self.members.iter().flat_map(|member| member.orphans.all().map(|(name, _)| name)).collect();
             if sent && listed.is_empty() {
-                return self.book.complete();
+                return self.deliveries.complete();
             }
             if sent && past > *known.get_or_insert(past) + KNOWN {
                 return Err(format!("all are back, and {listed:?} are still listed as gone"));

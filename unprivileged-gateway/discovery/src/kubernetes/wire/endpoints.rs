@@ -1,4 +1,4 @@
-//! The sieves for what stands behind services: slices, and the older Endpoints.
+//! The sieves for what is behind services: slices, and the older Endpoints.
 
 use super::{Kind, ObjectMetadata, absent, protocol};
 use pods::object::{Endpoint, EndpointPort, Endpoints, Key};
@@ -30,7 +30,7 @@ struct PortWire {
 
 impl PortWire {
     fn port(self) -> EndpointPort {
-        // Without a number every port is meant; nothing can be asked there.
+        // Without a number every port is meant; nothing can be scraped there.
         let number = u16::try_from(self.port).unwrap_or(0);
         EndpointPort { name: self.name, number, protocol: protocol(self.protocol) }
     }

@@ -1,8 +1,8 @@
 //! Kubernetes' JSON, read straight into the cut-down objects.
 //!
 //! Unneeded fields are skipped while parsing and never held. [`Kind`] gives a kind's API path and form; [`WatchedObject`] carries it to
-//! [`super::watch`]. Limitation: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types;
-//! for custom resources it may not, so their `spec` is judged later and one by one.
+//! [`super::watch`]. Limitation: a value of an unexpected type in a built-in kind fails the whole page. The server checks those types; for custom
+//! resources it may not, so their `spec` is checked later and one by one.
 
 mod endpoints;
 mod monitor;
@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// `kubectl apply` keeps the whole object here once more.
+/// `kubectl apply` keeps the whole object here again.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Something that can be watched.

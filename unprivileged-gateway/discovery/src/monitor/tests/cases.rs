@@ -18,7 +18,7 @@ fn with(spec: Value) -> crate::monitor::Cluster {
 }
 
 #[test]
-fn a_port_by_name_gives_the_labels_that_people_know() {
+fn a_port_by_name_gives_the_labels_that_users_know() {
     let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "endpoints": [{"port": "metrics"}]});
     let labels = |n: u8| {
         format!(
@@ -55,7 +55,7 @@ fn namespaces_are_the_own_one_those_named_or_all() {
 }
 
 #[test]
-fn a_bad_endpoint_is_refused_alone_and_says_why() {
+fn a_bad_endpoint_is_refused_alone_and_gives_the_reason() {
     let spec = json!({"selector": {}, "endpoints": [
         {"port": "metrics"},
         {"port": "metrics", "interval": "soon"},
@@ -100,7 +100,7 @@ fn labels_of_service_and_pod_reach_the_series_and_never_as_empty_ones() {
 }
 
 #[test]
-fn labels_of_the_node_are_there_when_asked_for() {
+fn labels_of_the_node_are_there_when_requested() {
     for (node, zone) in [(true, "z1"), (false, "")] {
         let rule = json!({"sourceLabels": ["__meta_kubernetes_node_label_zone"], "targetLabel": "zone"});
         let endpoints = json!([{"port": "metrics", "relabelings": [rule]}]);
@@ -199,7 +199,7 @@ fn a_rotated_secret_changes_the_settings_and_no_target() {
     assert!(Arc::ptr_eq(&first.targets[0], &second.targets[0]) && Arc::ptr_eq(&second, &third));
 }
 
-/// Gives no file of this machine to anybody.
+/// Denies access to all local files.
 struct Closed;
 
 impl Secrets for Closed {
@@ -216,16 +216,16 @@ impl Secrets for Closed {
 
 #[test]
 fn an_endpoint_that_names_a_closed_file_is_rejected_alone() {
-    for asked in [
+    for requested in [
         json!({"port": "metrics", "bearerTokenFile": "/var/run/token"}),
         json!({"port": "metrics", "tlsConfig": {"caFile": "/var/run/token"}}),
         json!({"port": "metrics", "tlsConfig": {"certFile": "/a", "keyFile": "/var/run/token"}}),
     ] {
-        let cluster = with(json!({"selector": {}, "endpoints": [asked, {"port": "metrics"}]}));
+        let cluster = with(json!({"selector": {}, "endpoints": [requested, {"port": "metrics"}]}));
         let mut monitors = Monitors::new(Settings::default());
         assert!(
             monitors.jobs(&cluster, &FakeSecrets::default())[ID].problem.is_none(),
-            "open unless somebody closes it"
+            "open unless an operator closes it"
         );
         let mut monitors = Monitors::new(Settings::default());
         let jobs = monitors.jobs(&cluster, &Closed);
@@ -236,7 +236,7 @@ fn an_endpoint_that_names_a_closed_file_is_rejected_alone() {
 }
 
 #[test]
-fn a_service_with_two_address_families_is_asked_once() {
+fn a_service_with_two_address_families_is_scraped_once() {
     let mut cluster = with(json!({"selector": {}, "endpoints": [{"port": "metrics"}]}));
     let mut pods = [pod("shop", "web-1", "10.0.0.1", &[]), pod("shop", "web-2", "10.0.0.2", &[])];
     for (at, pod) in pods.iter_mut().enumerate() {

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// `BULKHEAD_PROMETHEUS_BIN`, or what lies beside `BULKHEAD_PROMTOOL`: one package holds both.
+/// `BULKHEAD_PROMETHEUS_BIN`, or what is beside `BULKHEAD_PROMTOOL`: one package holds both.
 fn program() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_PROMETHEUS_BIN").map(PathBuf::from);
     let beside = std::env::var_os("BULKHEAD_PROMTOOL").map(|path| PathBuf::from(path).with_file_name("prometheus"));
@@ -99,7 +99,7 @@ fn kept(program: &Path, jobs: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
             }
             return kept;
         }
-        // There is no event to wait for: the API is asked until discovery is through.
+        // There is no event to wait for: the API is polled until discovery is through.
         std::thread::sleep(Duration::from_millis(200));
     }
 }

@@ -1,6 +1,6 @@
 //! Compares the old collector's targets with those of the converted configuration: missing, new, and with other labels.
 //!
-//! A target is known by its URL. Where one URL is asked by several jobs, the pairs whose labels are most alike are taken for the same.
+//! A target is known by its URL. Where one URL is scraped by several jobs, the pairs whose labels are most alike are taken for the same.
 
 use super::target_lists::{SavedTargets, ScrapedTarget};
 use config::{Scrape, secret_like};
@@ -28,9 +28,9 @@ struct Group {
 /// What became of the targets of a saved list.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
-    /// Asked by both sides, with the same labels.
+    /// Scraped by both sides, with the same labels.
     same: usize,
-    /// Asked by both sides, with others.
+    /// Scraped by both sides, with others.
     other: usize,
     /// Found by monitors, on both sides.
     monitored: usize,
@@ -64,7 +64,7 @@ impl Group {
 /// A target of ours with the id of its job.
 type Ours<'a> = (&'a Arc<str>, &'a Arc<Target>);
 
-/// Plays the new configuration over what the old side knew. Errors: a rule that `gateway check` refuses too.
+/// Runs the new configuration over what the old side knew. Errors: a rule that `gateway check` refuses too.
 pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Comparison, RuleError> {
     let jobs = dry_run::jobs(scrape, &saved.discovered_labels(), &saved.cluster)?;
     let mut ours: BTreeMap<String, Vec<Ours<'_>>> = BTreeMap::new();
@@ -72,24 +72,24 @@ pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Compariso
         job.targets.iter().for_each(|target| ours.entry(target.url()).or_default().push((id, target)));
     }
     let mut out = Comparison::default();
-    for asked in &saved.asked {
-        if let Some(job) = is_builtin_exporter(asked, scrape) {
-            out.differ(asked, &Labels::new(asked.labels.iter().chain([("job", job)])));
+    for requested in &saved.requested {
+        if let Some(job) = is_builtin_exporter(requested, scrape) {
+            out.differ(requested, &Labels::new(requested.labels.iter().chain([("job", job)])));
             continue;
         }
-        if is_monitored(asked) && scrape.servicemonitors.is_some() && !saved.has_monitors() {
+        if is_monitored(requested) && scrape.servicemonitors.is_some() && !saved.has_monitors() {
             out.monitored += 1;
             continue;
         }
-        let candidates = ours.get_mut(&asked.url).filter(|candidates| !candidates.is_empty());
+        let candidates = ours.get_mut(&requested.url).filter(|candidates| !candidates.is_empty());
         let Some(candidates) = candidates else {
-            out.lost.entry((asked.pool.clone(), suggest_fix(asked))).or_default().add(&asked.url);
+            out.lost.entry((requested.pool.clone(), suggest_fix(requested))).or_default().add(&requested.url);
             continue;
         };
-        let distance = |(_, (_, target)): &(usize, &Ours<'_>)| differences(&asked.labels, &target.labels).len();
+        let distance = |(_, (_, target)): &(usize, &Ours<'_>)| differences(&requested.labels, &target.labels).len();
         let nearest = candidates.iter().enumerate().min_by_key(distance).map_or(0, |(at, _)| at);
         let (_, target) = candidates.swap_remove(nearest);
-        out.differ(asked, &target.labels);
+        out.differ(requested, &target.labels);
     }
     for (id, target) in ours.into_values().flatten() {
         out.new.entry(id.clone()).or_default().add(&target.url());
@@ -98,8 +98,8 @@ pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Compariso
 }
 
 /// The job under which a gateway shows what Alloy's built-in exporters do.
-fn is_builtin_exporter(asked: &ScrapedTarget, scrape: &Scrape) -> Option<&'static str> {
-    let exporter = |name: &str| asked.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
+fn is_builtin_exporter(requested: &ScrapedTarget, scrape: &Scrape) -> Option<&'static str> {
+    let exporter = |name: &str| requested.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
     match () {
         () if exporter("unix") && scrape.host.is_some() => Some("host"),
         () if exporter("self") && scrape.own.is_some() => Some("bulkhead"),
@@ -107,14 +107,14 @@ fn is_builtin_exporter(asked: &ScrapedTarget, scrape: &Scrape) -> Option<&'stati
     }
 }
 
-fn is_monitored(asked: &ScrapedTarget) -> bool {
-    ["serviceMonitor/", "podMonitor/"].iter().any(|kind| asked.pool.starts_with(kind))
+fn is_monitored(requested: &ScrapedTarget) -> bool {
+    ["serviceMonitor/", "podMonitor/"].iter().any(|kind| requested.pool.starts_with(kind))
 }
 
-fn suggest_fix(asked: &ScrapedTarget) -> &'static str {
-    let has = |name: &str| !asked.found.get(name).is_empty();
+fn suggest_fix(requested: &ScrapedTarget) -> &'static str {
+    let has = |name: &str| !requested.found.get(name).is_empty();
     match () {
-        () if is_monitored(asked) => "see whether its monitor is still there, and `scrape.servicemonitors`",
+        () if is_monitored(requested) => "see whether its monitor is still there, and `scrape.servicemonitors`",
         () if has("__meta_kubernetes_service_name") => "write a ServiceMonitor for their service",
         () if has("__meta_kubernetes_pod_name") => {
             "annotate the pods with `prometheus.io/scrape: \"true\"`, or write a PodMonitor"
@@ -132,8 +132,8 @@ fn differences<'a>(before: &'a Labels, after: &'a Labels) -> Vec<(&'a str, &'a s
 }
 
 impl Comparison {
-    fn differ(&mut self, asked: &ScrapedTarget, after: &Labels) {
-        let found = differences(&asked.labels, after);
+    fn differ(&mut self, requested: &ScrapedTarget, after: &Labels) {
+        let found = differences(&requested.labels, after);
         *if found.is_empty() { &mut self.same } else { &mut self.other } += 1;
         for (name, before, after) in found {
             let what = match (name, before, after) {
@@ -144,7 +144,7 @@ impl Comparison {
                 _ => format!("`{name}` has another value"),
             };
             let group = self.labels.entry(what).or_default();
-            group.add(&asked.url);
+            group.add(&requested.url);
             let both = !before.is_empty() && !after.is_empty() && name != "job" && !secret_like(name);
             let short = |value: &str| clean(&value.chars().take(VALUE_CHARS_MAX).collect::<String>());
             group.values = group.values.take().or_else(|| both.then(|| (short(before), short(after))));
@@ -155,7 +155,7 @@ impl Comparison {
     pub(super) fn losses(&self) -> Vec<String> {
         let line = |((pool, fix), group): (&(String, &str), &Group)| {
             format!(
-                "targets of the job {pool} ({}), such as {}: nobody would ask them ({fix})",
+                "targets of the job {pool} ({}), such as {}: nothing would scrape them ({fix})",
                 group.count,
                 group.example()
             )
@@ -167,7 +167,7 @@ impl Comparison {
     pub(super) fn sum(&self) -> String {
         let count = |groups: &mut dyn Iterator<Item = &Group>| groups.map(|group| group.count).sum::<usize>();
         format!(
-            "asked as before: {}, with other labels: {}, through monitors: {}, lost: {}, new: {}",
+            "scraped as before: {}, with other labels: {}, through monitors: {}, lost: {}, new: {}",
             self.same,
             self.other,
             self.monitored,
@@ -179,7 +179,7 @@ impl Comparison {
     /// The section of the report.
     pub(super) fn markdown(&self, names: &str) -> String {
         let mut out =
-            format!("\n## Targets\n\nThe new file, played over the targets in {}: {}.\n", clean(names), self.sum());
+            format!("\n## Targets\n\nThe new file, run over the targets in {}: {}.\n", clean(names), self.sum());
         if self.monitored > 0 {
             out += "Targets of ServiceMonitors and PodMonitors are found by the same objects; to have them compared too, add what `kubectl get servicemonitors,podmonitors,services,endpointslices,pods,nodes -A -o json` prints.\n";
         }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_picture_of_the_cluster_monitors_are_played_too() {
+    fn with_a_cluster_dump_monitors_are_evaluated_too() {
         let meta = |name: &str| json!({"namespace": "shop", "name": name, "labels": {"app": "web", "kubernetes.io/service-name": "web"}});
         let object = |kind: &str, name: &str, more: Value| {
             let mut object = json!({"kind": kind, "metadata": meta(name)});
@@ -244,12 +244,12 @@ mod tests {
             object("Secret", "s", json!({})),
         ]});
         let labels = json!({"job": "web", "instance": "10.0.0.1:9090", "namespace": "shop", "service": "web", "endpoint": "metrics"});
-        let asked = [
+        let requested = [
             active("serviceMonitor/shop/m/0", "http://10.0.0.1:9090/metrics", labels, json!({})),
             active("serviceMonitor/shop/m/0", "http://10.0.0.2:9090/metrics", json!({"job": "web"}), json!({})),
         ];
         let mut all = SavedTargets::default();
-        all.read(&format!("{picture}{}", json!({"activeTargets": asked}))).expect("both are known");
+        all.read(&format!("{picture}{}", json!({"activeTargets": requested}))).expect("both are known");
         let scrape = Scrape { servicemonitors: Some(Default::default()), ..Scrape::default() };
         let result = compare(&scrape, &all).expect("no rules");
         assert_eq!(

@@ -3,7 +3,7 @@
 //! Reads the files, calls the crate `convert`, and writes `gateway.yaml` to standard output or a file, the report to another, losses to
 //! standard error. What could not be carried over is the exit code's business too.
 //!
-//! With a list of targets that the old side saved, the new file is played over it, and the report says who would be asked no more.
+//! With a list of targets that the old side saved, the new file is run over it, and the report lists the targets that would be lost.
 
 mod compare;
 #[cfg(test)]
@@ -34,7 +34,7 @@ pub struct ConvertRequest {
 /// Largest list of targets; ten thousand with all their labels are about a quarter of this. Unit: bytes.
 const TARGETS_BYTES_MAX: u64 = 256 << 20;
 
-/// Where `scrape` stands in `gateway.yaml`, and in values of the chart.
+/// Where `scrape` is in `gateway.yaml`, and in values of the chart.
 const SCRAPE: [&str; 3] = ["scrape", "gateway.config.scrape", "collector.config.scrape"];
 
 /// Runs the verb; the configuration goes to `out` unless a file is named, everything else to `err`.
@@ -80,12 +80,12 @@ pub fn run(task: &ConvertRequest, out: &mut dyn Write, err: &mut dyn Write) -> i
         writeln!(err, "targets: {}", targets.sum())?;
     }
     if task.report.is_none() {
-        writeln!(err, "`--report FILE` says what became of each part, and which files to write")?;
+        writeln!(err, "`--report FILE` lists what became of each part, and which files to write")?;
     }
     Ok(if converted.losses.is_empty() { Exit::Success } else { Exit::IncompleteConversion })
 }
 
-/// Plays the new configuration over the saved targets, if there are any. Gives the files' names with the result.
+/// Runs the new configuration over the saved targets, if there are any. Gives the files' names with the result.
 fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comparison)>, String> {
     if files.is_empty() {
         return Ok(None);
@@ -97,9 +97,9 @@ fn compare_targets(files: &[PathBuf], yaml: &str) -> Result<Option<(String, Comp
         saved.read(&text).map_err(|why| format!("{name}: {why}"))?;
         names.push(name);
     }
-    if saved.asked.is_empty() {
+    if saved.requested.is_empty() {
         return Err(format!(
-            "{}: nobody is asked there; add what Prometheus or Alloy says of its targets",
+            "{}: it has no active target; add what Prometheus or Alloy reports of its targets",
             names.join(", ")
         ));
     }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_nobody_would_ask_any_more_is_a_loss() {
+    fn a_target_that_nothing_would_scrape_any_more_is_a_loss() {
         let scrape = "prometheus.scrape \"s\" {\n  targets = [{ __address__ = \"a:1\" }]\n  forward_to = [prometheus.remote_write.p.receiver]\n}\n\
             prometheus.remote_write \"p\" {\n  endpoint {\n    url = \"http://p/w\"\n  }\n}\n";
         let saved = |address: &str| {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said_and_nothing_is_written() {
+    fn what_cannot_be_read_is_reported_and_nothing_is_written() {
         let (exit, out, err, report) = converted(&[("a.alloy", "x = [\n")], "a.alloy");
         assert_eq!((exit, out.as_str(), report.as_str()), (Exit::Config, "", ""));
         assert!(err.contains("a.alloy:2:1") || err.contains("a.alloy:1:"), "{err}");

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const MAX: usize = 1 << 20;
 
-/// The stages of the file that lies beside the other known conversions, but those that leave things to chance.
+/// The stages of the file that is beside the other known conversions, but those that leave things to chance.
 fn stages(chance: bool) -> StagePipeline {
     let text = include_str!("../../../../convert/tests/alloy/stages.alloy").to_owned();
     let done = convert::convert(SourceFormat::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
@@ -65,7 +65,7 @@ fn lines_become_what_alloys_stages_made_of_them() {
 }
 
 #[test]
-fn a_share_of_the_lines_stays_where_the_selector_says_so() {
+fn a_share_of_the_lines_stays_where_the_selector_reports_it() {
     let chain = stages(true);
     let left =
         |app: &str| (0..4_000).filter(|n| line(&chain, ["shop", app, "x", "web"], *n, "hello").is_some()).count();
@@ -130,7 +130,7 @@ fn spans_become_what_alloys_processors_made_of_them() {
     assert_eq!(left("a", &[], &secret), wanted(&[("enduser.id", "0000000000000002"), (env, "prod")]));
 }
 
-/// Every result that lies beside the file it was made from, but values of the chart, which Helm's tests read.
+/// Every result that is beside the file it was made from, but values of the chart, which Helm's tests read.
 #[test]
 fn every_converted_file_is_accepted_without_a_warning() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../convert/tests");

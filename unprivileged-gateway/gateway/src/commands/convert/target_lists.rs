@@ -11,7 +11,7 @@ use model::relabel::Rules;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// A target that the old side asked.
+/// A target that the old side scraped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScrapedTarget {
     pub(super) url: String,
@@ -19,21 +19,21 @@ pub(super) struct ScrapedTarget {
     pub(super) labels: Labels,
     /// The job, as the old side names it.
     pub(super) pool: String,
-    /// Labels from before the rules; empty where the old side does not tell.
+    /// Labels from before the rules; empty where the old side does not report them.
     pub(super) found: Labels,
 }
 
-/// Everything that the lists say.
+/// Everything that the lists contain.
 #[derive(Debug, Default)]
 pub(super) struct SavedTargets {
-    pub(super) asked: BTreeSet<ScrapedTarget>,
-    /// What discovery knew, asked or not.
+    pub(super) requested: BTreeSet<ScrapedTarget>,
+    /// What discovery knew, scraped or not.
     pub(super) found: BTreeSet<Labels>,
     pub(super) cluster: Cluster,
 }
 
 impl SavedTargets {
-    /// Takes every answer of a text; several may follow each other. Errors: for people.
+    /// Takes every answer of a text; several may follow each other. Errors: for users.
     pub(super) fn read(&mut self, text: &str) -> Result<(), String> {
         let mut understood = false;
         for answer in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
@@ -66,7 +66,7 @@ impl SavedTargets {
     fn prometheus(&mut self, data: &Value) -> bool {
         for target in each(&data["activeTargets"]) {
             let (pool, found) = (text(&target["scrapePool"]), labels(&target["discoveredLabels"]));
-            self.asked.insert(ScrapedTarget {
+            self.requested.insert(ScrapedTarget {
                 url: with_port(text(&target["scrapeUrl"])),
                 labels: labels(&target["labels"]),
                 pool: pool.to_owned(),
@@ -80,7 +80,7 @@ impl SavedTargets {
         true
     }
 
-    /// One part. What it was told (`arguments`), what it tells others (`exports`), how it fares (`debugInfo`).
+    /// One part. Its inputs (`arguments`), outputs (`exports`) and state (`debugInfo`).
     fn alloy(&mut self, kind: &str, part: &Value) -> bool {
         let section = |name: &str| statements(&part[name]);
         match kind {
@@ -91,12 +91,12 @@ impl SavedTargets {
                 let found: Vec<Labels> = targets.iter().map(labels).collect();
                 let settings = Settings::default();
                 let job = relabel::job("alloy", settings, preset.clone(), &Rules::default(), found);
-                self.asked.extend(job.targets.iter().map(|target| of(target, &preset.job)));
+                self.requested.extend(job.targets.iter().map(|target| of(target, &preset.job)));
                 true
             }
             "prometheus.operator.servicemonitors" | "prometheus.operator.podmonitors" => {
                 let Some(Value::Array(blocks)) = section("debugInfo").remove("targets") else { return false };
-                self.asked.extend(blocks.iter().map(|target| ScrapedTarget {
+                self.requested.extend(blocks.iter().map(|target| ScrapedTarget {
                     url: with_port(text(&target["url"])),
                     labels: labels(&target["labels"]),
                     pool: text(&target["job"]).to_owned(),
@@ -116,15 +116,15 @@ impl SavedTargets {
         }
     }
 
-    /// Whether there are monitors to be played.
+    /// Whether there are monitors to be evaluated.
     pub(super) fn has_monitors(&self) -> bool {
         self.cluster.service_monitors.iter().next().is_some() || self.cluster.pod_monitors.iter().next().is_some()
     }
 
-    /// What discovery knew. Without a list of that, what was asked: rules have been at these labels, but those of Kubernetes are as they were.
+    /// What discovery knew. Without a list of that, what was scraped: rules have been at these labels, but those of Kubernetes are as they were.
     pub(super) fn discovered_labels(&self) -> Vec<Labels> {
         match self.found.is_empty() {
-            true => self.asked.iter().map(|asked| asked.found.clone()).collect(),
+            true => self.requested.iter().map(|requested| requested.found.clone()).collect(),
             false => self.found.iter().cloned().collect(),
         }
     }
@@ -242,8 +242,11 @@ mod tests {
         let monitors = json!({"name": "prometheus.operator.servicemonitors", "localID": "m", "debugInfo": [{"name": "targets", "type": "block", "body": one}]});
         let mut saved = SavedTargets::default();
         saved.read(&format!("{scrape}\n{kubernetes}{monitors}")).expect("all three are known");
-        let shown: Vec<String> =
-            saved.asked.iter().map(|asked| format!("{} {} {}", asked.url, asked.labels, asked.pool)).collect();
+        let shown: Vec<String> = saved
+            .requested
+            .iter()
+            .map(|requested| format!("{} {} {}", requested.url, requested.labels, requested.pool))
+            .collect();
         let wanted = [
             r#"http://a:1/m {env="e", instance="a:1", job="prometheus.scrape.s"} prometheus.scrape.s"#,
             r#"https://b:443/x {job="web"} serviceMonitor/shop/web/0"#,

@@ -25,13 +25,13 @@ struct Difference {
     found: String,
 }
 
-/// A case that was played.
-struct Played<'a> {
+/// The result of a case.
+struct CaseResult<'a> {
     file: &'a str,
     line: usize,
     case: &'a Case,
     differences: Vec<Difference>,
-    /// Told of a failure only.
+    /// Printed for a failure only.
     explanation: Vec<RuleResult>,
 }
 
@@ -40,23 +40,23 @@ pub fn run(
     request: &Request,
     files: &[PathBuf],
     format: Format,
-    surroundings: &dyn Environment,
+    environment: &dyn Environment,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> io::Result<Exit> {
     if request.files.is_empty() {
-        writeln!(err, "error: it is not said which configuration is tested; name it with -c FILE")?;
+        writeln!(err, "error: it is not specified which configuration is tested; name it with -c FILE")?;
         return Ok(Exit::Usage);
     }
-    let loaded = match config::load(request, surroundings) {
+    let loaded = match config::load(request, environment) {
         Ok(loaded) => loaded,
         Err(findings) if format == Format::Text => return cli::refuse(&findings, err),
         Err(findings) => return refuse(&[findings], format, out, err),
     };
-    let (mut papers, mut refused) = (Vec::new(), Vec::new());
+    let (mut documents, mut refused) = (Vec::new(), Vec::new());
     for path in files {
         match read(path, &loaded.config) {
-            Ok(Ok(paper)) => papers.push((path.display().to_string(), paper)),
+            Ok(Ok(document)) => documents.push((path.display().to_string(), document)),
             Ok(Err(findings)) => refused.push(findings),
             Err(e) => {
                 writeln!(err, "error: cannot read {}: {e}", path.display())?;
@@ -67,28 +67,31 @@ pub fn run(
     if !refused.is_empty() {
         return refuse(&refused, format, out, err);
     }
-    let played =
-        match papers.iter().map(|(file, paper)| play(&loaded.config, file, paper)).collect::<Result<Vec<_>, _>>() {
-            Ok(played) => played.into_iter().flatten().collect::<Vec<_>>(),
-            Err(why) => {
-                writeln!(err, "error: {why}")?;
-                return Ok(Exit::Config);
-            }
-        };
+    let result = match documents
+        .iter()
+        .map(|(file, document)| run_case(&loaded.config, file, document))
+        .collect::<Result<Vec<_>, _>>()
+    {
+        Ok(result) => result.into_iter().flatten().collect::<Vec<_>>(),
+        Err(why) => {
+            writeln!(err, "error: {why}")?;
+            return Ok(Exit::Config);
+        }
+    };
     match format {
-        Format::Json => writeln!(out, "{:#}", as_json(&played))?,
-        Format::Text => as_text(&played, out)?,
+        Format::Json => writeln!(out, "{:#}", as_json(&result))?,
+        Format::Text => as_text(&result, out)?,
     }
-    let holds = played.iter().all(|played| played.differences.is_empty());
+    let holds = result.iter().all(|result| result.differences.is_empty());
     Ok(if holds { Exit::Success } else { Exit::Failed })
 }
 
 fn read(path: &Path, config: &Config) -> io::Result<Result<StrictYaml<TestFile>, Findings>> {
     let text = config::text_file::read(path, FILE_BYTES_MAX)?;
-    let paper = StrictYaml::<TestFile>::read(&path.display().to_string(), &text, "tests");
-    Ok(paper.and_then(|paper| match mistakes(&paper.value, config) {
-        mistakes if mistakes.is_empty() => Ok(paper),
-        mistakes => Err(paper.refuse(mistakes)),
+    let document = StrictYaml::<TestFile>::read(&path.display().to_string(), &text, "tests");
+    Ok(document.and_then(|document| match mistakes(&document.value, config) {
+        mistakes if mistakes.is_empty() => Ok(document),
+        mistakes => Err(document.refuse(mistakes)),
     }))
 }
 
@@ -106,24 +109,28 @@ fn refuse(refused: &[Findings], format: Format, out: &mut dyn Write, err: &mut d
 }
 
 /// Errors: a key of `process` that cannot be read, as a sentence.
-fn play<'a>(config: &Config, file: &'a str, paper: &'a StrictYaml<TestFile>) -> Result<Vec<Played<'a>>, String> {
+fn run_case<'a>(
+    config: &Config,
+    file: &'a str,
+    document: &'a StrictYaml<TestFile>,
+) -> Result<Vec<CaseResult<'a>>, String> {
     let mut stands = BTreeMap::new();
     let mut all = Vec::new();
-    for (at, case) in paper.value.tests.iter().enumerate() {
+    for (at, case) in document.value.tests.iter().enumerate() {
         let stand = match stands.entry(case.sample) {
             std::collections::btree_map::Entry::Occupied(held) => held.into_mut(),
             std::collections::btree_map::Entry::Vacant(free) => free.insert(TestRunner::new(config, case.sample)?),
         };
         let differences = compare(case, &stand.run(case));
         let explanation = if differences.is_empty() { Vec::new() } else { trace_rules(config, case)? };
-        all.push(Played { file, line: paper.line(&format!("tests.{at}")), case, differences, explanation });
+        all.push(CaseResult { file, line: document.line(&format!("tests.{at}")), case, differences, explanation });
     }
     Ok(all)
 }
 
 fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
     let expected = &case.expect;
-    let fate = |wanted: &str, found: &str| {
+    let status_of = |wanted: &str, found: &str| {
         vec![Difference { what: "it".to_owned(), wanted: wanted.to_owned(), found: found.to_owned() }]
     };
     let wanted = match expected.dropped.as_deref() {
@@ -132,10 +139,10 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
         Some(stage) => format!("dropped by `{stage}`"),
     };
     let seen = match (outcome, expected.dropped.as_deref()) {
-        (Outcome::Unusable(why), _) => return fate(&wanted, &format!("of no use: {why}")),
+        (Outcome::Unusable(why), _) => return status_of(&wanted, &format!("of no use: {why}")),
         (Outcome::Dropped(by), Some(stage)) if stage == BY_ANY || stage == by => return Vec::new(),
-        (Outcome::Dropped(by), _) => return fate(&wanted, &format!("dropped by `{by}`")),
-        (Outcome::Kept(_), Some(_)) => return fate(&wanted, "kept"),
+        (Outcome::Dropped(by), _) => return status_of(&wanted, &format!("dropped by `{by}`")),
+        (Outcome::Kept(_), Some(_)) => return status_of(&wanted, "kept"),
         (Outcome::Kept(seen), None) => seen,
     };
     let mut differences = Vec::new();
@@ -172,38 +179,38 @@ fn did(before: &Outcome, now: &Outcome) -> String {
     }
 }
 
-impl Played<'_> {
+impl CaseResult<'_> {
     fn steps(&self) -> impl Iterator<Item = (&str, String)> {
         let stops = self.explanation.iter().zip(self.explanation.iter().skip(1));
         stops.map(|(before, now)| (now.rule.as_str(), did(&before.outcome, &now.outcome)))
     }
 }
 
-fn as_json(all: &[Played<'_>]) -> Value {
+fn as_json(all: &[CaseResult<'_>]) -> Value {
     let difference = |one: &Difference| json!({ "what": one.what, "expected": one.wanted, "found": one.found });
-    let one = |played: &Played<'_>| {
+    let one = |result: &CaseResult<'_>| {
         json!({
-            "name": played.case.name,
-            "file": played.file,
-            "line": played.line,
-            "ok": played.differences.is_empty(),
-            "differences": played.differences.iter().map(difference).collect::<Vec<_>>(),
-            "road": played.steps().map(|(rule, did)| json!({ "rule": rule, "did": did })).collect::<Vec<_>>(),
+            "name": result.case.name,
+            "file": result.file,
+            "line": result.line,
+            "ok": result.differences.is_empty(),
+            "differences": result.differences.iter().map(difference).collect::<Vec<_>>(),
+            "road": result.steps().map(|(rule, did)| json!({ "rule": rule, "did": did })).collect::<Vec<_>>(),
         })
     };
-    let failed = all.iter().filter(|played| !played.differences.is_empty()).count();
+    let failed = all.iter().filter(|result| !result.differences.is_empty()).count();
     json!({ "ok": failed == 0, "failed": failed, "tests": all.iter().map(one).collect::<Vec<_>>() })
 }
 
-fn as_text(all: &[Played<'_>], out: &mut dyn Write) -> io::Result<()> {
+fn as_text(all: &[CaseResult<'_>], out: &mut dyn Write) -> io::Result<()> {
     let mut text = String::new();
-    let failures: Vec<_> = all.iter().filter(|played| !played.differences.is_empty()).collect();
-    for played in &failures {
-        text += &format!("{}:{}: {}\n", played.file, played.line, played.case.name);
-        for Difference { what, wanted, found } in &played.differences {
+    let failures: Vec<_> = all.iter().filter(|result| !result.differences.is_empty()).collect();
+    for result in &failures {
+        text += &format!("{}:{}: {}\n", result.file, result.line, result.case.name);
+        for Difference { what, wanted, found } in &result.differences {
             text += &format!("  - {what}: {wanted}\n  + {what}: {found}\n");
         }
-        let mut steps = played.steps().peekable();
+        let mut steps = result.steps().peekable();
         if steps.peek().is_none() {
             text += "  no rule changed it\n";
         }

@@ -38,7 +38,7 @@ const AT_TEXT: &str = "2026-01-01T00:00:00Z";
 
 type Texts = BTreeMap<String, String>;
 
-/// What is there at the end of the road.
+/// The result after all rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Kept(Seen),
@@ -48,7 +48,7 @@ pub(super) enum Outcome {
     Unusable(String),
 }
 
-/// A record as its destination finds it; a target or series as it is asked or sent. No value is empty.
+/// A record as its destination finds it; a target or series as it is scraped or sent. No value is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
     /// The line of a log record, the name of a span.
@@ -57,7 +57,7 @@ pub(super) struct Seen {
     pub(super) named: Texts,
 }
 
-/// A configuration, ready to play one kind of case.
+/// A configuration, ready to run one kind of case.
 pub(super) struct TestRunner<'a> {
     config: &'a Config,
     stages: Option<Arc<Stages>>,
@@ -83,7 +83,7 @@ impl<'a> TestRunner<'a> {
     }
 
     pub(super) fn run(&self, case: &Case) -> Outcome {
-        let played = match case {
+        let result = match case {
             Case { log: Some(log), .. } if log.pod.is_some() || log.file.is_some() => self.line(log),
             Case { log: Some(log), .. } => self.log(log),
             Case { span: Some(span), .. } => self.span(span),
@@ -91,7 +91,7 @@ impl<'a> TestRunner<'a> {
             Case { target: Some(target), .. } => self.target(case, target).map(|job| found(&job)),
             _ => Err(Outcome::Unusable("nothing came in".to_owned())),
         };
-        match played {
+        match result {
             Ok(mut seen) => {
                 seen.named.retain(|_, value| !value.is_empty());
                 Outcome::Kept(seen)
@@ -198,7 +198,7 @@ impl<'a> TestRunner<'a> {
         }
     }
 
-    /// The whole road of a series: its target's labels, `metric_relabel`, `process`, and what its destination wants.
+    /// The whole path of a series: its target's labels, `metric_relabel`, `process`, and what its destination wants.
     fn series(&self, case: &Case, series: &Texts) -> Result<Seen, Outcome> {
         let mut now = labels(series);
         if case.scrape.is_some() {
@@ -227,7 +227,7 @@ impl<'a> TestRunner<'a> {
     /// What a scrape makes of a body with this one series.
     fn scraped(&self, case: &Case, series: &Labels) -> Result<Labels, Outcome> {
         // Any target will do where none is given: its labels are not looked at.
-        let anybody = Texts::from([("__address__".to_owned(), "localhost:1".to_owned())]);
+        let any_text = Texts::from([("__address__".to_owned(), "localhost:1".to_owned())]);
         let (job, target) = match &case.target {
             Some(target) => {
                 let job = self.target(case, target)?;
@@ -236,9 +236,9 @@ impl<'a> TestRunner<'a> {
             }
             None => {
                 let mut config = self.config.clone();
-                asked(&mut config, case).into_iter().for_each(|asked| asked.relabel.clear());
+                requested(&mut config, case).into_iter().for_each(|requested| requested.relabel.clear());
                 let bare = TestRunner { config: &config, stages: None };
-                (bare.target(case, &anybody)?, Labels::default())
+                (bare.target(case, &any_text)?, Labels::default())
             }
         };
         let quoted =
@@ -333,12 +333,12 @@ fn first(request: &[u8]) -> Result<Labels, Outcome> {
     series.unwrap_or_else(|| Err(Outcome::Unusable("no series is left".to_owned())))
 }
 
-fn asked<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSettings> {
+fn requested<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSettings> {
     let (kind, name) = case.scrape.as_ref()?.split_once('/')?;
     let scrape = config.scrape.as_mut()?;
     match kind {
-        "static" => Some(&mut scrape.listed.get_mut(name)?.asked),
-        _ => Some(&mut scrape.files.get_mut(name)?.asked),
+        "static" => Some(&mut scrape.listed.get_mut(name)?.requested),
+        _ => Some(&mut scrape.files.get_mut(name)?.requested),
     }
 }
 
@@ -348,14 +348,14 @@ pub(super) struct RuleResult {
     pub(super) outcome: Outcome,
 }
 
-/// Plays a case with no rule at all, which is the first stop, then with one more each time, in the order in which it meets them. Behind the
-/// first only those are told that changed something.
+/// Runs a case with no rule at all, which is the first stop, then with one more each time, in the order in which it meets them. Behind the first only
+/// those are reported that changed something.
 pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
     let mut now = config.clone();
     let (mut relabel, mut metric_relabel) = (Vec::new(), Vec::new());
-    if let Some(asked) = asked(&mut now, case) {
-        relabel = std::mem::take(&mut asked.relabel);
-        metric_relabel = std::mem::take(&mut asked.metric_relabel);
+    if let Some(requested) = requested(&mut now, case) {
+        relabel = std::mem::take(&mut requested.relabel);
+        metric_relabel = std::mem::take(&mut requested.metric_relabel);
     }
     let process = std::mem::take(&mut now.process);
     let to = case.send.as_ref().and_then(|name| now.send.remote_write.get_mut(name));
@@ -373,12 +373,12 @@ pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult
     let section = case.scrape.as_deref().unwrap_or_default().replace('/', ".");
     if case.target.is_some() {
         for (at, rule) in relabel.into_iter().enumerate() {
-            asked(&mut now, case).into_iter().for_each(|asked| asked.relabel.push(rule.clone()));
+            requested(&mut now, case).into_iter().for_each(|requested| requested.relabel.push(rule.clone()));
             stop(format!("rule {} of scrape.{section}.relabel", at + 1), &now)?;
         }
     }
     for (at, rule) in metric_relabel.into_iter().enumerate().filter(|_| case.series.is_some()) {
-        asked(&mut now, case).into_iter().for_each(|asked| asked.metric_relabel.push(rule.clone()));
+        requested(&mut now, case).into_iter().for_each(|requested| requested.metric_relabel.push(rule.clone()));
         stop(format!("rule {} of scrape.{section}.metric_relabel", at + 1), &now)?;
     }
     for stage in process.into_iter().filter(|stage| case.passes(stage)) {

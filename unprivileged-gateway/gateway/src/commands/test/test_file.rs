@@ -1,7 +1,7 @@
 //! The file of a test: what comes in, and what is to become of it.
 //!
-//! An exam paper with the answers printed beside the questions. Each case gives one record, target or series and says what it wants to see
-//! afterwards; [`mistakes`] says what can be no question, or no answer to it, before anything is played.
+//! An exam paper with the answers printed beside the questions. Each case gives one record, target or series and the expected result; [`mistakes`]
+//! finds invalid cases before any is run.
 
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
@@ -17,7 +17,7 @@ pub(super) const METRIC_RELABEL: &str = "metric_relabel";
 pub(super) const WRITE_RELABEL: &str = "write_relabel";
 /// `dropped: true`: by whichever stage.
 pub(super) const BY_ANY: &str = "true";
-/// Stands in the path of a container's log; only its form matters.
+/// Is in the path of a container's log; only its form matters.
 const UID: &str = "00000000-0000-4000-8000-000000000000";
 
 type Texts = BTreeMap<String, String>;
@@ -33,7 +33,7 @@ pub(super) struct TestFile {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Case {
-    /// Says what is to hold.
+    /// States what is to hold.
     pub(super) name: String,
     #[serde(default)]
     pub(super) log: Option<Log>,
@@ -192,17 +192,21 @@ impl Log {
 }
 
 /// Everything that cannot be meant so.
-pub(super) fn mistakes(sheet: &TestFile, config: &Config) -> Vec<SemanticError> {
-    let mut judge = CaseValidator { config, at: "tests".to_owned(), found: Vec::new() };
-    if sheet.tests.is_empty() {
-        judge.say("", "there is no test in it", "write one: `- { name: ..., log: { line: ... }, expect: { ... } }`");
+pub(super) fn mistakes(document: &TestFile, config: &Config) -> Vec<SemanticError> {
+    let mut validator = CaseValidator { config, at: "tests".to_owned(), found: Vec::new() };
+    if document.tests.is_empty() {
+        validator.emit(
+            "",
+            "there is no test in it",
+            "write one: `- { name: ..., log: { line: ... }, expect: { ... } }`",
+        );
     }
-    for (at, case) in sheet.tests.iter().enumerate() {
-        judge.at = format!("tests.{at}");
-        judge.question(case);
-        judge.answer(case);
+    for (at, case) in document.tests.iter().enumerate() {
+        validator.at = format!("tests.{at}");
+        validator.question(case);
+        validator.answer(case);
     }
-    judge.found
+    validator.found
 }
 
 struct CaseValidator<'a> {
@@ -212,7 +216,7 @@ struct CaseValidator<'a> {
 }
 
 impl CaseValidator<'_> {
-    fn say(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
+    fn emit(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         let path = if key.is_empty() { self.at.clone() } else { format!("{}.{key}", self.at) };
         self.found.push(SemanticError { path, message: message.into(), help: help.into() });
     }
@@ -220,8 +224,8 @@ impl CaseValidator<'_> {
     fn question(&mut self, case: &Case) {
         let given = [case.log.is_some(), case.span.is_some(), case.target.is_some() || case.series.is_some()];
         if given.into_iter().filter(|given| *given).count() != 1 {
-            let message = format!("`{}` does not say what comes in, or says it twice", case.name);
-            self.say("", message, "give one of log, span, target and series; a series may have a target beside it");
+            let message = format!("`{}` does not specify what comes in, or specifies it twice", case.name);
+            self.emit("", message, "give one of log, span, target and series; a series may have a target beside it");
         }
         if let Some(log) = &case.log {
             self.log(log);
@@ -229,24 +233,28 @@ impl CaseValidator<'_> {
         if let Some(id) = case.span.as_ref().and_then(|span| span.trace_id.as_ref())
             && trace_id(id).is_none()
         {
-            self.say("span.trace_id", "this is no id of a trace", "write 32 hex digits");
+            self.emit("span.trace_id", "this is no id of a trace", "write 32 hex digits");
         }
         let scrape = self.config.scrape.clone().unwrap_or_default();
         let jobs = scrape.listed.keys().map(|name| format!("static/{name}"));
         let jobs: Vec<String> = jobs.chain(scrape.files.keys().map(|name| format!("files/{name}"))).collect();
         match &case.scrape {
             None if case.target.is_some() => {
-                self.say("target", "it is not said whose target this is", format!("add `scrape: {}`", one_of(&jobs)));
+                self.emit(
+                    "target",
+                    "it is not specified whose target this is",
+                    format!("add `scrape: {}`", one_of(&jobs)),
+                );
             }
             Some(_) if case.target.is_none() && case.series.is_none() => {
-                self.say("scrape", "only targets and series are scraped", "remove the line");
+                self.emit("scrape", "only targets and series are scraped", "remove the line");
             }
             Some(name) => self.known("scrape", name, &jobs, "static and files below `scrape`"),
             None => {}
         }
         if let Some(name) = &case.send {
             match case.series {
-                None => self.say("send", "only a series is followed to its destination", "remove the line"),
+                None => self.emit("send", "only a series is followed to its destination", "remove the line"),
                 Some(_) => {
                     let names: Vec<String> = self.config.send.remote_write.keys().cloned().collect();
                     self.known("send", name, &names, "destinations below `send.remote_write`");
@@ -257,10 +265,10 @@ impl CaseValidator<'_> {
 
     fn log(&mut self, log: &Log) {
         if log.pod.is_some() && log.file.is_some() {
-            self.say("log.file", "a line comes from a container or from a file", "remove `pod` or `file`");
+            self.emit("log.file", "a line comes from a container or from a file", "remove `pod` or `file`");
         }
         if matches!(log.path(), Some(Err(()))) {
-            self.say(
+            self.emit(
                 "log.pod",
                 "no container can be called so",
                 "write NAMESPACE/POD/CONTAINER, such as shop/cart-0/web",
@@ -274,13 +282,13 @@ impl CaseValidator<'_> {
             return;
         }
         if log.line.contains(['\n', '\r']) {
-            self.say("log.line", "this is more than one line", "make a test for each");
+            self.emit("log.line", "this is more than one line", "make a test for each");
         }
         if log.level.is_some() {
-            self.say("log.level", "the level of such a line is read from the line", "remove `level`");
+            self.emit("log.level", "the level of such a line is read from the line", "remove `level`");
         }
         if !log.resource.is_empty() {
-            self.say("log.resource", "such a line has no resource", "write it below `attributes`");
+            self.emit("log.resource", "such a line has no resource", "write it below `attributes`");
         }
     }
 
@@ -290,7 +298,7 @@ impl CaseValidator<'_> {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!("{what}: {}", one_of(names)),
             };
-            self.say(key, format!("the configuration has no `{name}`"), help);
+            self.emit(key, format!("the configuration has no `{name}`"), help);
         }
     }
 
@@ -299,9 +307,9 @@ impl CaseValidator<'_> {
         let others = expected.wanted().next().is_some();
         match &expected.dropped {
             None if !others => {
-                self.say("expect", "nothing is expected", "name what is to be found, or write `dropped: true`");
+                self.emit("expect", "nothing is expected", "name what is to be found, or write `dropped: true`");
             }
-            Some(_) if others => self.say("expect.dropped", "what is dropped has nothing to compare", "keep one"),
+            Some(_) if others => self.emit("expect.dropped", "what is dropped has nothing to compare", "keep one"),
             Some(stage) if stage != BY_ANY => self.stage(case, stage),
             _ => {}
         }
@@ -316,12 +324,12 @@ impl CaseValidator<'_> {
             let key = path.split('.').next().unwrap_or_default();
             if !fitting(key) {
                 let help = "a log has line and attributes, a span name and attributes, a target or series labels";
-                self.say(&format!("expect.{path}"), format!("this has no `{key}`"), help);
+                self.emit(&format!("expect.{path}"), format!("this has no `{key}`"), help);
             }
             if let Wanted::Like(Like { matches }) = wanted
                 && let Err(why) = Pattern::new(matches, &mut Budget::default())
             {
-                self.say(
+                self.emit(
                     &format!("expect.{path}.matches"),
                     format!("this expression {why}"),
                     "write an RE2 expression",
@@ -330,7 +338,7 @@ impl CaseValidator<'_> {
         }
     }
 
-    /// A stage that is not there drops nothing, so a test of it would say the wrong thing when it fails.
+    /// A stage that is not there drops nothing, so a test of it would mislead when it fails.
     fn stage(&mut self, case: &Case, stage: &str) {
         let rules = [
             (RELABEL, case.target.is_some()),

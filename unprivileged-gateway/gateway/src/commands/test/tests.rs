@@ -1,4 +1,4 @@
-//! Files of tests as people write them, played against the real rules.
+//! Files of tests as users write them, run against the real rules.
 
 use super::*;
 use config::FakeEnvironment;
@@ -14,7 +14,7 @@ fn ran(config: &Path, tests: &Path, format: Format) -> (Exit, String, String) {
 }
 
 /// `rules`: of the configuration, beyond what every one needs.
-fn played(rules: &str, tests: &str, format: Format) -> (Exit, String, String) {
+fn result(rules: &str, tests: &str, format: Format) -> (Exit, String, String) {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name);
     let rules = rules.replace("DIR", &folder.path().display().to_string());
@@ -61,7 +61,7 @@ fn a_failure_names_its_line_what_differs_and_the_rule_that_did_it() {
     expect: { labels: { job: n, x: y } }
   - { name: fine, log: { line: music }, expect: { line: music } }
 ";
-    let (exit, out, err) = played(RULES, tests, Format::Text);
+    let (exit, out, err) = result(RULES, tests, Format::Text);
     let wanted = r#"t.yaml:2: one
   - line: "card 12345678"
   + line: "card ***"
@@ -91,7 +91,7 @@ t.yaml:11: four
 4 of 5 tests failed
 "#;
     assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Failed, wanted, ""));
-    let (exit, out, _) = played(RULES, tests, Format::Json);
+    let (exit, out, _) = result(RULES, tests, Format::Json);
     let json: Value = serde_json::from_str(&out).expect("it is JSON");
     assert_eq!((exit, &json["failed"], &json["tests"][4]["ok"]), (Exit::Failed, &json!(4), &json!(true)));
     let one = json!({ "rule": "stage `noise` of process", "did": "dropped it" });
@@ -118,28 +118,28 @@ fn a_share_is_decided_by_the_test_and_a_key_is_read_as_at_run_time() {
     tests += "  - { name: h, log: { line: x, attributes: { user: ann } }, expect: { attributes: { user: HASH } } }\n";
     let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"0123456789abcdef");
     let hash: String = ring::hmac::sign(&key, b"ann").as_ref().iter().take(8).map(|b| format!("{b:02x}")).collect();
-    let (exit, out, err) = played(rules, &tests.replace("HASH", &format!("'{hash}'")), Format::Text);
+    let (exit, out, err) = result(rules, &tests.replace("HASH", &format!("'{hash}'")), Format::Text);
     assert_eq!((exit, out.as_str(), err.as_str()), (Exit::Success, "40 tests passed\n", ""));
     let real: String = (1..20).map(|id| span("real", id << 64 | id, "name: a")).collect();
-    let (_, out, _) = played(rules, &format!("tests:\n{real}"), Format::Json);
+    let (_, out, _) = result(rules, &format!("tests:\n{real}"), Format::Json);
     let json: Value = serde_json::from_str(&out).expect("it is JSON");
     let failed = json["failed"].as_u64().unwrap_or_default();
     assert!((1..19).contains(&failed), "half of them is neither all nor nothing: {failed}");
-    let (exit, _, err) = played(&rules.replace("DIR/key", "DIR/other"), &tests, Format::Text);
+    let (exit, _, err) = result(&rules.replace("DIR/key", "DIR/other"), &tests, Format::Text);
     assert!(exit == Exit::Config && err.contains("the key of stage `id`") && err.contains("other"), "{err}");
 }
 
 #[test]
 fn mistakes_are_shown_where_they_stand() {
-    let said = |test: &str| {
-        let (exit, out, err) = played(RULES, &format!("tests:\n  - {test}\n"), Format::Text);
+    let reported = |test: &str| {
+        let (exit, out, err) = result(RULES, &format!("tests:\n  - {test}\n"), Format::Text);
         assert_eq!((exit, out.as_str()), (Exit::Config, ""), "{err}");
         err
     };
-    // What is to be marked, and a part of what is said about it.
+    // What is to be marked, and a part of what is reported about it.
     for (test, marked, words) in [
         ("{ name: a, log: { lime: x }, expect: { line: x } }", "lime", "did you mean `line`?"),
-        ("{ name: a, log: { line: x }, span: { name: x }, expect: { line: x } }", "{ name: a", "says it twice"),
+        ("{ name: a, log: { line: x }, span: { name: x }, expect: { line: x } }", "{ name: a", "specifies it twice"),
         ("{ name: a, log: { line: x }, expect: { } }", "expect", "nothing is expected"),
         ("{ name: a, log: { line: x }, expect: { dropped: nose } }", "nose", "did you mean `noise`?"),
         ("{ name: a, log: { line: x }, expect: { line: { matches: 'a**' } } }", "'a**'", "repeats a repetition"),
@@ -149,14 +149,14 @@ fn mistakes_are_shown_where_they_stand() {
         ("{ name: a, series: { a: x }, scrape: static/m, expect: { dropped: true } }", "static/m", "`static/n`?"),
         ("{ name: a, series: { a: x }, send: p, expect: { dropped: true } }", "p, ", "there is none"),
     ] {
-        let err = said(test);
+        let err = reported(test);
         let column = "  - ".len() + test.find(marked).expect("it is there") + 1;
         assert!(err.contains(&format!(" t.yaml:2:{column}\n")) && err.contains(words), "{test}\n{err}");
     }
-    let (exit, _, err) = played(RULES, "- { name: a }\n", Format::Text);
+    let (exit, _, err) = result(RULES, "- { name: a }\n", Format::Text);
     assert!(exit == Exit::Config && err.contains("write `tests:` above it"), "{err}");
-    let (exit, _, err) = played(RULES, "", Format::Text);
+    let (exit, _, err) = result(RULES, "", Format::Text);
     assert!(exit == Exit::Config && err.contains("there is no test in it"), "{err}");
-    let (exit, _, err) = played("proces: []\n", "tests: []\n", Format::Text);
+    let (exit, _, err) = result("proces: []\n", "tests: []\n", Format::Text);
     assert!(exit == Exit::Config && err.contains("did you mean `process`?"), "{err}");
 }

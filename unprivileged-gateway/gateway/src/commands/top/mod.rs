@@ -15,8 +15,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 /// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Widest last column where nobody says how wide the paper is. Unit: characters.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum width of the last column when the terminal's width is unknown. Unit: characters.
 const WORDS_CHARS: usize = 120;
 
 /// Widest sentence about a destination. Unit: characters.
@@ -26,13 +26,13 @@ const SUMMARY_CHARS: usize = 240;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefreshOptions {
     pub interval: Duration,
-    /// None: until somebody ends it.
+    /// None: until the user ends it.
     pub count: Option<u64>,
 }
 
 type Answer = Result<Value, ClientError>;
 
-/// Shows tables until there were enough, or somebody ends it. Ends with 69 if no gateway answers.
+/// Shows tables until there were enough, or the user ends it. Ends with 69 if no gateway answers.
 pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let client = match Client::new(config) {
         Ok(client) => client,
@@ -45,20 +45,18 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
             return Ok(Exit::Failed);
         }
     };
-    // Whoever asks may have to wait; whoever presses a key must not.
-    let (ask, asked) = mpsc::channel::<()>();
-    let (tell, mut answers) = tokio::sync::mpsc::channel::<Answer>(1);
-    std::thread::spawn(
-        move || {
-            while asked.recv().is_ok() && tell.blocking_send(client.api("status", PATIENCE)).is_ok() {}
-        },
-    );
+    // A request may block; key presses must not wait for it.
+    let (send_request, requested) = mpsc::channel::<()>();
+    let (notify, mut answers) = tokio::sync::mpsc::channel::<Answer>(1);
+    std::thread::spawn(move || {
+        while requested.recv().is_ok() && notify.blocking_send(client.api("status", TIMEOUT)).is_ok() {}
+    });
     let is_screen = io::stdout().is_terminal();
     let mut screen = runtime.block_on(async { Screen::open(is_screen) })?;
     let (mut before, mut now): (Option<Value>, Option<Value>) = (None, None);
-    let (mut shown, mut sheet) = (0, String::new());
+    let (mut shown, mut document) = (0, String::new());
     loop {
-        let _ = ask.send(());
+        let _ = send_request.send(());
         let mut trouble = None;
         match runtime.block_on(screen.wait_for(answers.recv())) {
             WaitResult::Done(Some(Ok(answer))) => before = now.replace(answer),
@@ -72,18 +70,18 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
         }
         if let Some(now) = now.as_ref().filter(|_| is_screen || before.is_some()) {
             let (width, height) = screen.size().unwrap_or((usize::MAX, usize::MAX));
-            sheet = StatusDelta { before: before.as_ref().filter(|_| trouble.is_none()), now }.sheet(width)?;
+            document = StatusDelta { before: before.as_ref().filter(|_| trouble.is_none()), now }.document(width)?;
             if let Some(trouble) = trouble {
-                sheet = format!("{}\n{sheet}", words(&Value::from(format!("no answer: {trouble}")), width));
+                document = format!("{}\n{document}", words(&Value::from(format!("no answer: {trouble}")), width));
             }
-            screen.draw(&sheet, height, out)?;
+            screen.draw(&document, height, out)?;
             // The first sheet has no rates yet; it is for the eye only.
             shown += u64::from(before.is_some());
         }
         if pace.count.is_some_and(|count| shown >= count) {
             break;
         }
-        // A rate needs time to pass; `--interval` says how much.
+        // A rate needs time to pass; `--interval` sets how much.
         let pause = async { tokio::time::sleep(pace.interval).await };
         if matches!(runtime.block_on(screen.wait_for(pause)), WaitResult::Ended) {
             break;
@@ -92,13 +90,13 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
     drop(screen);
     if is_screen {
         // What was seen last stays on the terminal.
-        out.write_all(sheet.as_bytes())?;
+        out.write_all(document.as_bytes())?;
     }
     Ok(Exit::Success)
 }
 
 fn refuse(trouble: &ClientError, err: &mut dyn Write) -> io::Result<Exit> {
-    writeln!(err, "error: no running gateway could be asked: {trouble}")?;
+    writeln!(err, "error: no running gateway could be reached: {trouble}")?;
     Ok(if matches!(trouble, ClientError::Impossible(_)) { Exit::Failed } else { Exit::Unavailable })
 }
 
@@ -116,7 +114,7 @@ impl StatusDelta<'_> {
         Some(of(self.now).checked_sub(of(before))? as f64 * 1000.0 / ms as f64)
     }
 
-    fn sheet(&self, width: usize) -> io::Result<String> {
+    fn document(&self, width: usize) -> io::Result<String> {
         let mut out = Vec::new();
         let now = self.now;
         let up = number(&now["now_ms"]).saturating_sub(number(&now["node"]["started_ms"])) / 1000;
@@ -283,8 +281,8 @@ mod tests {
     #[test]
     fn a_rate_is_what_came_between_two_looks() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 10_000, 3000, 11));
-        let sheet =
-            StatusDelta { before: Some(&before), now: &now }.sheet(usize::MAX).expect("memory takes every line");
+        let document =
+            StatusDelta { before: Some(&before), now: &now }.document(usize::MAX).expect("memory takes every line");
         let wanted = "\
 n1, version 0.1.0, up 1 min 32 s; 1.0 MiB of 8.0 GiB on the disk; ready
 
@@ -294,8 +292,8 @@ logs         1000         10        100  2.0 KiB  13 %
 DESTINATION  STATE        SENT/S  WAITING     SIZE     OLDEST  DOING
 loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J from 127.0.0.1:3100
 ";
-        assert_eq!(sheet, wanted);
-        let narrow = StatusDelta { before: Some(&before), now: &now }.sheet(20).expect("memory takes every line");
+        assert_eq!(document, wanted);
+        let narrow = StatusDelta { before: Some(&before), now: &now }.document(20).expect("memory takes every line");
         assert!(narrow.lines().all(|line| line.chars().count() <= 20), "{narrow}");
     }
 
@@ -307,13 +305,13 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
         to["suspects"] = json!({ "records": 1, "from": "shop/cart", "others_accepted": true });
         to["rejections"] =
             json!([{ "reason": "refused", "records": 41, "from": "{a=\"b\"}", "text": "too old", "at_ms": 97_000 }]);
-        let sheet = StatusDelta { before: None, now: &now }.sheet(usize::MAX).expect("memory takes every line");
+        let document = StatusDelta { before: None, now: &now }.document(usize::MAX).expect("memory takes every line");
         for line in [
             "1 min 1 s  waits for 1 record of shop/cart: HTTP 500, others get through\n",
             "loki/logs fails on records of shop/cart; to put them into quarantine: gateway wal set-aside loki/logs\n",
             "loki/logs rejected 41 records (refused), the last of {a=\"b\"} 5 s ago: too old\n",
         ] {
-            assert!(sheet.contains(line), "{sheet}");
+            assert!(document.contains(line), "{document}");
         }
     }
 

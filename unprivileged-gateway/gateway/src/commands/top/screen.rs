@@ -18,10 +18,10 @@ const CLEAR_BELOW: &str = "\x1b[J";
 /// What Ctrl-C and Ctrl-D send while they are keys like others.
 const ENDS: [u8; 4] = [b'q', b'Q', 3, 4];
 
-/// What somebody was woken by.
+/// Why a wait ended.
 pub(super) enum WaitResult<T> {
     Done(T),
-    /// A key or a signal says that it is enough.
+    /// A key or a signal ends the command.
     Ended,
 }
 
@@ -61,7 +61,7 @@ impl Screen {
         Ok(screen)
     }
 
-    /// Columns and rows. None: there is no terminal, or it does not say.
+    /// Columns and rows. None: there is no terminal, or it does not report its size.
     pub(super) fn size(&self) -> Option<(usize, usize)> {
         let (width, height) = terminal_size::terminal_size().filter(|_| self.is_open)?;
         Some((width.0.into(), height.0.into())).filter(|(width, height)| *width > 0 && *height > 0)
@@ -71,7 +71,7 @@ impl Screen {
         let [interrupt, terminate, hangup] = &mut self.signals;
         tokio::select! {
             biased;
-            // None: nobody listens to keys.
+            // None: keys are not read.
             Some(()) = self.pressed.recv() => WaitResult::Ended,
             _ = interrupt.recv() => WaitResult::Ended,
             _ = terminate.recv() => WaitResult::Ended,
@@ -81,12 +81,12 @@ impl Screen {
     }
 
     /// Lines must not be wider than the terminal; those that do not fit below each other are left out.
-    pub(super) fn draw(&self, sheet: &str, height: usize, out: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn draw(&self, document: &str, height: usize, out: &mut dyn Write) -> io::Result<()> {
         if !self.is_open {
-            writeln!(out, "{sheet}")?;
+            writeln!(out, "{document}")?;
             return out.flush();
         }
-        let lines: Vec<&str> = sheet.lines().take(height).collect();
+        let lines: Vec<&str> = document.lines().take(height).collect();
         write!(out, "{HOME}{}{CLEAR_LINE}{CLEAR_BELOW}", lines.join(&format!("{CLEAR_LINE}\n")))?;
         out.flush()
     }

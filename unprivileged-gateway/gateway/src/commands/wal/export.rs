@@ -1,10 +1,10 @@
 //! Records written out, one JSON object a line: from the folder as it is walked, from a running gateway page by page.
 //!
-//! One frame, or one page, is in memory at a time. What cannot be read is named on stderr and the export goes on; it then ends with
-//! code 1, because somebody may take it for complete. Limitation: a running gateway keeps deleting what it has delivered; an export of
-//! it shows what was there when each page was read.
+//! One frame, or one page, is in memory at a time. What cannot be read is named on stderr and the export continues; it then ends with code 1, because
+//! a user may take it for complete. Limitation: a running gateway keeps deleting what it has delivered; an export of it shows what was there when
+//! each page was read.
 
-use super::{Answer, Client, Failure, SOON, Source, asked};
+use super::{Answer, Client, Failure, SOON, Source, requested};
 use crate::cli::Exit;
 use model::signal::Signal;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use store::quarantine::crossed_off;
 use wal::QUARANTINE;
 use wal::inspect::{Entry, Found, Inspection, LocatedRecord};
 
-/// What others logged is nobody else's business.
+/// Exported logs are private.
 const OWNER_ONLY: u32 = 0o600;
 
 /// Writes one frame.
@@ -48,15 +48,15 @@ pub(super) fn quarantine(
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Answer<Exit> {
-    // What is crossed off stands behind it, so the log is read twice.
-    let mut dealt_with = BTreeSet::new();
+    // What is marked as delivered is behind it, so the log is read twice.
+    let mut handled = BTreeSet::new();
     let mut notes = |stored: &ExportedFrame, _: &mut dyn Write| {
-        dealt_with.extend(crossed_off(&stored.payload).into_iter().flatten());
+        handled.extend(crossed_off(&stored.payload).into_iter().flatten());
         Ok(())
     };
     export(source, &[QUARANTINE], None, &mut notes, &mut io::sink(), &mut io::sink())?;
     let mut line = |stored: &ExportedFrame, out: &mut dyn Write| match stored.quarantined(usize::MAX) {
-        _ if crossed_off(&stored.payload).is_some() || dealt_with.contains(&stored.hash()) => Ok(()),
+        _ if crossed_off(&stored.payload).is_some() || handled.contains(&stored.hash()) => Ok(()),
         Some(piece) => line(out, &log_json::piece(&piece)),
         None => line(out, &stored.line()),
     };
@@ -118,7 +118,7 @@ fn walk(seen: &Inspection, log: &str, line: Line<'_>, out: &mut dyn Write, err: 
         match found {
             Found::Unreadable(u) => {
                 unreadable += 1;
-                say(&log_json::unreadable(log, &u), err)?;
+                emit(&log_json::unreadable(log, &u), err)?;
             }
             Found::Record(LocatedRecord { entry: Entry::Frame(frame), .. }) => {
                 line(&ExportedFrame::new(log, *frame), out)?
@@ -136,11 +136,11 @@ fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &
             Ok(page) => page,
             // Not every signal has a log.
             Err(super::ClientError::Refused { status: 404, .. }) => return Ok(unreadable),
-            Err(e) => return Err(asked(e).into()),
+            Err(e) => return Err(requested(e).into()),
         };
         for u in page["unreadable"].as_array().into_iter().flatten() {
             unreadable += 1;
-            say(u, err)?;
+            emit(u, err)?;
         }
         if let Value::Array(frames) = page["frames"].take() {
             for frame in frames {
@@ -160,7 +160,7 @@ fn pages(client: &Client, log: &str, line: Line<'_>, out: &mut dyn Write, err: &
     }
 }
 
-fn say(u: &Value, err: &mut dyn Write) -> io::Result<()> {
+fn emit(u: &Value, err: &mut dyn Write) -> io::Result<()> {
     let (file, why) = (u["file"].as_str().unwrap_or_default(), u["why"].as_str().unwrap_or_default());
     writeln!(err, "unreadable: {file} {}..{}: {why}", u["from"], u["to"])
 }

@@ -1,9 +1,9 @@
 //! `gateway wal forget`: removes a destination and its backlog permanently.
 //!
-//! A running gateway does it itself. Otherwise the folder is locked and each WAL gets a tombstone; the next start frees the space. It
-//! is refused without a configuration, which tells what is still in use.
+//! A running gateway does it itself. Otherwise the folder is locked and each WAL gets a tombstone; the next start frees the space. It is refused
+//! without a configuration, which shows what is still in use.
 
-use super::{Failure, SOON, Source, asked, views};
+use super::{Failure, SOON, Source, requested, views};
 use crate::cli::Exit;
 use crate::commands::client::ClientError;
 use config::{Config, Loaded};
@@ -22,7 +22,7 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
             let path = format!("forget/{}/{}", encoded(kind), encoded(name));
             client.post(&path, SOON).map_err(|e| match e {
                 ClientError::Refused { status: 404 | 409, message, .. } => Failure(Exit::Failed, message),
-                e => asked(e),
+                e => requested(e),
             })
         }
         Source::Folder(seen) => {
@@ -30,7 +30,7 @@ pub(super) fn forget(source: Source, loaded: &Loaded, destination: &str) -> Resu
                 return Err(Failure(
                     Exit::Usage,
                     format!(
-                        "name the configuration with -c: without it nobody can say whether {destination} is still in use"
+                        "name the configuration with -c: without it it is unknown whether {destination} is still in use"
                     ),
                 ));
             }

@@ -110,20 +110,7 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
             return Ok(Exit::Success);
         }
         WalCommand::Replay { destination, since, until, signal } => {
-            let ago = |name, ago: &Option<Duration>| {
-                ago.map(|ago| format!("{name}={}", (now_ns() / 1_000_000).saturating_sub(ago.as_millis() as u64)))
-            };
-            let signal = signal.as_ref().map(|signal| format!("signal={signal}"));
-            let query: Vec<String> = [ago("from", since), ago("to", until), signal].into_iter().flatten().collect();
-            let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
-            let value = source.replay(&format!("replay/{}/{}?{}", encoded(kind), encoded(name), query.join("&")))?;
-            crate::commands::text::replayed_held(&value, out)?;
-            let stays = |row: &Value| row["refused"] != 0 || !row["stopped_at_ms"].is_null();
-            if value["signals"].as_array().is_some_and(|rows| rows.iter().any(stays)) {
-                Exit::Failed
-            } else {
-                Exit::Success
-            }
+            replay(&source, destination, (*since, *until), signal.as_deref(), out)?
         }
         WalCommand::Quarantine(QuarantineCommand::List { format }) => {
             shown(&source.quarantine(ROWS_MAX)?, *format, crate::commands::text::quarantine, out)?;
@@ -137,16 +124,7 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
             export::quarantine(&source, output.as_deref(), out, err)?
         }
         WalCommand::Quarantine(QuarantineCommand::Replay { destination, id }) => {
-            let destination = destination.as_ref().map(|name| format!("destination={}", encoded(name)));
-            let query: Vec<String> = destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect();
-            let value = source.replay(&format!("quarantine/replay?{}", query.join("&")))?;
-            crate::commands::text::replayed(&value, out)?;
-            let stays = |row: &Value| row["refused"] != 0 || row["left"] != 0;
-            if value["destinations"].as_array().is_some_and(|rows| rows.iter().any(stays)) {
-                Exit::Failed
-            } else {
-                Exit::Success
-            }
+            replay_quarantine(&source, destination.as_deref(), *id, out)?
         }
     };
     if let Source::Folder(seen) = &source
@@ -155,6 +133,36 @@ fn perform(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut dy
         writeln!(err, "warning: a process has taken the folder while it was being read, the answer may be torn: {e}")?;
     }
     Ok(exit)
+}
+
+fn replay(
+    source: &Source,
+    destination: &str,
+    (since, until): (Option<Duration>, Option<Duration>),
+    signal: Option<&str>,
+    out: &mut dyn Write,
+) -> Answer<Exit> {
+    let ago = |name, ago: Option<Duration>| {
+        ago.map(|ago| format!("{name}={}", (now_ns() / 1_000_000).saturating_sub(ago.as_millis() as u64)))
+    };
+    let signal = signal.map(|signal| format!("signal={signal}"));
+    let query: Vec<String> = [ago("from", since), ago("to", until), signal].into_iter().flatten().collect();
+    let (kind, name) = destination.split_once('/').unwrap_or((destination, ""));
+    let value = source.replay(&format!("replay/{}/{}?{}", encoded(kind), encoded(name), query.join("&")))?;
+    crate::commands::text::replayed_held(&value, out)?;
+    let stays = |row: &Value| row["refused"] != 0 || !row["stopped_at_ms"].is_null();
+    let is_incomplete = value["signals"].as_array().is_some_and(|rows| rows.iter().any(stays));
+    Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
+}
+
+fn replay_quarantine(source: &Source, destination: Option<&str>, id: Option<u64>, out: &mut dyn Write) -> Answer<Exit> {
+    let destination = destination.map(|name| format!("destination={}", encoded(name)));
+    let query: Vec<String> = destination.into_iter().chain(id.map(|id| format!("id={id}"))).collect();
+    let value = source.replay(&format!("quarantine/replay?{}", query.join("&")))?;
+    crate::commands::text::replayed(&value, out)?;
+    let stays = |row: &Value| row["refused"] != 0 || row["left"] != 0;
+    let is_incomplete = value["destinations"].as_array().is_some_and(|rows| rows.iter().any(stays));
+    Ok(if is_incomplete { Exit::Failed } else { Exit::Success })
 }
 
 fn shown(
@@ -176,17 +184,17 @@ enum Source {
 }
 
 impl Source {
-    /// Asks the lock; a holder is then asked for its counters, so that it is surely the one that answers.
+    /// Checks the lock, then queries its holder, to be sure that this process responds.
     fn find(loaded: &Loaded) -> Result<Source, Failure> {
         let config = &loaded.config;
         let path = &config.storage.path;
         let pid = match holder(path) {
-            Ok(LockHolder::Nobody) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
+            Ok(LockHolder::NoObserver) => return Inspection::open(path).map(Source::Folder).map_err(Failure::storage),
             Ok(LockHolder::Process(pid)) => pid,
             // Another user's folder: that gateway may still answer.
             Err(e @ InspectError::Unreadable { .. }) => {
-                let asked = Client::new(config).and_then(|client| Ok((client.get("stats", SOON)?, client)));
-                return match asked {
+                let requested = Client::new(config).and_then(|client| Ok((client.get("stats", SOON)?, client)));
+                return match requested {
                     Ok((stats, client)) if stats["path"] == *path.display().to_string() => Ok(Source::Gateway(client)),
                     _ => Err(Failure::storage(e)),
                 };
@@ -210,7 +218,7 @@ impl Source {
 
     fn stats(&self, loaded: &Loaded) -> Result<Value, Failure> {
         let seen = match self {
-            Source::Gateway(client) => return client.get("stats", SOON).map_err(asked),
+            Source::Gateway(client) => return client.get("stats", SOON).map_err(requested),
             Source::Folder(seen) => seen,
         };
         let mut logs = Vec::new();
@@ -225,7 +233,7 @@ impl Source {
 
     fn verify(&self) -> Result<Value, Failure> {
         let seen = match self {
-            Source::Gateway(client) => return client.post("verify", LONG).map_err(asked),
+            Source::Gateway(client) => return client.post("verify", LONG).map_err(requested),
             Source::Folder(seen) => seen,
         };
         let logs: Vec<Value> = views(seen)?.iter().map(|view| log_json::verified(&view.name, &view.verify())).collect();
@@ -237,7 +245,7 @@ impl Source {
 
     fn quarantine(&self, limit: usize) -> Result<Value, Failure> {
         match self {
-            Source::Gateway(client) => client.get(&format!("quarantine?limit={limit}"), LONG).map_err(asked),
+            Source::Gateway(client) => client.get(&format!("quarantine?limit={limit}"), LONG).map_err(requested),
             Source::Folder(seen) => match quarantine_of(seen)? {
                 Some(view) => Ok(log_json::quarantine_list(&view, &mut Summary::default(), limit, None)),
                 None => Ok(json!({"total": 0, "bytes": 0, "records": 0, "items": []})),
@@ -253,7 +261,7 @@ impl Source {
         };
         client.post(path, LONG).map_err(|e| match e {
             ClientError::Refused { status: 404 | 409 | 503, message, .. } => Failure(Exit::Failed, message),
-            e => asked(e),
+            e => requested(e),
         })
     }
 
@@ -262,7 +270,7 @@ impl Source {
         match self {
             Source::Gateway(client) => client.get(&format!("quarantine/{id}"), LONG).map_err(|e| match e {
                 ClientError::Refused { status: 404, .. } => missing(),
-                e => asked(e),
+                e => requested(e),
             }),
             Source::Folder(seen) => quarantine_of(seen)?
                 .and_then(|view| log_json::quarantine_show(&view, &mut Summary::default(), id))
@@ -271,7 +279,7 @@ impl Source {
     }
 }
 
-fn asked(e: ClientError) -> Failure {
+fn requested(e: ClientError) -> Failure {
     Failure(Exit::Unavailable, e.to_string())
 }
 

@@ -86,8 +86,8 @@ impl TestGateway {
         store.close();
     }
 
-    fn say(&self, send: &str, verb: &WalCommand) -> CommandOutput {
-        said(&self.loaded(send), verb)
+    fn emit(&self, send: &str, verb: &WalCommand) -> CommandOutput {
+        reported(&self.loaded(send), verb)
     }
 }
 
@@ -150,7 +150,7 @@ impl CommandOutput {
     }
 }
 
-fn said(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
+fn reported(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let exit = answer(loaded, verb, &mut out, &mut err);
     CommandOutput { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
@@ -207,19 +207,19 @@ async fn a_stopped_gateways_folder_is_shown_and_not_a_byte_of_it_changes() {
     let mut before = BTreeMap::new();
     files(&fixture.storage(), &mut before);
     tokio::task::block_in_place(|| {
-        let value = fixture.say(NEW, &stats(Format::Json)).json();
+        let value = fixture.emit(NEW, &stats(Format::Json)).json();
         let (kept, gone) = (destination(&value, "logs", "loki/logs"), destination(&value, "logs", "loki/old"));
         assert_eq!((&kept["waiting"]["records"], &kept["configured"]), (&41.into(), &true.into()));
         assert_eq!((&gone["waiting"]["records"], &gone["configured"]), (&41.into(), &false.into()));
-        let text = fixture.say(NEW, &stats(Format::Text)).out;
-        assert!(text.contains("held by nobody") && text.contains("loki/old"), "{text}");
-        let checked = fixture.say(NEW, &verify(Format::Json));
+        let text = fixture.emit(NEW, &stats(Format::Text)).out;
+        assert!(text.contains("held by no process") && text.contains("loki/old"), "{text}");
+        let checked = fixture.emit(NEW, &verify(Format::Json));
         assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Success, &true.into()));
-        let text = fixture.say(NEW, &verify(Format::Text)).out;
+        let text = fixture.emit(NEW, &verify(Format::Text)).out;
         assert!(text.contains("whole") && !text.contains("DAMAGED"), "{text}");
-        assert_eq!(fixture.say(NEW, &export()).lines().len(), 21);
-        assert_eq!(fixture.say(NEW, &list()).json()["total"], 3);
-        assert_eq!(fixture.say(NEW, &export_quarantine()).lines().len(), 3);
+        assert_eq!(fixture.emit(NEW, &export()).lines().len(), 21);
+        assert_eq!(fixture.emit(NEW, &list()).json()["total"], 3);
+        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len(), 3);
     });
     let mut after = BTreeMap::new();
     files(&fixture.storage(), &mut after);
@@ -233,8 +233,8 @@ async fn what_is_exported_is_what_was_sent() {
     tokio::task::block_in_place(|| {
         let file = fixture.dir.path().join("out.jsonl");
         let verb = WalCommand::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
-        let told = fixture.say(NEW, &verb);
-        assert_eq!((told.exit, told.out.as_str(), told.err.as_str()), (Exit::Success, "", ""));
+        let notified = fixture.emit(NEW, &verb);
+        assert_eq!((notified.exit, notified.out.as_str(), notified.err.as_str()), (Exit::Success, "", ""));
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let text = std::fs::read_to_string(&file).unwrap();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -275,24 +275,24 @@ async fn quarantined_pieces_are_listed_newest_first_and_opened() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let value = fixture.say(NEW, &list()).json();
+        let value = fixture.emit(NEW, &list()).json();
         let items = value["items"].as_array().unwrap();
         let seqs: Vec<&Value> = items.iter().map(|item| &item["seq"]).collect();
         assert_eq!((seqs, &value["records"]), (vec![&json!(5), &json!(4), &json!(3)], &json!(4)));
         let id = |i: usize| items[i]["id"].as_u64().unwrap();
-        let text = fixture.say(NEW, &show(id(2))).out;
+        let text = fixture.emit(NEW, &show(id(2))).out;
         assert!(text.contains("line_too_long") && text.contains("a line") && text.contains("too long"), "{text}");
-        let text = fixture.say(NEW, &show(id(0))).out;
+        let text = fixture.emit(NEW, &show(id(0))).out;
         for part in ["hello", "5000000007", "\"k\": \"v\"", "app="] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        let missing = fixture.say(NEW, &show(99));
+        let missing = fixture.emit(NEW, &show(99));
         assert_eq!(missing.exit, Exit::Failed);
         assert!(missing.err.contains("99"), "{}", missing.err);
-        let lines = fixture.say(NEW, &export_quarantine()).lines();
+        let lines = fixture.emit(NEW, &export_quarantine()).lines();
         let back: ExportLogsServiceRequest = serde_json::from_value(lines[1]["payload"]["value"].clone()).unwrap();
         assert_eq!((back, &lines[0]["payload"]["value"]), (request(4), &"a line".into()));
-        let text = fixture.say(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
+        let text = fixture.emit(NEW, &WalCommand::Quarantine(QuarantineCommand::List { format: Format::Text })).out;
         assert!(text.contains("3 pieces, 4 records") && !text.contains('\u{7}'), "{text}");
     });
 }
@@ -309,7 +309,7 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         let at = bytes.windows(7).position(|w| w == b"line 20").unwrap();
         let file = std::fs::OpenOptions::new().write(true).open(logs.join(&name)).unwrap();
         file.write_all_at(b"rot", at as u64).unwrap();
-        let checked = fixture.say(NEW, &verify(Format::Json));
+        let checked = fixture.emit(NEW, &verify(Format::Json));
         assert_eq!((checked.exit, &checked.json()["ok"]), (Exit::Failed, &false.into()));
         let log = &checked.json()["logs"][0];
         assert_eq!((&log["name"], &log["lost_records"]), (&"logs".into(), &2.into()));
@@ -317,11 +317,11 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         assert_eq!(hole["file"], format!("logs/{name}"));
         let range = hole["from"].as_u64().unwrap()..hole["to"].as_u64().unwrap();
         assert!(range.contains(&(at as u64)), "{hole}");
-        let text = fixture.say(NEW, &verify(Format::Text)).out;
+        let text = fixture.emit(NEW, &verify(Format::Text)).out;
         assert!(text.contains("DAMAGED") && text.contains(&format!("logs/{name}: bytes")), "{text}");
-        let told = fixture.say(NEW, &export());
-        assert_eq!((told.exit, told.lines().len()), (Exit::Failed, 20));
-        assert!(told.err.contains(&name) && told.err.contains("not complete"), "{}", told.err);
+        let notified = fixture.emit(NEW, &export());
+        assert_eq!((notified.exit, notified.lines().len()), (Exit::Failed, 20));
+        assert!(notified.err.contains(&name) && notified.err.contains("not complete"), "{}", notified.err);
     });
 }
 
@@ -331,18 +331,18 @@ async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
     let store = fixture.fill().await;
     tokio::task::block_in_place(|| {
         for verb in [stats(Format::Text), verify(Format::Text), export(), forgetting("loki/old"), list()] {
-            let told = fixture.say(NEW, &verb);
-            assert_eq!((told.exit, told.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
-            assert!(told.err.contains(&format!("process {}", std::process::id())), "{}", told.err);
-            assert!(told.err.contains("127.0.0.1:9"), "{}", told.err);
+            let notified = fixture.emit(NEW, &verb);
+            assert_eq!((notified.exit, notified.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
+            assert!(notified.err.contains(&format!("process {}", std::process::id())), "{}", notified.err);
+            assert!(notified.err.contains("127.0.0.1:9"), "{}", notified.err);
         }
     });
     store.close();
     drop(store);
     std::fs::remove_dir_all(fixture.storage()).unwrap();
-    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
-    assert_eq!(told.exit, Exit::Storage);
-    assert!(told.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", told.err);
+    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!(notified.exit, Exit::Storage);
+    assert!(notified.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", notified.err);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,13 +350,17 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let told = fixture.say(OLD, &forgetting("loki/old"));
-        assert_eq!(told.exit, Exit::Failed);
-        assert!(told.err.contains("still in the configuration"), "{}", told.err);
-        let told = fixture.say(NEW, &forgetting("loki/none"));
-        assert!(told.exit == Exit::Failed && told.err.contains("loki/logs, loki/old"), "{}", told.err);
-        let told = fixture.say(NEW, &forgetting("operator/keep"));
-        assert!(told.exit == Exit::Failed && told.err.contains("still in the configuration"), "{}", told.err);
+        let notified = fixture.emit(OLD, &forgetting("loki/old"));
+        assert_eq!(notified.exit, Exit::Failed);
+        assert!(notified.err.contains("still in the configuration"), "{}", notified.err);
+        let notified = fixture.emit(NEW, &forgetting("loki/none"));
+        assert!(notified.exit == Exit::Failed && notified.err.contains("loki/logs, loki/old"), "{}", notified.err);
+        let notified = fixture.emit(NEW, &forgetting("operator/keep"));
+        assert!(
+            notified.exit == Exit::Failed && notified.err.contains("still in the configuration"),
+            "{}",
+            notified.err
+        );
         let place = ("storage.path", fixture.storage().display().to_string());
         let overrides = vec![Override {
             layer: config::Layer::Flag,
@@ -364,13 +368,13 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
             value: config::OverrideValue::At(place.0, place.1),
         }];
         let unconfigured = load(&Request { overrides, ..Request::default() }, &FakeEnvironment::default()).unwrap();
-        let told = said(&unconfigured, &forgetting("loki/old"));
-        assert!(told.exit == Exit::Usage && told.err.contains("-c"), "{}", told.err);
+        let notified = reported(&unconfigured, &forgetting("loki/old"));
+        assert!(notified.exit == Exit::Usage && notified.err.contains("-c"), "{}", notified.err);
 
-        let told = fixture.say(NEW, &forgetting("loki/old"));
-        assert_eq!((told.exit, told.err.as_str()), (Exit::Success, ""));
-        assert!(told.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", told.out);
-        let value = fixture.say(NEW, &stats(Format::Json)).json();
+        let notified = fixture.emit(NEW, &forgetting("loki/old"));
+        assert_eq!((notified.exit, notified.err.as_str()), (Exit::Success, ""));
+        assert!(notified.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", notified.out);
+        let value = fixture.emit(NEW, &stats(Format::Json)).json();
         assert_eq!(destination(&value, "logs", "loki/old"), &Value::Null);
         assert_eq!(destination(&value, "logs", "loki/logs")["waiting"]["records"], 41);
     });
@@ -380,7 +384,7 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
     store.close();
 }
 
-/// A running gateway's office on a port that is then written into the configuration.
+/// A running gateway's admin server on a port that is then written into the configuration.
 async fn serving(fixture: &mut TestGateway, http: &str, send: &str) -> (Store, Telemetry, oneshot::Sender<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     fixture.more = format!("http: {{ listen: '{}'{http} }}\n", listener.local_addr().unwrap());
@@ -421,33 +425,33 @@ async fn a_running_gateway_answers_as_its_folder_would() {
     let mut fixture = TestGateway::new();
     fixture.filled().await;
     let (alone, kept) = tokio::task::block_in_place(|| {
-        (fixture.say(NEW, &export()).lines(), fixture.say(NEW, &export_quarantine()).lines())
+        (fixture.emit(NEW, &export()).lines(), fixture.emit(NEW, &export_quarantine()).lines())
     });
     let (store, telemetry, _open) = serving(&mut fixture, "", NEW).await;
     tokio::task::block_in_place(|| {
-        let value = fixture.say(NEW, &stats(Format::Json)).json();
+        let value = fixture.emit(NEW, &stats(Format::Json)).json();
         assert_eq!(value["pid"], std::process::id());
         assert_eq!(destination(&value, "logs", "loki/old")["configured"], false);
         assert_eq!(destination(&value, "logs", "loki/old")["waiting"]["records"], 41);
-        let text = fixture.say(NEW, &stats(Format::Text)).out;
+        let text = fixture.emit(NEW, &stats(Format::Text)).out;
         assert!(text.contains("which answers"), "{text}");
-        assert_eq!(fixture.say(NEW, &verify(Format::Text)).exit, Exit::Success);
-        assert_eq!(fixture.say(NEW, &export()).lines(), alone);
-        assert_eq!(fixture.say(NEW, &export_quarantine()).lines(), kept);
-        let listed = fixture.say(NEW, &list()).json();
+        assert_eq!(fixture.emit(NEW, &verify(Format::Text)).exit, Exit::Success);
+        assert_eq!(fixture.emit(NEW, &export()).lines(), alone);
+        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines(), kept);
+        let listed = fixture.emit(NEW, &list()).json();
         assert_eq!(listed["total"], 3);
-        let shown = fixture.say(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
+        let shown = fixture.emit(NEW, &show(listed["items"][2]["id"].as_u64().unwrap()));
         assert!(shown.out.contains("a line"), "{shown:?}");
-        let missing = fixture.say(NEW, &show(99));
+        let missing = fixture.emit(NEW, &show(99));
         assert_eq!((missing.exit, missing.err.contains("99")), (Exit::Failed, true));
 
         for (name, sentence) in [("loki/logs", "still in the configuration"), ("loki/no/ne", "not registered")] {
-            let told = fixture.say(NEW, &forgetting(name));
-            assert!(told.exit == Exit::Failed && told.err.contains(sentence), "{told:?}");
+            let notified = fixture.emit(NEW, &forgetting(name));
+            assert!(notified.exit == Exit::Failed && notified.err.contains(sentence), "{notified:?}");
         }
-        let told = fixture.say(NEW, &forgetting("loki/old"));
-        assert!(told.exit == Exit::Success && told.out.contains("41 records"), "{told:?}");
-        assert_eq!(destination(&fixture.say(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
+        let notified = fixture.emit(NEW, &forgetting("loki/old"));
+        assert!(notified.exit == Exit::Success && notified.out.contains("41 records"), "{notified:?}");
+        assert_eq!(destination(&fixture.emit(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
     assert_eq!(dropped.get(FORGET_RULE), Some(&41));
@@ -456,17 +460,17 @@ async fn a_running_gateway_answers_as_its_folder_would() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_has_another_folder_is_not_taken_for_the_holder() {
-    let (mut asked, mut other) = (TestGateway::new(), TestGateway::new());
-    let held = asked.fill().await;
+    let (mut requested, mut other) = (TestGateway::new(), TestGateway::new());
+    let held = requested.fill().await;
     let (store, _, _open) = serving(&mut other, ", auth: none", NEW).await;
-    asked.more = other.more.clone();
-    // One process plays both gateways here, so the lock of the first is made to name another.
-    std::fs::write(asked.storage().join("lock"), "1\n").unwrap();
-    let told = tokio::task::block_in_place(|| asked.say(NEW, &forgetting("loki/old")));
-    assert_eq!(told.exit, Exit::Unavailable);
-    assert!(told.err.contains("process 1 holds") && told.err.contains("instead"), "{}", told.err);
-    let told = tokio::task::block_in_place(|| other.say(NEW, &stats(Format::Text)));
-    assert_eq!(told.exit, Exit::Success, "auth: none needs no key");
+    requested.more = other.more.clone();
+    // One process acts as both gateways here, so the lock of the first is made to name another.
+    std::fs::write(requested.storage().join("lock"), "1\n").unwrap();
+    let notified = tokio::task::block_in_place(|| requested.emit(NEW, &forgetting("loki/old")));
+    assert_eq!(notified.exit, Exit::Unavailable);
+    assert!(notified.err.contains("process 1 holds") && notified.err.contains("instead"), "{}", notified.err);
+    let notified = tokio::task::block_in_place(|| other.emit(NEW, &stats(Format::Text)));
+    assert_eq!(notified.exit, Exit::Success, "auth: none needs no key");
     held.close();
     store.close();
 }
@@ -483,15 +487,15 @@ async fn over_https_only_the_configured_certificate_is_believed() {
     let (cert, key) = (pem("a.crt"), pem("a.key"));
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
     let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
-    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
-    assert_eq!((told.exit, told.err.as_str()), (Exit::Success, ""));
+    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!((notified.exit, notified.err.as_str()), (Exit::Success, ""));
     std::fs::copy(fixture.dir.path().join("b.crt"), &cert).unwrap();
-    let told = tokio::task::block_in_place(|| fixture.say(NEW, &stats(Format::Text)));
-    assert_eq!(told.exit, Exit::Unavailable);
-    assert!(told.err.contains("another certificate"), "{}", told.err);
+    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!(notified.exit, Exit::Unavailable);
+    assert!(notified.err.contains("another certificate"), "{}", notified.err);
     let mut mutual = fixture.loaded(NEW);
     mutual.config.http.auth = Auth::Mtls;
-    let told = tokio::task::block_in_place(|| said(&mutual, &stats(Format::Text)));
-    assert!(told.exit == Exit::Unavailable && told.err.contains("client certificate"), "{}", told.err);
+    let notified = tokio::task::block_in_place(|| reported(&mutual, &stats(Format::Text)));
+    assert!(notified.exit == Exit::Unavailable && notified.err.contains("client certificate"), "{}", notified.err);
     store.close();
 }

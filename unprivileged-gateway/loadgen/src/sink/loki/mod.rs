@@ -77,7 +77,7 @@ struct Passed {
 }
 
 /// An ingester's complaint about an entry: its time, whether it is about the rate, and the reason.
-type Complaint = (i64, bool, String);
+type EntryError = (i64, bool, String);
 
 impl Loki {
     /// Errors: labels that cannot be read.
@@ -171,7 +171,7 @@ impl Loki {
         Ok(verdict)
     }
 
-    /// The ingester's part: each stream by itself. Only the last one's complaint becomes the answer.
+    /// The ingester's part: each stream separately. Only the last one's complaint becomes the answer.
     fn ingest(
         &mut self,
         limits: &Limits,
@@ -186,13 +186,13 @@ impl Loki {
             let before: u64 = verdict.discarded.iter().map(|(_, count)| count).sum();
             let answer = match self.stream(limits, &stream.labels, now) {
                 Some(known) => {
-                    let (complaints, late) = known.append(limits, stream, entries, now, stored);
+                    let (entry_errors, late) = known.append(limits, stream, entries, now, stored);
                     verdict.discard("too_far_behind", late);
                     verdict.discard(
                         "per_stream_rate_limit",
-                        complaints.iter().filter(|(_, is_rate, _)| *is_rate).count() as u64,
+                        entry_errors.iter().filter(|(_, is_rate, _)| *is_rate).count() as u64,
                     );
-                    complaint(&complaints, stream.entries.len(), &stream.labels)
+                    error_text(&entry_errors, stream.entries.len(), &stream.labels)
                 }
                 None => {
                     verdict.discard("stream_limit", stream.entries.len() as u64);
@@ -251,7 +251,7 @@ impl Known {
         entries: &[Entry<'_>],
         now: Instant,
         stored: &mut [bool],
-    ) -> (Vec<Complaint>, u64) {
+    ) -> (Vec<EntryError>, u64) {
         let rates = (limits.per_stream_rate_limit as f64, limits.per_stream_rate_limit_burst as f64);
         let limited = |place: usize, size: usize| {
             let text = format!(
@@ -264,14 +264,14 @@ impl Known {
             (entries[place].at_ns, true, text)
         };
         let (mut newest, mut last) = (self.newest_ns, self.last);
-        let (mut complaints, mut kept, mut late, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+        let (mut entry_errors, mut kept, mut late, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
         for &(place, size, hash) in &stream.entries {
             let at_ns = entries[place].at_ns;
             if last == Some((at_ns, hash)) {
                 continue;
             }
             if !limits.shard_streams && !self.bucket.take(rates, size as f64, now) {
-                complaints.push(limited(place, size));
+                entry_errors.push(limited(place, size));
                 continue;
             }
             let oldest = newest - i64::from(limits.max_chunk_age_s) * SECOND_NS / 2;
@@ -281,7 +281,7 @@ impl Known {
                     rfc3339(at_ns),
                     rfc3339(oldest)
                 );
-                complaints.push((at_ns, false, text));
+                entry_errors.push((at_ns, false, text));
                 late += 1;
                 continue;
             }
@@ -293,25 +293,25 @@ impl Known {
         }
         (self.newest_ns, self.last) = (newest, last);
         kept.into_iter().for_each(|(place, _)| stored[place] = true);
-        (complaints, late)
+        (entry_errors, late)
     }
 }
 
 /// The answer of an ingester; its status is that of the last complaint.
-fn complaint(complaints: &[Complaint], total: usize, labels: &str) -> Option<(u16, String)> {
-    let status = if complaints.last()?.1 { 429 } else { 400 };
+fn error_text(entry_errors: &[EntryError], total: usize, labels: &str) -> Option<(u16, String)> {
+    let status = if entry_errors.last()?.1 { 429 } else { 400 };
     let mut text = String::new();
-    for (at_ns, _, why) in complaints.iter().take(NAMED_MAX) {
+    for (at_ns, _, why) in entry_errors.iter().take(NAMED_MAX) {
         text.push_str(&format!("entry with timestamp {} ignored, reason: '{why}',\n", time(*at_ns)));
     }
-    text.push_str(&format!("user 'fake', total ignored: {} out of {total} for stream: {labels}", complaints.len()));
+    text.push_str(&format!("user 'fake', total ignored: {} out of {total} for stream: {labels}", entry_errors.len()));
     Some((status, text))
 }
 
 type Discarded = (&'static str, String);
 
 fn check_labels(limits: &Limits, labels: &Labels, printed: &str) -> Result<(), Discarded> {
-    // The one that Loki adds does not count, whoever added it.
+    // The one that Loki adds does not count, even if the sender added it.
     let (names, most) = (labels.0.len() - 1, limits.max_label_names_per_series);
     if names > most {
         let text = format!("entry for stream '{printed}' has {names} label names; limit {most}");

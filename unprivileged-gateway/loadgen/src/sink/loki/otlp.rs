@@ -1,4 +1,4 @@
-//! Loki's own OTLP endpoint: a request of log records becomes streams, which are then judged as those of a push.
+//! Loki's own OTLP endpoint: a request of log records becomes streams, which are then checked as those of a push.
 //!
 //! Resource attributes of [`INDEXED`] are labels, all others structured metadata of each line. Limitation: attributes that are lists or maps are
 //! one value, where Loki writes maps as several.

@@ -14,7 +14,7 @@ impl<'a> Lines<'a> {
         &rest[..length]
     }
 
-    /// A comment of Prometheus' format; none if it is for people only.
+    /// A comment of Prometheus' format; none if it is for users only.
     pub(super) fn comment(&mut self) -> Read<Option<Line<'a>>> {
         self.at += 1;
         if !matches!(self.peek(), Some(b' ' | b'\t')) {

@@ -1,4 +1,4 @@
-//! The end of a scrape: who is missing, what is said of the scrape itself, and the cache in its new order.
+//! The end of a scrape: who is missing, what is reported of the scrape itself, and the cache in its new order.
 
 use super::{ByHash, FRACTIONS, LIVE, NATIVE, REPORT, ScrapePass, before};
 use crate::scrape::series_cache::{CacheCursor, SeriesCache};
@@ -30,13 +30,13 @@ impl ScrapePass<'_> {
         }
         match self.loose.take() {
             None => {
-                let cards = self.memory.cache.len();
-                (self.next..cards).for_each(|card| self.end_card(card, None));
-                self.memory.gone = cards - self.next;
+                let slots = self.memory.cache.len();
+                (self.next..slots).for_each(|slot| self.end_slot(slot, None));
+                self.memory.gone = slots - self.next;
             }
             Some(mut loose) => {
-                let gone: Vec<u32> = (0..).zip(&loose.seen).filter(|(_, seen)| !**seen).map(|(card, _)| card).collect();
-                gone.iter().for_each(|card| self.end_card(*card as usize, Some(&loose.written)));
+                let gone: Vec<u32> = (0..).zip(&loose.seen).filter(|(_, seen)| !**seen).map(|(slot, _)| slot).collect();
+                gone.iter().for_each(|slot| self.end_slot(*slot as usize, Some(&loose.written)));
                 self.memory.gone = gone.len();
                 loose.order.extend(gone);
                 self.arrange(&loose.order);
@@ -46,46 +46,46 @@ impl ScrapePass<'_> {
         Ok(self.sums)
     }
 
-    /// Puts the cards in this order.
+    /// Puts the cache entries in this order.
     fn arrange(&mut self, order: &[u32]) {
         let memory = &mut *self.memory;
-        if order.iter().zip(0..).all(|(card, at)| *card == at) {
+        if order.iter().zip(0..).all(|(slot, at)| *slot == at) {
             memory.cache.shrink();
             return;
         }
         let (mut new, mut last, mut walk) = (SeriesCache::default(), Vec::new(), CacheCursor::default());
-        for card in order.iter().map(|card| *card as usize) {
-            memory.cache.read(&mut walk, card);
-            let (key, length) = (memory.cache.keys[card], memory.cache.lengths[card]);
-            new.push(key, length, memory.cache.marks[card], &walk.labels, &mut last);
+        for slot in order.iter().map(|slot| *slot as usize) {
+            memory.cache.read(&mut walk, slot);
+            let (key, length) = (memory.cache.keys[slot], memory.cache.lengths[slot]);
+            new.push(key, length, memory.cache.marks[slot], &walk.labels, &mut last);
         }
         new.shrink();
         memory.cache = new;
         if !memory.extra.is_empty() {
-            memory.extra = order.iter().map(|card| memory.extra[*card as usize]).collect();
+            memory.extra = order.iter().map(|slot| memory.extra[*slot as usize]).collect();
         }
     }
 
     /// Markers for all series.
     pub(in crate::scrape) fn end_series(&mut self) {
         if !self.late {
-            (0..self.memory.cache.len()).for_each(|card| self.end_card(card, None));
+            (0..self.memory.cache.len()).for_each(|slot| self.end_slot(slot, None));
         }
     }
 
-    /// A staleness marker, if the series had a value. `written`: label sets that this record has under another card.
-    fn end_card(&mut self, card: usize, written: Option<&HashSet<u64, ByHash>>) {
-        let mark = self.memory.cache.marks[card];
+    /// A staleness marker, if the series had a value. `written`: label sets that this record has under another cache entry.
+    fn end_slot(&mut self, slot: usize, written: Option<&HashSet<u64, ByHash>>) {
+        let mark = self.memory.cache.marks[slot];
         if mark & LIVE == 0 {
             return;
         }
-        self.memory.cache.marks[card] = mark & !LIVE;
-        self.memory.cache.read(&mut self.walk, card);
+        self.memory.cache.marks[slot] = mark & !LIVE;
+        self.memory.cache.read(&mut self.walk, slot);
         let at_ms = self.stamp.at_ms;
         if written.is_some_and(|written| written.contains(&xxh3_64(&self.walk.labels))) {
             return;
         }
-        if let Some(extra) = self.memory.extra.get_mut(card) {
+        if let Some(extra) = self.memory.extra.get_mut(slot) {
             if extra.at_ms >= at_ms {
                 return;
             }
@@ -104,7 +104,7 @@ impl ScrapePass<'_> {
         self.sums.items += 1;
     }
 
-    /// The series that are said of every scrape.
+    /// The series that are reported of every scrape.
     pub(in crate::scrape) fn report(&mut self, up: bool, [scraped, kept, added]: [u32; 3]) {
         let seconds = self.stamp.duration.as_secs_f64();
         let values = [f64::from(u8::from(up)), seconds, scraped.into(), kept.into(), added.into()];

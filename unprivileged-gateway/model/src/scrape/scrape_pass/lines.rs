@@ -26,11 +26,11 @@ impl ScrapePass<'_> {
                 None => break,
                 Some(Line::Series { raw, point }) => {
                     let key = xxh3_64_with_seed(raw, seed);
-                    let card = match self.find(key) {
-                        Some(card) => card,
+                    let slot = match self.find(key) {
+                        Some(slot) => slot,
                         None => self.add_series(key, raw.len(), lines.labels())?,
                     };
-                    self.point(card, point, &lines);
+                    self.point(slot, point, &lines);
                 }
                 Some(Line::Help { family, help }) => about.of(family, self.out).help = unescaped(help, strict),
                 Some(Line::Type { family, kind }) => about.of(family, self.out).kind = kind,
@@ -41,11 +41,11 @@ impl ScrapePass<'_> {
         Ok(())
     }
 
-    fn point(&mut self, card: usize, point: Point, lines: &Lines<'_>) {
-        let Some(opened) = self.open(card, point.at_ms) else { return };
+    fn point(&mut self, slot: usize, point: Point, lines: &Lines<'_>) {
+        let Some(opened) = self.open(slot, point.at_ms) else { return };
         self.value(opened.at_ms, point.value);
         if let Some((value, at_ms)) = point.exemplar {
-            self.exemplar(card, lines.exemplar_labels(), value, at_ms, opened.at_ms);
+            self.exemplar(slot, lines.exemplar_labels(), value, at_ms, opened.at_ms);
         }
         self.close(opened);
     }
@@ -60,7 +60,7 @@ fn bounds(kind: Type) -> u64 {
     }
 }
 
-/// What comments say of a family, until the next one is named.
+/// The metadata of a family, until the next one is named.
 #[derive(Default)]
 struct FamilyMetadata<'a> {
     family: &'a str,

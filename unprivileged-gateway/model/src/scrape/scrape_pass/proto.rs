@@ -110,21 +110,21 @@ impl ScrapePass<'_> {
         value: f64,
         exemplar: Option<Exemplar<'b>>,
     ) -> Result<(), ScrapeError> {
-        let card = self.card(family, metric, part)?;
-        let Some(opened) = self.open(card, metric.at_ms) else { return Ok(()) };
+        let slot = self.slot(family, metric, part)?;
+        let Some(opened) = self.open(slot, metric.at_ms) else { return Ok(()) };
         match self.began(metric).filter(|_| family.kind != Kind::Gauge && !matches!(part, Part::Quantile(_))) {
             Some(began_ms) => put_counted(self.out, opened.at_ms, value, began_ms),
             None => self.value(opened.at_ms, value),
         }
         if let Some(exemplar) = exemplar {
             let labels = exemplar.labels().map_err(|what| malformed(family, what))?;
-            self.exemplar(card, labels.into_iter(), exemplar.value, exemplar.at_ms, opened.at_ms);
+            self.exemplar(slot, labels.into_iter(), exemplar.value, exemplar.at_ms, opened.at_ms);
         }
         self.close(opened);
         Ok(())
     }
 
-    /// When the metric began to count, if anybody wants to know.
+    /// When the metric began to count, if that is requested.
     fn began(&self, metric: &Metric<'_>) -> Option<i64> {
         metric.began_ms.filter(|began_ms| self.how.beginnings && *began_ms > 0)
     }
@@ -135,15 +135,15 @@ impl ScrapePass<'_> {
             let text = format!("{text} in {:?}", family.name);
             ScrapeError { reason: "bucket_limit", text }
         })?;
-        let card = self.card(family, metric, Part::Native)?;
-        let Some(opened) = self.open(card, metric.at_ms) else { return Ok(()) };
+        let slot = self.slot(family, metric, Part::Native)?;
+        let Some(opened) = self.open(slot, metric.at_ms) else { return Ok(()) };
         let fractions = matches!(metric.native.count, Count::Float(_));
-        let mark = &mut self.memory.cache.marks[card];
+        let mark = &mut self.memory.cache.marks[slot];
         *mark = (*mark & !FRACTIONS) | NATIVE | if fractions { FRACTIONS } else { 0 };
         metric.native.at_ms = opened.at_ms;
         metric.native.began_ms = self.began(metric);
         metric.native.put(self.out, 4);
-        // Those without a time cannot be told from those of the last scrape.
+        // Those without a time cannot be distinguished from those of the last scrape.
         let mut exemplars: Vec<Exemplar<'b>> = match metric.exemplars.is_empty() {
             true => metric.steps.iter().filter_map(|step| step.exemplar).collect(),
             false => metric.exemplars.clone(),
@@ -152,16 +152,16 @@ impl ScrapePass<'_> {
         exemplars.sort_by_key(|exemplar| exemplar.at_ms);
         for exemplar in exemplars {
             let labels = exemplar.labels().map_err(|what| malformed(family, what))?;
-            self.exemplar(card, labels.into_iter(), exemplar.value, exemplar.at_ms, opened.at_ms);
+            self.exemplar(slot, labels.into_iter(), exemplar.value, exemplar.at_ms, opened.at_ms);
         }
         self.close(opened);
         Ok(())
     }
 
-    fn card<'b>(&mut self, family: &Family<'b>, metric: &Metric<'b>, part: Part) -> Result<usize, ScrapeError> {
+    fn slot<'b>(&mut self, family: &Family<'b>, metric: &Metric<'b>, part: Part) -> Result<usize, ScrapeError> {
         let key = part.key(metric.hash);
-        if let Some(card) = self.find(key) {
-            return Ok(card);
+        if let Some(slot) = self.find(key) {
+            return Ok(slot);
         }
         let (suffix, label) = part.names();
         let name = plain_name(family.name, true) + suffix;

@@ -33,7 +33,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use wal::NodeId;
 
-/// Handshakes under way at once; more are asked to prove their address first, and twice as many are turned away.
+/// Concurrent handshakes; more have to prove their address first, and twice as many are rejected.
 const HANDSHAKES: usize = 64;
 /// Share of the memory budget for bytes that have arrived and were not read. Unit: 1/n.
 const ROOM_SHARE: u64 = 4;
@@ -43,7 +43,7 @@ const BUNDLE_SHARE: u64 = 16;
 const DRAIN: Duration = Duration::from_secs(3);
 /// How long a "closed" may take to reach the other side.
 const GOODBYE: Duration = Duration::from_millis(300);
-/// Members that leave at once; and how long one may take.
+/// Members that leave concurrently; and how long one may take.
 const MEMBERS_MAX: usize = 64;
 const MEMBER_AGE: Duration = Duration::from_secs(600);
 pub(super) const CLOSED: VarInt = VarInt::from_u32(0);
@@ -61,10 +61,10 @@ pub enum ListenError {
     Unusable(String),
 }
 
-/// By what somebody proves that he may come in.
+/// How a peer authenticates.
 enum PeerAuth {
     Edges(NodeOwners),
-    Members { bond: ClusterAuth, orphans: OrphanedLogs },
+    Members { cluster_auth: ClusterAuth, orphans: OrphanedLogs },
 }
 
 /// What all sessions share.
@@ -73,7 +73,7 @@ struct SessionContext {
     telemetry: Telemetry,
     budget: Budget,
     listener: PeerAuth,
-    seats: NodeConnections,
+    connections: NodeConnections,
     node: NodeId,
     name: String,
     max_age: Duration,
@@ -86,7 +86,7 @@ impl SessionContext {
             telemetry: parts.telemetry.clone(),
             budget: parts.budget.clone(),
             listener,
-            seats: NodeConnections::new(parts.budget.limit() / ROOM_SHARE),
+            connections: NodeConnections::new(parts.budget.limit() / ROOM_SHARE),
             node: parts.store.folder().node(),
             name: parts.name.to_owned(),
             max_age,
@@ -139,10 +139,10 @@ impl Listener {
         Ok(Listener { endpoint, tls: Some(tls), transfer, most: config.max_connections as usize })
     }
 
-    /// The side entrance. If `at` is taken, it is on another port: members are told which. Must run inside a tokio runtime.
+    /// The side entrance. If `at` is taken, it is on another port: the port is gossiped. Must run inside a tokio runtime.
     pub fn bind_hand_over(
         at: SocketAddr,
-        bond: ClusterAuth,
+        cluster_auth: ClusterAuth,
         orphans: OrphanedLogs,
         parts: &Parts<'_>,
     ) -> Result<Listener, String> {
@@ -154,7 +154,7 @@ impl Listener {
         let socket = socket.map_err(|e| format!("no UDP port at {}: {e}", at.ip()))?;
         let secret = parts.store.folder().node().0;
         let endpoint = Endpoint::new(transport::listening(&secret), Some(server), socket, Arc::new(TokioRuntime));
-        let transfer = SessionContext::new(parts, PeerAuth::Members { bond, orphans }, MEMBER_AGE);
+        let transfer = SessionContext::new(parts, PeerAuth::Members { cluster_auth, orphans }, MEMBER_AGE);
         Ok(Listener { endpoint: endpoint.map_err(|e| e.to_string())?, tls: None, transfer, most: MEMBERS_MAX })
     }
 
@@ -162,7 +162,7 @@ impl Listener {
         self.endpoint.local_addr().ok()
     }
 
-    /// Until `stopped` turns true; then every session says up to where it holds, and closes.
+    /// Until `stopped` turns true; then every session sends its last acknowledgement, and closes.
     pub async fn serve(self, mut stopped: watch::Receiver<bool>) {
         let mut sessions = JoinSet::new();
         let mut look = tokio::time::interval(tls::CHECK_EVERY);
@@ -177,37 +177,37 @@ impl Listener {
                 incoming = self.endpoint.accept() => incoming,
             };
             let Some(incoming) = incoming else { break };
-            if let Some(incoming) = self.judge(incoming, sessions.len()) {
+            if let Some(incoming) = self.evaluate(incoming, sessions.len()) {
                 sessions.spawn(session::run(self.transfer.clone(), incoming, stopped.clone()));
             }
         }
         self.endpoint.set_server_config(None);
         let all = async { while sessions.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, all).await.is_err() {
-            tracing::warn!("some edges were not told all that is held of theirs; they will send it again");
+            tracing::warn!("some edges did not get their last acknowledgement; they will resend");
         }
         self.endpoint.close(CLOSED, b"this gateway has ended");
         let _ = tokio::time::timeout(GOODBYE, self.endpoint.wait_idle()).await;
     }
 
     /// None: it was answered already.
-    fn judge(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
-        let seated = self.transfer.seats.count() as usize;
-        let shaking = sessions.saturating_sub(seated);
-        if seated >= self.most || shaking >= 2 * HANDSHAKES {
-            tracing::warn!(address = %incoming.remote_address(), seated, shaking, "too many gateways at once: turned away (receive.edge.max_connections)");
+    fn evaluate(&self, incoming: Incoming, sessions: usize) -> Option<Incoming> {
+        let admitted = self.transfer.connections.count() as usize;
+        let in_handshake = sessions.saturating_sub(admitted);
+        if admitted >= self.most || in_handshake >= 2 * HANDSHAKES {
+            tracing::warn!(address = %incoming.remote_address(), admitted, in_handshake, "too many gateways: connection rejected (receive.edge.max_connections)");
             self.transfer.telemetry.edges().refused("crowded");
             incoming.refuse();
             return None;
         }
-        if shaking >= HANDSHAKES && !incoming.remote_address_validated() && incoming.may_retry() {
+        if in_handshake >= HANDSHAKES && !incoming.remote_address_validated() && incoming.may_retry() {
             let _ = incoming.retry();
             return None;
         }
         Some(incoming)
     }
 
-    /// Shows a renewed certificate to whoever comes next.
+    /// Uses a renewed certificate for new connections.
     fn renew(&self) {
         let Some(tls) = &self.tls else { return };
         match tls.check() {

@@ -1,7 +1,7 @@
 //! Allows one connection for each node id.
 //!
 //! A reconnect of the same process replaces the old connection. Another process replaces it only if the old one does not respond within
-//! [`SIGN_OF_LIFE`]; otherwise it is rejected as a duplicate identity, with both addresses. All connections share one budget of receive
+//! [`LIVENESS_TIMEOUT`]; otherwise it is rejected as a duplicate identity, with both addresses. All connections share one budget of receive
 //! windows.
 
 use super::super::transport::CONNECTION_WINDOW;
@@ -14,28 +14,28 @@ use tokio::sync::watch;
 use wal::{Epoch, NodeId};
 
 /// How long a connected node has to show that it is there, beside what the way to it and back takes.
-const SIGN_OF_LIFE: Duration = Duration::from_millis(750);
+const LIVENESS_TIMEOUT: Duration = Duration::from_millis(750);
 /// How often that is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Least that a connection may have in flight. Unit: bytes.
 const WINDOW_MIN: u64 = 64 << 10;
-/// Said to a connection whose node has come back by another.
+/// Sent to a connection whose node has come back by another.
 const REPLACED: VarInt = VarInt::from_u32(2);
 
 #[derive(Clone)]
 struct ActiveConnection {
     epoch: Epoch,
     connection: Connection,
-    /// Closes when the seat is free.
+    /// Closes when the slot is free.
     taken: watch::Receiver<()>,
 }
 
-/// All seats.
+/// The slots of all nodes.
 #[derive(Clone)]
 pub(super) struct NodeConnections(Arc<Mutex<Inner>>);
 
 struct Inner {
-    seated: BTreeMap<NodeId, ActiveConnection>,
+    admitted: BTreeMap<NodeId, ActiveConnection>,
     /// Room of all connections together, and what each has of it now. Unit: bytes.
     receive_window_total: u64,
     window: u32,
@@ -43,7 +43,7 @@ struct Inner {
 
 /// A node's right to send; the next connection of the node waits until it is dropped.
 pub(super) struct NodeSlot {
-    seats: NodeConnections,
+    connections: NodeConnections,
     node: NodeId,
     _taken: watch::Sender<()>,
 }
@@ -63,7 +63,7 @@ impl NodeConnections {
     /// `room`: for bytes that have arrived and were not read, all connections together.
     pub(super) fn new(room: u64) -> NodeConnections {
         NodeConnections(Arc::new(Mutex::new(Inner {
-            seated: BTreeMap::new(),
+            admitted: BTreeMap::new(),
             receive_window_total: room,
             window: CONNECTION_WINDOW,
         })))
@@ -74,22 +74,22 @@ impl NodeConnections {
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.lock().seated.len() as u64
+        self.lock().admitted.len() as u64
     }
 
-    /// Takes the node's seat, from a connection that is dead if need be. Safe to cancel.
+    /// Takes the node's slot, from a connection that is dead if need be. Safe to cancel.
     pub(super) async fn take(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, InUse> {
         loop {
             let mut before = match self.try_claim(node, epoch, connection) {
-                Ok(seat) => return Ok(seat),
+                Ok(slot) => return Ok(slot),
                 Err(before) => before,
             };
             if before.epoch != epoch && self.is_alive(&before.connection).await {
                 let (first, second) = (before.connection.remote_address(), connection.remote_address());
                 return Err(InUse { node, first, second });
             }
-            before.connection.close(REPLACED, b"the node has connected anew");
-            // Nothing is ever sent on it: it fails when the seat is given up.
+            before.connection.close(REPLACED, b"the node has reconnected");
+            // Nothing is ever sent on it: it fails when the slot is given up.
             let _ = before.taken.changed().await;
         }
     }
@@ -97,50 +97,50 @@ impl NodeConnections {
     /// Err: who sits there.
     fn try_claim(&self, node: NodeId, epoch: Epoch, connection: &Connection) -> Result<NodeSlot, ActiveConnection> {
         let mut inner = self.lock();
-        if let Some(before) = inner.seated.get(&node) {
+        if let Some(before) = inner.admitted.get(&node) {
             return Err(before.clone());
         }
         let (sender, taken) = watch::channel(());
-        inner.seated.insert(node, ActiveConnection { epoch, connection: connection.clone(), taken });
+        inner.admitted.insert(node, ActiveConnection { epoch, connection: connection.clone(), taken });
         connection.set_receive_window(VarInt::from_u32(inner.window));
         inner.share();
-        Ok(NodeSlot { seats: self.clone(), node, _taken: sender })
+        Ok(NodeSlot { connections: self.clone(), node, _taken: sender })
     }
 
-    /// Whether anything is heard of it once it has been asked to answer.
+    /// Whether it responds to a liveness check.
     async fn is_alive(&self, connection: &Connection) -> bool {
-        let heard = || connection.stats().udp_rx.datagrams;
-        let before = heard();
-        // There is no call for a ping. A window that grows is told to the other side, which has to confirm it.
+        let received = || connection.stats().udp_rx.datagrams;
+        let before = received();
+        // There is no call for a ping. A window that grows is sent to the other side, which has to confirm it.
         let window = self.lock().window;
         connection.set_receive_window(VarInt::from_u32(window + 1));
         connection.set_receive_window(VarInt::from_u32(window));
-        let patience = SIGN_OF_LIFE + connection.rtt() * 3;
+        let max_wait = LIVENESS_TIMEOUT + connection.rtt() * 3;
         let listen = async {
-            while heard() == before {
+            while received() == before {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
-        connection.close_reason().is_none() && tokio::time::timeout(patience, listen).await.is_ok()
+        connection.close_reason().is_none() && tokio::time::timeout(max_wait, listen).await.is_ok()
     }
 }
 
 impl Inner {
     /// In steps of two, so that a thousand who come one after the other do not change each other's windows a thousand times.
     fn share(&mut self) {
-        let each = self.receive_window_total / self.seated.len().next_power_of_two() as u64;
+        let each = self.receive_window_total / self.admitted.len().next_power_of_two() as u64;
         let window = each.clamp(WINDOW_MIN, CONNECTION_WINDOW.into()) as u32;
         if window != self.window {
             self.window = window;
-            self.seated.values().for_each(|one| one.connection.set_receive_window(VarInt::from_u32(window)));
+            self.admitted.values().for_each(|one| one.connection.set_receive_window(VarInt::from_u32(window)));
         }
     }
 }
 
 impl Drop for NodeSlot {
     fn drop(&mut self) {
-        let mut inner = self.seats.lock();
-        inner.seated.remove(&self.node);
+        let mut inner = self.connections.lock();
+        inner.admitted.remove(&self.node);
         inner.share();
     }
 }

@@ -16,7 +16,7 @@ const NODES_MAX: usize = 65_536;
 /// Bytes of a name that is remembered; DNS allows 253.
 const NAME_BYTES_MAX: usize = 512;
 
-/// Why a node is not let in under this certificate.
+/// Why a node is not admitted under this certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OwnershipError {
     #[error(
@@ -46,9 +46,9 @@ impl NodeOwners {
         let _one_writer = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let file = || self.path.display().to_string();
         let disk = |source| OwnershipError::Disk { file: file(), source };
-        let book = self.read().map_err(disk)?;
+        let contents = self.read().map_err(disk)?;
         let id = node.to_string();
-        let lines = || book.lines().filter_map(|line| line.split_once(' '));
+        let lines = || contents.lines().filter_map(|line| line.split_once(' '));
         if let Some((_, owner)) = lines().find(|(of, _)| *of == id) {
             return match names.iter().any(|name| name == owner.trim()) {
                 true => Ok(()),
@@ -65,7 +65,7 @@ impl NodeOwners {
         }
         let name = names.first().map_or("", String::as_str);
         // A line that a crash cut short must not swallow this one.
-        let begin = if book.is_empty() || book.ends_with('\n') { "" } else { "\n" };
+        let begin = if contents.is_empty() || contents.ends_with('\n') { "" } else { "\n" };
         self.append(&format!("{begin}{id} {name}\n")).map_err(disk)
     }
 

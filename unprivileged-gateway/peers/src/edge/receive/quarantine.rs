@@ -41,18 +41,18 @@ async fn take(
     let unavailable = |why: String| refused(Reason::Unavailable, COME_BACK, why);
     let begun = quarantine.log().begin_epoch(origin.node, begin.epoch, (begin.first, begin.next), now_ns());
     begun.map_err(|e| unavailable(e.to_string()))?;
-    let (mut next, mut told, mut open) = (begin.next, begin.next, 0);
+    let (mut next, mut notified, mut open) = (begin.next, begin.next, 0);
     loop {
         let ready = if open < OPEN_MAX { inbox.next().now_or_never() } else { None };
         let arrived = match ready {
             Some(arrived) => arrived,
             None => {
-                if next > told {
+                if next > notified {
                     quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
                     if out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await.is_err() {
                         return Ok(());
                     }
-                    (told, open) = (next, 0);
+                    (notified, open) = (next, 0);
                 }
                 inbox.next().await
             }
@@ -73,7 +73,7 @@ async fn take(
                     appended_at: now_ns(),
                     ..NewFrame::default()
                 };
-                quarantine.lay(frame).await.map_err(|refusal| unavailable(refusal.message))?;
+                quarantine.append_frames(frame).await.map_err(|refusal| unavailable(refusal.message))?;
                 (next, open) = (seq + 1, open + payload.len());
             }
             Message::Gap(gap) if gap.from == next => {
@@ -84,7 +84,7 @@ async fn take(
             _ => return Err(refused(Reason::Order, COME_BACK, format!("number {next} of the quarantine was due"))),
         }
     }
-    if next > told {
+    if next > notified {
         quarantine.reached(&stream, next).await.map_err(|refusal| unavailable(refusal.message))?;
         let _ = out.write_all(&Message::Durable(Ack { upto: next }).bytes(0)).await;
     }

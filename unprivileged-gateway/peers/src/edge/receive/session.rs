@@ -20,15 +20,15 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long a stranger may take to prove who he is, and then to say his name.
+/// Timeout of the handshake, and then of the hello.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
-/// How long the lanes may take to say up to where they hold, once they read no more.
+/// How long the lanes may take to send their last acknowledgements, once they read no more.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// How long a refusal may take to be read.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 /// A connection's age ends up to a tenth earlier, so that edges that came together do not come again together.
 const AGE_JITTER: f64 = 0.1;
-/// Said when a connection is closed for what was refused on it.
+/// Sent when a connection is closed for what was refused on it.
 const REFUSED: VarInt = VarInt::from_u32(1);
 
 /// The first stream.
@@ -37,7 +37,7 @@ struct Control {
     inbox: MessageReader<RecvStream>,
 }
 
-pub(super) async fn run(transfer: Arc<SessionContext>, incoming: Incoming, stopped: watch::Receiver<bool>) {
+pub(super) async fn run(context: Arc<SessionContext>, incoming: Incoming, stopped: watch::Receiver<bool>) {
     let address = incoming.remote_address();
     let handshake = async { incoming.accept()?.await };
     let connection = match timeout(HANDSHAKE_MAX, handshake).await {
@@ -45,21 +45,21 @@ pub(super) async fn run(transfer: Arc<SessionContext>, incoming: Incoming, stopp
         other => {
             let why =
                 other.map_or("it took too long".to_owned(), |e| e.map_or_else(|e| e.to_string(), |_| String::new()));
-            tracing::warn!(%address, why, "a gateway was not let in: the handshake failed");
-            return transfer.telemetry.edges().refused("handshake");
+            tracing::warn!(%address, why, "a gateway was not admitted: the handshake failed");
+            return context.telemetry.edges().refused("handshake");
         }
     };
     let Ok(Some((mut control, hello))) = timeout(HANDSHAKE_MAX, hello(&connection)).await else {
-        tracing::warn!(%address, "a gateway was not let in: it did not say Hello");
-        transfer.telemetry.edges().refused(Reason::Malformed.name());
+        tracing::warn!(%address, "a gateway was not admitted: it did not send Hello");
+        context.telemetry.edges().refused(Reason::Malformed.name());
         return connection.close(REFUSED, b"no Hello");
     };
     let names = certificate(&connection);
-    let seat = match admit(&transfer, &connection, &mut control, &hello, &names).await {
-        Ok(seat) => seat,
+    let slot = match admit(&context, &connection, &mut control, &hello, &names).await {
+        Ok(slot) => slot,
         Err(refused) => {
-            tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "a gateway was not let in");
-            transfer.telemetry.edges().refused(refused.reason.name());
+            tracing::warn!(%address, node = %hello.node, name = hello.name, why = refused.why, "a gateway was not admitted");
+            context.telemetry.edges().refused(refused.reason.name());
             let why = refused.why.clone();
             let _ = timeout(REFUSAL_MAX, send_final(&mut control.out, Message::Refused(refused))).await;
             return connection.close(REFUSED, why.as_bytes());
@@ -68,11 +68,11 @@ pub(super) async fn run(transfer: Arc<SessionContext>, incoming: Incoming, stopp
     let node = hello.node.to_string();
     tracing::info!(%address, node, name = hello.name, certificate = names.join(" "), "an edge has connected");
     let peer = Peer { name: hello.name.clone(), certificate: names, address: address.to_string(), since_ms: unix_ms() };
-    transfer.telemetry.edges().arrived(node.clone(), peer);
-    let why = serve(&transfer, &connection, &mut control, &hello, stopped).await;
-    transfer.telemetry.edges().left(&node);
+    context.telemetry.edges().arrived(node.clone(), peer);
+    let why = serve(&context, &connection, &mut control, &hello, stopped).await;
+    context.telemetry.edges().left(&node);
     tracing::info!(%address, node, name = hello.name, why, "an edge has left");
-    drop(seat);
+    drop(slot);
 }
 
 async fn hello(connection: &Connection) -> Option<(Control, Hello)> {
@@ -89,9 +89,9 @@ fn certificate(connection: &Connection) -> Vec<String> {
     identity.as_ref().and_then(|chain| chain.first()).map(names_of).unwrap_or_default()
 }
 
-/// Errors: what the edge is told before the connection closes.
+/// Errors: what the edge is sent before the connection closes.
 async fn admit(
-    transfer: &Arc<SessionContext>,
+    context: &Arc<SessionContext>,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
@@ -99,36 +99,37 @@ async fn admit(
 ) -> Result<NodeSlot, Refused> {
     let refused = |reason, after_ms, why: String| Refused { reason, after_ms, at: 0, why };
     if hello.version != VERSION {
-        let why = format!("this core speaks version {VERSION} of the hop, the edge {}: update both", hello.version);
+        let why =
+            format!("this core speaks version {VERSION} of the edge protocol, the edge {}: update both", hello.version);
         return Err(refused(Reason::Version, 60_000, why));
     }
-    match &transfer.listener {
+    match &context.listener {
         PeerAuth::Edges(_) if names.is_empty() => {
             let why = "the certificate has no name: it needs a DNS name or a URI as subjectAltName".to_owned();
             return Err(refused(Reason::Name, 60_000, why));
         }
         PeerAuth::Edges(owners) => {
-            let (book, node, names) = (owners.clone(), hello.node, names.to_vec());
-            let admitted = tokio::task::spawn_blocking(move || book.admit(node, &names).map_err(|e| e.to_string()));
+            let (contents, node, names) = (owners.clone(), hello.node, names.to_vec());
+            let admitted = tokio::task::spawn_blocking(move || contents.admit(node, &names).map_err(|e| e.to_string()));
             admitted.await.unwrap_or_else(|e| Err(e.to_string())).map_err(|why| refused(Reason::Name, 30_000, why))?;
         }
-        PeerAuth::Members { bond, .. } => {
-            let Ok(Ok(Some(ReceivedMessage { message: Message::Pledge(pledge), .. }))) =
+        PeerAuth::Members { cluster_auth, .. } => {
+            let Ok(Ok(Some(ReceivedMessage { message: Message::Pledge(key_proof), .. }))) =
                 timeout(HANDSHAKE_MAX, control.inbox.next()).await
             else {
                 return Err(refused(Reason::Malformed, 60_000, "a pledge was expected".into()));
             };
-            let judged = bond.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &pledge);
-            judged.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
+            let checked = cluster_auth.verify_peer(connection, (HandOverRole::LeavingNode, hello.node), &key_proof);
+            checked.map_err(|(reason, why)| refused(reason, 60_000, why.to_owned()))?;
         }
     }
-    let seat = transfer.seats.take(hello.node, hello.epoch, connection).await;
-    seat.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
+    let slot = context.connections.take(hello.node, hello.epoch, connection).await;
+    slot.map_err(|taken| refused(Reason::InUse, 30_000, taken.to_string()))
 }
 
-/// Until the connection ends, by whose word soever. Gives the reason.
+/// Until the connection ends. Gives the reason.
 async fn serve(
-    transfer: &Arc<SessionContext>,
+    context: &Arc<SessionContext>,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
@@ -136,51 +137,51 @@ async fn serve(
 ) -> String {
     let welcome = Message::Welcome(Welcome {
         version: VERSION,
-        node: transfer.node,
-        name: transfer.name.clone(),
-        bundles: transfer.bundles(),
+        node: context.node,
+        name: context.name.clone(),
+        bundles: context.bundles(),
     });
     if let Err(e) = control.out.write_all(&welcome.bytes(0)).await {
         return e.to_string();
     }
-    if let PeerAuth::Members { bond, .. } = &transfer.listener
-        && let Err(why) = send_progress(transfer, bond, connection, control, hello).await
+    if let PeerAuth::Members { cluster_auth, .. } = &context.listener
+        && let Err(why) = send_progress(context, cluster_auth, connection, control, hello).await
     {
         return why;
     }
     let origin = Origin { node: hello.node, turns: Arc::new(Signal::ALL.map(|_| Mutex::new(()))) };
     let (leave, leaving) = watch::channel(false);
     let mut lanes = JoinSet::new();
-    let age = tokio::time::sleep(transfer.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
+    let age = tokio::time::sleep(context.max_age.mul_f64(1.0 - AGE_JITTER * fastrand::f64()));
     tokio::pin!(age);
-    let word = loop {
+    let go_away = loop {
         tokio::select! {
             () = turned(&mut stopped) => break GoAway::Draining,
             () = &mut age => break GoAway::Aged,
             Some(_) = lanes.join_next(), if !lanes.is_empty() => {}
             stream = connection.accept_bi() => match stream {
-                Ok(stream) => drop(lanes.spawn(signal_receiver::run(transfer.clone(), origin.clone(), stream, leaving.clone()))),
+                Ok(stream) => drop(lanes.spawn(signal_receiver::run(context.clone(), origin.clone(), stream, leaving.clone()))),
                 Err(e) => {
-                    // What they hold is in the log; nobody is there to be told.
+                    // What they hold is in the log; the connection is gone.
                     lanes.shutdown().await;
                     return e.to_string();
                 }
             },
-            said = control.inbox.next() => {
+            reported = control.inbox.next() => {
                 if let (PeerAuth::Members { orphans, .. }, Ok(Some(ReceivedMessage { message: Message::Remains(remains), .. }))) =
-                    (&transfer.listener, &said)
+                    (&context.listener, &reported)
                 {
                     orphans.note(&hello.name, *remains);
                     continue;
                 }
-                // The edge has nothing more to say here: it ends, or breaks the protocol.
+                // The edge has nothing more to send here: it ends, or breaks the protocol.
                 lanes.shutdown().await;
                 connection.close(CLOSED, b"");
-                return "it said goodbye".to_owned();
+                return "it closed the connection".to_owned();
             }
         }
     };
-    let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(word).bytes(0))).await;
+    let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
     let _ = leave.send(true);
     let _ = timeout(SETTLE_MAX, async { while lanes.join_next().await.is_some() {} }).await;
     lanes.shutdown().await;
@@ -189,7 +190,7 @@ async fn serve(
         control.out.stopped().await
     })
     .await;
-    let why = match word {
+    let why = match go_away {
         GoAway::Aged => "the connection is old and is renewed",
         GoAway::Draining => "this gateway is about to end",
     };
@@ -199,22 +200,23 @@ async fn serve(
 
 /// To a member that leaves: that we are one too, and what of its log is here already. Errors: why that is the end.
 async fn send_progress(
-    transfer: &SessionContext,
-    bond: &ClusterAuth,
+    context: &SessionContext,
+    cluster_auth: &ClusterAuth,
     connection: &Connection,
     control: &mut Control,
     hello: &Hello,
 ) -> Result<(), String> {
-    let pledge = bond.prove_key(connection, HandOverRole::Successor, hello.node).ok_or("the session gives no proof")?;
-    let mut said = Message::Pledge(pledge).bytes(0);
+    let key_proof =
+        cluster_auth.prove_key(connection, HandOverRole::Successor, hello.node).ok_or("the session gives no proof")?;
+    let mut reported = Message::Pledge(key_proof).bytes(0);
     for signal in Signal::ALL {
-        let upto = timeout(SETTLE_MAX, transfer.store.stored_up_to(signal, hello.node)).await;
+        let upto = timeout(SETTLE_MAX, context.store.stored_up_to(signal, hello.node)).await;
         let upto = upto.map_err(|_| format!("the disk under the {signal} log does not answer"))?;
-        said.extend(Message::Held(StoredUpTo { signal: signal as u8, upto }).bytes(0));
+        reported.extend(Message::Held(StoredUpTo { signal: signal as u8, upto }).bytes(0));
     }
-    let upto = transfer.store.quarantine().log().node_progress(hello.node).synced;
-    said.extend(Message::Held(StoredUpTo { signal: QUARANTINE, upto }).bytes(0));
-    control.out.write_all(&said).await.map_err(|e| e.to_string())
+    let upto = context.store.quarantine().log().node_progress(hello.node).synced;
+    reported.extend(Message::Held(StoredUpTo { signal: QUARANTINE, upto }).bytes(0));
+    control.out.write_all(&reported).await.map_err(|e| e.to_string())
 }
 
 /// Writes a message and waits until it was read.

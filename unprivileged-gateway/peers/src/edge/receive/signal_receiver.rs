@@ -23,17 +23,17 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 use wal::{DestinationId, NodeId, Stream};
 
-/// Laid and not yet on the disk, of one lane, before no more is read. Unit: bytes.
+/// Appended and not yet on the disk, of one lane, before no more is read. Unit: bytes.
 const UNSYNCED_MAX: u64 = 4 << 20;
-/// How long a frame waits for a disk that is slow; then the edge is told to come back.
-const DISK_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a frame waits for a disk that is slow; then the edge has to retry.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a few bytes may take to be written.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long what is laid may take to reach the disk when the lane ends.
+/// How long what is appended may take to reach the disk when the lane ends.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
-/// When to come back where the log does not say.
+/// The retry delay if the WAL gives none.
 const COME_BACK: Duration = Duration::from_secs(5);
-/// When to ask again about a signal that nothing here takes.
+/// When to retry a signal that nothing here takes.
 const UNSERVED: Duration = Duration::from_secs(30);
 
 /// Whose frames.
@@ -46,7 +46,7 @@ pub(super) struct Origin {
 
 /// Why a lane is over.
 enum End {
-    /// The edge has said all it had to say.
+    /// The edge has finished the stream.
     Finished,
     /// The connection is about to close.
     Leaving,
@@ -83,7 +83,7 @@ struct SignalReceiver {
     /// The number that must come next.
     next: u64,
     acked: u64,
-    laid: VecDeque<UnsyncedFrames>,
+    appended: VecDeque<UnsyncedFrames>,
     unsynced: u64,
     front: Option<PendingFrame>,
     /// What is left of a bundle. Its permit goes with it.
@@ -137,7 +137,7 @@ pub(super) async fn run(
         rounds,
         next: begin.next,
         acked: begin.next,
-        laid: VecDeque::new(),
+        appended: VecDeque::new(),
         unsynced: 0,
         front: None,
         bundle: None,
@@ -200,8 +200,8 @@ impl SignalReceiver {
                 tokio::task::yield_now().await;
             }
             let room = self.front.is_none() && self.bundle.is_none() && self.unsynced < UNSYNCED_MAX;
-            let due = self.front.is_some() || !self.laid.is_empty();
-            let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_PATIENCE;
+            let due = self.front.is_some() || !self.appended.is_empty();
+            let slow = self.front.as_ref().map_or_else(Instant::now, |front| front.since) + DISK_TIMEOUT;
             tokio::select! {
                 () = turned(leaving) => return Err(End::Leaving),
                 _ = self.rounds.changed(), if due => self.acknowledge().await?,
@@ -225,7 +225,7 @@ impl SignalReceiver {
             ReadFailure::Malformed(_) => End::Refused(refused(Reason::Malformed, COME_BACK, why)),
             ReadFailure::TooLarge { message, .. } => {
                 let Message::Frame(Frame { seq: at, items, .. }) = *message else {
-                    // The edge was told how much a bundle may hold.
+                    // The edge knows how much a bundle may hold.
                     return End::Refused(refused(Reason::Malformed, COME_BACK, why));
                 };
                 self.transfer.telemetry.refused(self.source, self.signal, "too_large", items.into());
@@ -245,7 +245,7 @@ impl SignalReceiver {
         Ok(())
     }
 
-    /// Puts the next frame of a bundle in front, as it will lie here. False: there is none.
+    /// Puts the next frame of a bundle in front, as it will be stored here. False: there is none.
     fn unpack(&mut self) -> Result<bool, End> {
         let Some((opened, _)) = &mut self.bundle else { return Ok(false) };
         let Some((mut frame, raw)) = opened.next().map_err(|e| malformed(&e))? else {
@@ -259,7 +259,7 @@ impl SignalReceiver {
         Ok(true)
     }
 
-    /// Lays what is in front. It stays there while the disk is slow.
+    /// Appends the frame at the front of the queue. It stays there while the disk is slow.
     fn append_pending(&mut self) -> Result<(), End> {
         let Some(front) = self.front.take() else { return Ok(()) };
         match &front.message {
@@ -280,7 +280,7 @@ impl SignalReceiver {
                         let items = if new { frame.items.into() } else { 0 };
                         self.next = frame.seq + 1;
                         self.unsynced += bytes;
-                        self.laid.push_back(UnsyncedFrames { end: self.next, items, bytes });
+                        self.appended.push_back(UnsyncedFrames { end: self.next, items, bytes });
                     }
                     Err(refusal) if refusal.reason == "disk_slow" => self.front = Some(front),
                     Err(refusal) => return Err(self.refusal(&refusal, frame.seq, frame.items.into())),
@@ -318,11 +318,11 @@ impl SignalReceiver {
         declared.map_err(|refusal| self.refusal(&refusal, 0, 0))?;
         if gap.records > 0 {
             let (node, signal, cause) = (self.node, self.signal, gap.cause.name());
-            tracing::warn!(%node, %signal, records = gap.records, cause, "an edge cannot supply records, and the log says so");
+            tracing::warn!(%node, %signal, records = gap.records, cause, "an edge cannot supply records, and the gap is recorded");
             self.transfer.telemetry.edges().missing(signal, cause, gap.records);
         }
         self.next = gap.to;
-        self.laid.push_back(UnsyncedFrames { end: gap.to, items: 0, bytes: 0 });
+        self.appended.push_back(UnsyncedFrames { end: gap.to, items: 0, bytes: 0 });
         Ok(())
     }
 
@@ -345,15 +345,15 @@ impl SignalReceiver {
         End::Refused(Refused { at, ..refused(reason, after, refusal.message.clone()) })
     }
 
-    /// Says what has become safe since the last time.
+    /// Acknowledges what was synced since the last call.
     async fn acknowledge(&mut self) -> Result<(), End> {
         let reach = self.transfer.store.reach(self.signal, &self.stream);
         // The log may hold more than has come on this stream: what came by an earlier one.
         let upto = reach.synced.min(self.next);
-        while let Some(laid) = self.laid.pop_front_if(|laid| laid.end <= upto) {
-            self.unsynced -= laid.bytes;
-            if laid.items > 0 {
-                self.transfer.telemetry.accepted(self.source, self.signal, laid.items, laid.bytes);
+        while let Some(appended) = self.appended.pop_front_if(|appended| appended.end <= upto) {
+            self.unsynced -= appended.bytes;
+            if appended.items > 0 {
+                self.transfer.telemetry.accepted(self.source, self.signal, appended.items, appended.bytes);
             }
         }
         if upto > self.acked {
@@ -373,13 +373,13 @@ impl SignalReceiver {
         Ok(())
     }
 
-    /// Waits for the disk, says how far it is, and why this is the end.
+    /// Waits for the sync, then sends the last acknowledgement and the reason for closing.
     async fn finish(mut self, end: End) {
         if matches!(end, End::Gone) {
             return;
         }
         let settle = async {
-            while !self.laid.is_empty() && self.rounds.changed().await.is_ok() {
+            while !self.appended.is_empty() && self.rounds.changed().await.is_ok() {
                 if self.acknowledge().await.is_err() {
                     return;
                 }

@@ -53,7 +53,7 @@ impl CoreSelector {
         (self.at, self.gone_since, self.failures, self.drains) = (Some(at), None, 0, false);
     }
 
-    /// The connection is over. `drains`: the core said that it ends.
+    /// The connection is over. `drains`: the core announced that it ends.
     pub(super) fn disconnected(&mut self, drains: bool, now: Instant) {
         (self.gone_since, self.drains) = (Some(now), drains);
     }

@@ -1,10 +1,10 @@
 //! The frames of one stream that are queued, or sent and not yet acknowledged.
 //!
 //! On a slow path ([`InFlight::update_path`]) frames are bundled, and only as much is queued as keeps the connection busy. The congestion window
-//! tells a slow path after some round trips; until then up to [`QUEUE_MAX`] leave unbundled.
+//! reveals a slow path after some round trips; until then up to [`QUEUE_MAX`] leave unbundled.
 
 use super::super::bundle::BundleBuilder;
-use super::super::wire::{Begin, Cause, Frame as Slip, Gap, Message};
+use super::super::wire::{Begin, Cause, Frame as FrameMessage, Gap, Message};
 use bytes::Bytes;
 use quinn::PathStats;
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ const NARROW: f64 = 12.5e6;
 /// So many round trips with bytes waiting, and a window that began small is large if it can be.
 const ROUNDS: u32 = 8;
 
-/// Handed to the stream and not signed for.
+/// Handed to the stream and not acknowledged.
 struct Sent {
     batch: u64,
     /// Behind its numbers.
@@ -39,10 +39,10 @@ struct Sent {
 /// One stream.
 pub(super) struct InFlight {
     pub(super) epoch: Epoch,
-    /// Behind the last number that was said, or waits in `packer`.
+    /// Behind the last number that was reported, or waits in `packer`.
     pub(super) next: u64,
     pub(super) queue: VecDeque<Bytes>,
-    /// Bytes put on the queue, bytes that the connection has taken off it, and bytes that were signed for.
+    /// Bytes put on the queue, bytes that the connection has taken off it, and bytes that were acknowledged.
     queued: u64,
     written: u64,
     signed: u64,
@@ -59,7 +59,7 @@ pub(super) struct InFlight {
     packed: Vec<Frame>,
     /// What may be unsigned before more is read. Unit: bytes.
     unsigned_max: u64,
-    /// Records that left in bundles, since somebody asked.
+    /// Records that left in bundles, since the last report.
     pub(super) bundled: u64,
 }
 
@@ -132,7 +132,7 @@ impl InFlight {
         let waits = self.queued - self.signed + more > 2 * path.cwnd;
         let is_small = self.width.update_path(path, waits, now);
         self.packer = (bundles > 0 && waits && self.width.is_narrow).then(|| BundleBuilder::new(bundles));
-        // Enough for a disk there that takes its time; what still lies here can be pressed together with what comes.
+        // Enough for a disk there that takes its time; what still is here can be bundled with what comes.
         self.unsigned_max = if is_small { QUEUE_MAX + 8 * path.cwnd } else { u64::MAX };
     }
 
@@ -146,7 +146,7 @@ impl InFlight {
                 self.flush();
             }
             if let Some(packer) = &mut self.packer {
-                packer.add(slip(&frame), &raw);
+                packer.add(frame_header(&frame), &raw);
             }
             return self.packed.push(frame);
         }
@@ -158,12 +158,12 @@ impl InFlight {
     pub(super) fn flush(&mut self) {
         let frames = std::mem::take(&mut self.packed);
         let Some(packer) = self.packer.as_mut().filter(|_| !frames.is_empty()) else { return };
-        let Some((bundle, pressed)) = packer.compress(frames.iter().map(|frame| frame.payload.len()).sum()) else {
+        let Some((bundle, compressed)) = packer.compress(frames.iter().map(|frame| frame.payload.len()).sum()) else {
             return frames.into_iter().for_each(|frame| self.send_single(frame));
         };
-        let mut bytes = pressed.len() as u64;
-        self.put(Message::Bundle(bundle).bytes(pressed.len()).into());
-        self.put(pressed);
+        let mut bytes = compressed.len() as u64;
+        self.put(Message::Bundle(bundle).bytes(compressed.len()).into());
+        self.put(compressed);
         for frame in frames {
             self.bundled += u64::from(frame.items);
             // All of its bytes count with the first.
@@ -172,10 +172,10 @@ impl InFlight {
         }
     }
 
-    /// As it lies.
+    /// Unchanged.
     fn send_single(&mut self, frame: Frame) {
         let bytes = frame.payload.len();
-        self.put(Message::Frame(slip(&frame)).bytes(bytes).into());
+        self.put(Message::Frame(frame_header(&frame)).bytes(bytes).into());
         let (end, items, appended_at) = (frame.seq + 1, frame.items.into(), frame.appended_at);
         if bytes > 0 {
             self.put(frame.payload);
@@ -212,16 +212,16 @@ impl InFlight {
     pub(super) fn give_up(&mut self) {
         self.queue.clear();
         self.ends = true;
-        // Keeps the stream open for the core's last words: they say up to where it holds.
+        // Keeps the stream open for the core's last acknowledgement.
         self.sent.truncate(self.written_frames);
     }
 
-    /// Records that have left and were not signed for.
+    /// Records that have left and were not acknowledged.
     pub(super) fn under_way(&self) -> u64 {
         self.sent.iter().take(self.written_frames).map(|sent| sent.items).sum()
     }
 
-    /// Crosses off everything below `upto`, and adds it to `request`. Gives the cursor's next step, if it is one.
+    /// Marks everything below `upto` as delivered, and adds it to `request`. Gives the cursor's next step, if it is one.
     pub(super) fn settle(&mut self, upto: u64, request: &mut Request) -> Option<CursorStep> {
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.end <= upto) {
             self.written_frames -= 1;
@@ -238,9 +238,9 @@ impl InFlight {
     }
 }
 
-fn slip(frame: &Frame) -> Slip {
+fn frame_header(frame: &Frame) -> FrameMessage {
     let Frame { seq, items, raw_len, codec, hops, .. } = *frame;
-    Slip { seq, items, raw_len, codec, hops, done: 0 }
+    FrameMessage { seq, items, raw_len, codec, hops, done: 0 }
 }
 
 #[cfg(test)]

@@ -32,12 +32,12 @@ use wal::{DestinationId, Epoch, NodeId};
 const WELCOME_MAX: Duration = Duration::from_secs(10);
 /// How long the name service may take.
 const LOOK_UP_MAX: Duration = Duration::from_secs(5);
-/// After the core has said that it leaves, it closes; if it does not, we do.
+/// After the core has announced that it leaves, it closes; if it does not, we do.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 /// How long our "closed" may take to reach the core.
 const GOODBYE: Duration = Duration::from_millis(200);
 /// Pause after a connection that had been good: the core may be back already.
-const AT_ONCE: Duration = Duration::from_millis(100);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 const CLOSED: VarInt = VarInt::from_u32(0);
 
 /// One `send.edge` entry at work.
@@ -51,7 +51,7 @@ struct EdgeSender {
     name: String,
     telemetry: Telemetry,
     stop: watch::Receiver<bool>,
-    home: CoreSelector,
+    cores: CoreSelector,
     /// The core that welcomed us last.
     core: Option<NodeId>,
 }
@@ -80,7 +80,7 @@ pub fn start(
             );
         }
         let node = store.folder().node();
-        let mut courier = EdgeSender {
+        let mut sender = EdgeSender {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
             node,
@@ -88,7 +88,7 @@ pub fn start(
             name: config.node.name.clone(),
             telemetry: telemetry.clone(),
             stop: stop.clone(),
-            home: CoreSelector::new(node),
+            cores: CoreSelector::new(node),
             core: None,
             to: to.clone(),
             id: id.clone(),
@@ -98,7 +98,7 @@ pub fn start(
             .build()
             .map_err(|e| failed(format!("no event loop: {e}")))?;
         let thread = std::thread::Builder::new().name(format!("edge/{name}"));
-        let work = move || runtime.block_on(courier.rounds(&mut lanes));
+        let work = move || runtime.block_on(sender.rounds(&mut lanes));
         threads.push(thread.spawn(work).map_err(|e| failed(format!("no thread: {e}")))?);
     }
     Ok(threads)
@@ -140,14 +140,14 @@ impl EdgeSender {
             let pause = match joined {
                 Ok(joined) => {
                     backoff = Backoff::default();
-                    self.home.welcomed(joined.address);
+                    self.cores.welcomed(joined.address);
                     self.greet(&joined.core, lanes);
                     let drains = self.serve(joined, lanes).await;
-                    self.home.disconnected(drains, Instant::now());
-                    AT_ONCE.mul_f64(1.0 + fastrand::f64())
+                    self.cores.disconnected(drains, Instant::now());
+                    RECONNECT_PAUSE.mul_f64(1.0 + fastrand::f64())
                 }
                 Err(ConnectFailure(why, after)) => {
-                    self.home.failed(Instant::now());
+                    self.cores.failed(Instant::now());
                     let pause = backoff.next(fastrand::f64(), after);
                     tracing::warn!(destination = %self.id, why, pause_ms = pause.as_millis() as u64, "no core; records wait in the log");
                     lanes.iter().for_each(|lane| lane.failed(&why, pause));
@@ -162,14 +162,14 @@ impl EdgeSender {
     fn greet(&mut self, core: &Welcome, lanes: &mut [SignalSender]) {
         let moved = self.core.replace(core.node).is_some_and(|before| before != core.node);
         tracing::info!(destination = %self.id, core = core.name, node = %core.node, moved, "connected to a core");
-        let dials = self.telemetry.edges();
+        let counters = self.telemetry.edges();
         if moved {
-            dials.moved(self.id.as_str());
+            counters.moved(self.id.as_str());
         }
         for lane in lanes {
             let under_way = lane.welcomed(core.bundles as usize);
             if moved {
-                dials.repeated(self.id.as_str(), lane.signal(), under_way);
+                counters.repeated(self.id.as_str(), lane.signal(), under_way);
             }
         }
     }
@@ -181,7 +181,7 @@ impl EdgeSender {
             Ok(Err(e)) => return Err(format!("cannot look up {host}: {e}").into()),
             Err(_) => return Err(format!("looking up {host} took longer than {} s", LOOK_UP_MAX.as_secs()).into()),
         };
-        let address = self.home.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
+        let address = self.cores.select(&found, Instant::now()).ok_or_else(|| format!("{host} has no address"))?;
         let at = |e: &dyn std::fmt::Display| ConnectFailure(format!("core {host} ({address}): {e}"), None);
         let config = tls(&self.to).map_err(|e| at(&e))?;
         let config = transport::client(config, self.to.congestion).map_err(|e| at(&e))?;
@@ -193,11 +193,11 @@ impl EdgeSender {
         let socket = transport::socket(local).map_err(|e| at(&e))?;
         let runtime = std::sync::Arc::new(quinn::TokioRuntime);
         let endpoint = Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime).map_err(|e| at(&e))?;
-        let shaking = async {
+        let handshake = async {
             let connection = endpoint.connect_with(config, address, host).map_err(|e| at(&e))?.await;
             self.introduce(connection.map_err(|e| at(&explained(&e)))?).await
         };
-        match timeout(WELCOME_MAX, shaking).await {
+        match timeout(WELCOME_MAX, handshake).await {
             Ok(Ok((connection, out, inbox, core))) => {
                 Ok(CoreConnection { endpoint, connection, address, _out: out, inbox, core })
             }
@@ -210,7 +210,7 @@ impl EdgeSender {
         &self,
         connection: Connection,
     ) -> Result<(Connection, SendStream, MessageReader<RecvStream>, Welcome), ConnectFailure> {
-        // With TLS 1.3 the core judges our certificate only now: its verdict comes as the end of the connection.
+        // With TLS 1.3 the core checks our certificate only now: its verdict comes as the end of the connection.
         let gone = |connection: &Connection, e: &dyn std::fmt::Display| {
             let why = connection.close_reason().map_or_else(|| e.to_string(), |reason| explained(&reason));
             ConnectFailure(format!("core {} ({}): {why}", self.host, connection.remote_address()), None)
@@ -225,7 +225,7 @@ impl EdgeSender {
                 format!("core {} refuses us: {why}", self.host),
                 Some(Duration::from_millis(after_ms.into())),
             )),
-            _ => Err(gone(&connection, &"it did not say Welcome")),
+            _ => Err(gone(&connection, &"it did not send Welcome")),
         }
     }
 
@@ -234,7 +234,7 @@ impl EdgeSender {
         let CoreConnection { endpoint, connection, mut inbox, core, .. } = joined;
         let mut drains = false;
         let work = join_all(lanes.iter_mut().map(|lane| lane.run(&connection)));
-        let word = async {
+        let go_away = async {
             match inbox.next().await.ok().flatten().map(|arrived| arrived.message) {
                 Some(Message::Leaving(leaving)) => {
                     drains = leaving == GoAway::Draining;
@@ -245,13 +245,13 @@ impl EdgeSender {
                 _ => drop(connection.closed().await),
             }
         };
-        // Lanes end with the connection, when we are to stop, or when one of them has heard what cannot be true.
+        // Lanes end with the connection, when we are to stop, or when one of them has received what cannot be true.
         let work = async {
             let ends = work.await;
             connection.close(CLOSED, b"");
             ends
         };
-        let (ends, ()) = tokio::join!(work, word);
+        let (ends, ()) = tokio::join!(work, go_away);
         if ends.contains(&signal_sender::End::InvalidAck) {
             self.telemetry.edges().distrusted(self.id.as_str());
         }
@@ -262,7 +262,7 @@ impl EdgeSender {
     }
 }
 
-/// What the end of a connection means, for people.
+/// What the end of a connection means, for users.
 fn explained(e: &ConnectionError) -> String {
     match e {
         ConnectionError::TimedOut => "it does not answer".to_owned(),

@@ -19,13 +19,13 @@ use telemetry::{Request, Telemetry};
 use tokio::sync::watch;
 use wal::{DestinationId, Epoch, Frame, Log, ReadBatch, Reader};
 
-/// Read at once. Unit: stored bytes.
+/// Read at a time. Unit: stored bytes.
 const READ_BYTES: usize = 512 << 10;
-/// How long the first record after a silence waits for company.
+/// How long the first record after a silence waits for further records.
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause after a failed read of the log, and after an end without a word.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Said to a core that has said what cannot be true.
+/// Sent to a core whose acknowledgement is invalid.
 const DISTRUSTED: VarInt = VarInt::from_u32(3);
 /// Times that a core cannot read the same frame before it goes to quarantine.
 const MALFORMED_MAX: u32 = 4;
@@ -115,10 +115,10 @@ impl SignalSender {
         self.ledger.failed(why.to_owned(), pause);
     }
 
-    /// A core has let us in, and says how much a bundle may hold. Gives the records that were in flight to the last one.
+    /// A core has accepted the connection and announced its bundle limit. Gives the records that were in flight to the last one.
     pub(super) fn welcomed(&mut self, bundles: usize) -> u64 {
         self.ledger.succeeded();
-        // They lie compressed.
+        // They are stored compressed.
         self.bundles = if self.signal == Signal::Profiles { 0 } else { bundles };
         std::mem::take(&mut self.under_way)
     }
@@ -164,7 +164,7 @@ impl SignalSender {
         over
     }
 
-    /// Waits until there is something to send, so that no stream stands open for nothing.
+    /// Waits until there is something to send, so that no stream is open for nothing.
     async fn first(&mut self, reader: &mut Reader, connection: &Connection) -> Result<ReadBatch, StreamEnd> {
         loop {
             let batch = self.read(reader)?;
@@ -230,7 +230,7 @@ impl SignalSender {
                 Event::Stop => return StreamEnd::End(End::Stopped),
                 Event::More => wake = Some(Instant::now() + LINGER),
                 Event::Wrote(Ok(written)) => in_flight.wrote(written.bytes, written.chunks),
-                // The core reads no more, and says why on its side of the stream.
+                // The core reads no more, and gives the reason on its side of the stream.
                 Event::Wrote(Err(WriteError::Stopped(_))) => in_flight.give_up(),
                 Event::Answer(Ok(Some(Message::Durable(durable)))) => {
                     if !self.apply_ack(in_flight, durable) {
@@ -246,7 +246,7 @@ impl SignalSender {
 
     fn distrust(&self, in_flight: &InFlight, durable: Ack, connection: &Connection) -> StreamEnd {
         let why = format!(
-            "the core confirms {} up to number {}, and was sent up to {}: nothing is crossed off for it",
+            "the core confirms {} up to number {}, and was sent up to {}: nothing is marked as delivered for it",
             self.signal, durable.upto, in_flight.flown_end
         );
         tracing::error!(destination = %self.id, why, "the core cannot be believed; the connection is closed");
@@ -324,7 +324,7 @@ impl SignalSender {
         true
     }
 
-    /// Crosses off what is signed for. False: nobody can have signed for that.
+    /// Marks acknowledged frames as delivered. False: the acknowledgement covers frames that were never sent.
     fn apply_ack(&mut self, in_flight: &mut InFlight, durable: Ack) -> bool {
         if durable.upto > in_flight.flown_end {
             return false;

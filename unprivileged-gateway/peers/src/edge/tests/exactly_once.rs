@@ -4,7 +4,7 @@ use super::*;
 use wal::Origin;
 
 /// Number, codec and bytes of each frame: what must be the same on both disks.
-pub(super) fn essence(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> {
+pub(super) fn comparable(frames: &[Frame]) -> Vec<(u64, wal::Codec, u32, Vec<u8>)> {
     let number = |f: &Frame| match f.origin {
         Some(Origin::Gateway { seq, .. }) => seq,
         _ => f.seq,
@@ -24,15 +24,15 @@ async fn all_signals_arrive_once_in_order_and_as_they_lay() {
         }
     }
     for signal in Signal::ALL {
-        until("the edge has crossed off everything", || edge.ledger(signal).waiting.records == 0).await;
+        until("the edge has marked everything as delivered", || edge.ledger(signal).waiting.records == 0).await;
         let (there, here) = (core.frames(signal), edge.frames(signal));
-        assert_eq!(essence(&there), essence(&here), "{signal}");
+        assert_eq!(comparable(&there), comparable(&here), "{signal}");
         assert!(there.iter().all(|f| f.hops == 1), "{signal}");
         let ledger = edge.ledger(signal);
         assert_eq!((ledger.sent, ledger.accepted, ledger.retries), (1275, 1275, 0), "{signal}");
     }
     for signal in [Signal::Logs, Signal::Traces, Signal::Metrics] {
-        assert!(core.frames(signal).iter().any(|f| f.codec == wal::Codec::Lz4), "{signal} travel pressed");
+        assert!(core.frames(signal).iter().any(|f| f.codec == wal::Codec::Lz4), "{signal} travel in bundles");
     }
     edge.end(threads).await;
     core.end(Vec::new()).await;
@@ -64,7 +64,7 @@ async fn either_end_may_stop_and_start_again() {
         }
     }
     until("all is there", || core.frames(Signal::Logs).len() >= n as usize).await;
-    until("and crossed off", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    until("and marked as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let items: Vec<u32> = core.frames(Signal::Logs).iter().map(|f| f.items).collect();
     assert_eq!(items, (1..=n).collect::<Vec<_>>(), "once, and in order");
     edge.end(threads).await;

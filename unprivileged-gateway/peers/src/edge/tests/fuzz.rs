@@ -1,4 +1,4 @@
-//! The fuzz body of the hop (`unprivileged-gateway/fuzz`), played for a moment.
+//! The fuzz body of the edge protocol (`unprivileged-gateway/fuzz`), run for a moment.
 
 #[path = "../../../../fuzz/bodies/edge_protocol.rs"]
 mod edge_protocol;
@@ -13,9 +13,9 @@ use wire::{
 };
 
 #[test]
-fn a_stream_from_anybody() {
+fn arbitrary_stream() {
     let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
-    let said = [
+    let reported = [
         Message::Hello(Hello { version: 1, node, epoch, name: "édge-1".into() }),
         Message::Welcome(Welcome { version: 1, node, name: String::new(), bundles: 9 }),
         Message::Begin(Begin { signal: 2, epoch, first: 5, next: 6, last: 9 }),
@@ -29,7 +29,7 @@ fn a_stream_from_anybody() {
         Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
     ];
     let frame = Message::Frame(Frame { seq: 7, items: 1, raw_len: 9, codec: Codec::Lz4, hops: 2, done: 5 });
-    let mut seeds: Vec<Vec<u8>> = said.iter().map(|message| message.bytes(0)).collect();
+    let mut seeds: Vec<Vec<u8>> = reported.iter().map(|message| message.bytes(0)).collect();
     seeds.push([frame.bytes(6), b"letter".to_vec()].concat());
     let mut packer = bundle::BundleBuilder::new(1 << 20);
     for seq in 1..4 {
@@ -38,8 +38,8 @@ fn a_stream_from_anybody() {
             b"letter, and letter, and letter",
         );
     }
-    let (said, pressed) = packer.compress(usize::MAX).expect("it is likely");
-    seeds.push([&Message::Bundle(said).bytes(pressed.len()), &pressed[..]].concat());
+    let (reported, compressed) = packer.compress(usize::MAX).expect("it is likely");
+    seeds.push([&Message::Bundle(reported).bytes(compressed.len()), &compressed[..]].concat());
     seeds.push(seeds.concat());
-    smoke::play(&seeds, edge_protocol::messages);
+    smoke::run_case(&seeds, edge_protocol::messages);
 }

@@ -22,16 +22,16 @@ impl TestSetup {
         std::fs::write(&file, key).expect("a temporary folder takes a file");
         let cluster = format!("cluster: {{ listen: '127.0.0.1:0', key_file: '{}' }}\n", file.display());
         let member = self.open(name, &format!("receive: {{ otlp: {{}} }}\n{cluster}{sends}"));
-        let bond = ClusterAuth::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
+        let cluster_auth = ClusterAuth::open(Arc::new(ArcSwap::from_pointee(member.config.clone())))
             .expect("the key is there")
             .expect("there is a cluster");
-        (member, bond)
+        (member, cluster_auth)
     }
 }
 
 impl Gateway {
     /// Lets members in that leave.
-    fn listen(&self, bond: &ClusterAuth) -> (SocketAddr, OrphanedLogs, tokio::task::JoinHandle<()>) {
+    fn listen(&self, cluster_auth: &ClusterAuth) -> (SocketAddr, OrphanedLogs, tokio::task::JoinHandle<()>) {
         let (budget, orphans) = (Budget::new(32 << 20), OrphanedLogs::open(&self.config.storage.path));
         let parts = Parts {
             store: &self.store,
@@ -41,8 +41,8 @@ impl Gateway {
             name: "heir",
         };
         let at = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listener =
-            Listener::bind_hand_over(at, bond.clone(), orphans.clone(), &parts).unwrap_or_else(|e| panic!("{e}"));
+        let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), &parts)
+            .unwrap_or_else(|e| panic!("{e}"));
         let address = listener.local_addr().expect("it is bound");
         (address, orphans, tokio::spawn(listener.serve(self.stop.subscribe())))
     }
@@ -80,14 +80,14 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
     // `a` has had the first two, `b` none.
     let log = leaving_node.store.log(Signal::Logs).expect("it is served").log.clone();
     log.advance(&DestinationId::new("loki", "a"), 3, 3, 0);
-    // Three pieces lie in quarantine; the middle one was sent again.
+    // Three pieces are in quarantine; the middle one was sent again.
     for text in ["first", "sent", "second"] {
         leaving_node.store.quarantine().store(&refused(text)).await.unwrap_or_else(|e| panic!("{}", e.message));
     }
     let pieces = leaving_node.store.quarantine().log().reader(0).read(usize::MAX).expect("it can be read").frames;
     leaving_node.store.quarantine().mark_resolved(&[pieces[1].hash]).await.unwrap_or_else(|e| panic!("{}", e.message));
     successor.store.quarantine().store(&refused("its own")).await.unwrap_or_else(|e| panic!("{}", e.message));
-    // Of this life's end only what was synced is known to the next one.
+    // The next start knows only what was synced.
     let folder = tempfile::tempdir().expect("a temporary folder");
     let before = folder.path().join("before");
     let one = SuccessorConnection::connect(address, &ours, &leaving_node.store, "leaver")
@@ -115,7 +115,7 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
     until("the rest is on the list", || orphans.all().len() == 1).await;
     leaving_node.end(Vec::new()).await;
 
-    // The same disk as it was before anything was crossed off: a process that was killed in the middle.
+    // The same disk as it was before anything was marked as delivered: a process that was killed in the middle.
     std::fs::remove_dir_all(scenario.dir.path().join("leaver")).expect("it is ours");
     std::fs::rename(&before, scenario.dir.path().join("leaver")).expect("it is ours");
     let (again, ours) = scenario.member("leaver", "a key of all members", SENDS);
@@ -139,7 +139,7 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_and_members_that_send_elsewhere_get_nothing_and_give_nothing() {
+async fn unknown_peers_and_members_that_send_elsewhere_get_nothing_and_give_nothing() {
     let scenario = TestSetup::new();
     let (successor, theirs) = scenario.member("heir", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);

@@ -1,8 +1,10 @@
-//! Strangers at the gate, edges that break the rules, and a core that lies.
+//! Unauthenticated clients, edges that break the protocol, and a core with false acknowledgements.
 
 use super::super::message_reader::MessageReader;
 use super::super::transport;
-use super::super::wire::{self, ALPN, Ack, Begin, Frame as Slip, HOPS_MAX, Hello, Message, Reason, Refused, Welcome};
+use super::super::wire::{
+    self, ALPN, Ack, Begin, Frame as FrameMessage, HOPS_MAX, Hello, Message, Reason, Refused, Welcome,
+};
 use super::*;
 use config::{ClientTls, Congestion, ServerTls};
 use net::client_tls::client_config;
@@ -32,7 +34,7 @@ impl TestSetup {
     }
 
     /// A core whose every word is the test's.
-    pub(super) fn played(&self, name: &str) -> Endpoint {
+    pub(super) fn fake(&self, name: &str) -> Endpoint {
         let Pair { cert, key } = self.pair(name);
         let files = ServerTls { cert_file: cert, key_file: key, client_ca_file: Some(self.authority.ca()) };
         let tls = net::tls::Server::load(&files, &[ALPN]).expect("good files");
@@ -49,7 +51,7 @@ impl TestSetup {
         (endpoint, connection)
     }
 
-    /// What the core shows to whoever comes now.
+    /// The certificate that the core presents now.
     pub(super) async fn certificate_of(&self, pair: &Pair, core: SocketAddr) -> Vec<u8> {
         let (_endpoint, connection) = self.dial(pair, core).await;
         let shown = connection.peer_identity().expect("the core has shown something");
@@ -81,11 +83,11 @@ impl RawEdge {
 
 fn frame(seq: u64, hops: u8) -> Vec<u8> {
     let payload = b"letter";
-    let slip = Slip { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Raw, hops, done: 0 };
-    [Message::Frame(slip).bytes(payload.len()), payload.to_vec()].concat()
+    let frame_header = FrameMessage { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Raw, hops, done: 0 };
+    [Message::Frame(frame_header).bytes(payload.len()), payload.to_vec()].concat()
 }
 
-/// Lets an edge in that a played core has accepted. The stream is to be kept.
+/// Lets an edge in that a fake core has accepted. The stream is to be kept.
 pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
     let (mut control, _hello) = edge.accept_bi().await.expect("it says Hello");
     let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles };
@@ -93,17 +95,17 @@ pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
     control
 }
 
-/// Everything that the core says on a stream.
+/// Everything that the core sends on a stream.
 pub(super) async fn answers(mut inbox: MessageReader<RecvStream>) -> Vec<Message> {
     let mut all = Vec::new();
-    while let Ok(Some(arrived)) = tokio::time::timeout(PATIENCE, inbox.next()).await.expect("it ends") {
+    while let Ok(Some(arrived)) = tokio::time::timeout(TIMEOUT, inbox.next()).await.expect("it ends") {
         all.push(arrived.message);
     }
     all
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_no_good_certificate_is_not_let_in_and_reads_why() {
+async fn an_edge_without_a_valid_certificate_is_refused_with_the_reason() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let edge = scenario.edge("edge", address);
@@ -146,8 +148,8 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
         let port = of.endpoint.local_addr().expect("it has one").port().to_string();
         assert!(refused.why.contains(&port), "{port} in {}", refused.why);
     }
-    assert!(first.connection.close_reason().is_none(), "whoever sits there is not disturbed");
-    // Cut off without a word: its packets come from elsewhere now, and nobody hears what it is told.
+    assert!(first.connection.close_reason().is_none(), "the first connection is not disturbed");
+    // Cut off silently: its packets come from another address now, and replies are lost.
     let elsewhere = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
     first.endpoint.rebind(elsewhere).expect("another socket");
     let next = scenario.connect_raw(&mine, address, start(4)).await;
@@ -164,26 +166,26 @@ async fn a_node_belongs_to_one_name_and_sits_in_one_place() {
 async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
-    let stranger = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
-    let (mut out, inbox) = stranger.stream(start(1), 7).await;
+    let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
+    let (mut out, inbox) = foreign.stream(start(1), 7).await;
     out.write_all(&[frame(7, 0), frame(8, 0), frame(10, 0), frame(9, 0)].concat()).await.expect("room");
-    let said = answers(inbox).await;
-    assert!(matches!(said.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{said:?}");
-    assert!(said.contains(&Message::Durable(Ack { upto: 9 })), "{said:?}");
-    assert!(!said.contains(&Message::Durable(Ack { upto: 10 })), "{said:?}");
-    // It goes on at what was confirmed; what comes twice is stored once.
-    let (mut out, inbox) = stranger.stream(start(1), 8).await;
+    let reported = answers(inbox).await;
+    assert!(matches!(reported.last(), Some(Message::Refused(Refused { reason: Reason::Order, .. }))), "{reported:?}");
+    assert!(reported.contains(&Message::Durable(Ack { upto: 9 })), "{reported:?}");
+    assert!(!reported.contains(&Message::Durable(Ack { upto: 10 })), "{reported:?}");
+    // It continues at what was confirmed; what comes twice is stored once.
+    let (mut out, inbox) = foreign.stream(start(1), 8).await;
     out.write_all(&[frame(8, 0), frame(9, 0), frame(10, HOPS_MAX)].concat()).await.expect("room");
-    let said = answers(inbox).await;
+    let reported = answers(inbox).await;
     let unfit = Some(Reason::UnacceptableFrame);
-    let last = said.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
-    assert_eq!((last.map(|l| l.0), last.map(|l| l.1)), (unfit, Some(10)), "it has passed too many: {said:?}");
+    let last = reported.last().and_then(|m| if let Message::Refused(r) = m { Some((r.reason, r.at)) } else { None });
+    assert_eq!((last.map(|l| l.0), last.map(|l| l.1)), (unfit, Some(10)), "it has passed too many: {reported:?}");
     assert_eq!(core.frames(Signal::Logs).len(), 3);
     // Not a message at all.
-    let (mut out, inbox) = stranger.stream(start(1), 10).await;
+    let (mut out, inbox) = foreign.stream(start(1), 10).await;
     out.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("room");
-    let said = answers(inbox).await;
-    assert!(matches!(said[..], [Message::Refused(Refused { reason: Reason::Malformed, .. })]), "{said:?}");
+    let reported = answers(inbox).await;
+    assert!(matches!(reported[..], [Message::Refused(Refused { reason: Reason::Malformed, .. })]), "{reported:?}");
     assert_eq!((core.refused("order"), core.refused("unfit"), core.refused("malformed")), (1, 1, 1));
     core.end(Vec::new()).await;
 }
@@ -191,7 +193,7 @@ async fn numbers_that_jump_end_the_stream_and_nothing_behind_them_is_taken() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
     let scenario = TestSetup::new();
-    let liar = scenario.played("liar");
+    let liar = scenario.fake("liar");
     let edge = scenario.edge("edge", liar.local_addr().expect("it is bound"));
     edge.offer(Signal::Logs, 3, body(1, 10)).await;
     let threads = edge.send();
@@ -202,22 +204,22 @@ async fn a_core_that_confirms_what_it_was_not_sent_is_not_believed() {
             let Ok((mut out, from)) = connection.accept_bi().await else { continue };
             let mut inbox = MessageReader::new(from, Some(Budget::new(1 << 20)));
             while let Ok(Some(arrived)) = inbox.next().await {
-                if let Message::Frame(slip) = arrived.message {
-                    let _ = out.write_all(&Message::Durable(Ack { upto: slip.seq + 2 }).bytes(0)).await;
+                if let Message::Frame(frame_header) = arrived.message {
+                    let _ = out.write_all(&Message::Durable(Ack { upto: frame_header.seq + 2 }).bytes(0)).await;
                 }
             }
         }
     });
     until("the lie is counted", || edge.telemetry.edges().distrusted_by("edge/core") > 0).await;
     let error = edge.last_error(Signal::Logs);
-    assert!(error.contains("nothing is crossed off"), "{error}");
+    assert!(error.contains("nothing is marked as delivered"), "{error}");
     assert_eq!((edge.ledger(Signal::Logs).waiting.records, edge.ledger(Signal::Logs).sent), (3, 0));
     edge.end(threads).await;
     lies.abort();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_no_core_can_take_is_laid_aside_and_holds_up_nobody() {
+async fn frames_that_no_core_can_take_are_quarantined_and_block_nothing() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core_with(0, 1 << 20, |_| {});
     let edge = scenario.edge("edge", address);
@@ -234,7 +236,7 @@ async fn what_no_core_can_take_is_laid_aside_and_holds_up_nobody() {
         payload: b"letter",
     };
     edge.store.relay(Signal::Logs, Source::Edge, &far).expect("it is taken");
-    // More than all memory of that core, also when it is pressed.
+    // More than all memory of that core, also when it is compressed.
     let noise = (0..1u32 << 18).flat_map(|i| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()).to_le_bytes());
     edge.offer(Signal::Logs, 4, noise.collect()).await;
     edge.offer(Signal::Logs, 8, body(1, 10)).await;

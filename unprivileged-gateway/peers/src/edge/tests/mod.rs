@@ -1,4 +1,4 @@
-//! Both ends in one process, over the loopback interface; and each of them against somebody who does not keep to the rules.
+//! Both ends in one process, over the loopback interface; and each of them against a peer that breaks the protocol.
 
 mod exactly_once;
 mod fuzz;
@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use wal::Frame;
 
 /// Nothing here takes this long; a test that waits for it has failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Certificates and folders of one scenario.
 struct TestSetup {
@@ -169,7 +169,7 @@ impl Gateway {
 async fn until(what: &str, mut true_now: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !true_now() {
-        assert!(begun.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain for: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "waited {TIMEOUT:?} in vain for: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

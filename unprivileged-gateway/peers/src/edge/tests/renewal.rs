@@ -1,4 +1,4 @@
-//! Certificates and connections grow old while records flow: nobody inside is disturbed, and nothing is lost or stored twice.
+//! Certificates and connections grow old while records flow: no established connection is disturbed, and nothing is lost or stored twice.
 
 use super::*;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn flow(edge: &Arc<Gateway>) -> (watch::Sender<bool>, tokio::task::JoinHandle<u3
 async fn all_is_there_once(core: &Gateway, edge: &Gateway, offered: u32) {
     assert!(offered > 100, "{offered} are no flow");
     for (at, signal) in Signal::ALL.into_iter().enumerate() {
-        until("the edge has crossed off everything", || edge.ledger(signal).waiting.records == 0).await;
+        until("the edge has marked everything as delivered", || edge.ledger(signal).waiting.records == 0).await;
         let items: Vec<u32> = core.frames(signal).iter().map(|frame| frame.items).collect();
         assert_eq!(items, (1..=offered).filter(|n| *n as usize % 4 == at).collect::<Vec<_>>(), "{signal}");
     }
@@ -36,7 +36,7 @@ fn der(path: &Path) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_nobody() {
+async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_no_connection() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
     let edge = Arc::new(scenario.edge("edge", address));
@@ -54,7 +54,7 @@ async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_nobody() {
         if shown == new {
             break;
         }
-        assert!(shown == old && begun.elapsed() < PATIENCE, "neither the old nor the new one, or too late");
+        assert!(shown == old && begun.elapsed() < TIMEOUT, "neither the old nor the new one, or too late");
         // Between two looks.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -66,7 +66,7 @@ async fn a_renewed_certificate_is_shown_to_the_next_and_disturbs_nobody() {
     let _ = enough.send(true);
     let offered = offering.await.expect("it ends well");
     all_is_there_once(&core, &edge, offered).await;
-    Arc::into_inner(edge).expect("nobody offers any more").end(threads).await;
+    Arc::into_inner(edge).expect("no sender offers any more").end(threads).await;
     core.end(Vec::new()).await;
 }
 
@@ -96,6 +96,6 @@ async fn connections_that_reach_their_age_are_renewed_without_a_gap() {
     let offered = offering.await.expect("it ends well");
     all_is_there_once(&core, &edge, offered).await;
     assert_eq!(edge.last_error(Signal::Logs), "", "growing old is no error");
-    Arc::into_inner(edge).expect("nobody offers any more").end(threads).await;
+    Arc::into_inner(edge).expect("no sender offers any more").end(threads).await;
     core.end(Vec::new()).await;
 }

@@ -1,8 +1,8 @@
-//! A path on which a window of bytes takes long: frames travel in bundles there, and lie at the core as they lay at the edge.
+//! A path on which a window of bytes takes long: frames travel in bundles there, and are at the core as they were at the edge.
 
 use super::super::message_reader::MessageReader;
-use super::super::wire::{Ack, Bundle, Frame as Slip, Message, Reason, Refused};
-use super::exactly_once::essence;
+use super::super::wire::{Ack, Bundle, Frame as FrameMessage, Message, Reason, Refused};
+use super::exactly_once::comparable;
 use super::hostile::{answers, start, welcome};
 use super::*;
 use tokio::net::UdpSocket;
@@ -15,7 +15,7 @@ const LATE: Duration = Duration::from_millis(5);
 /// Of the large datagrams of a side one in so many is lost, which keeps its window small.
 const LOST: usize = 25;
 
-/// Carries datagrams between whoever comes and `to`, in order, late, and not all of them. Gives the address to come to.
+/// Carries datagrams between any client and `to`, in order, late, and not all of them. Gives the address to come to.
 async fn lossy_path(to: SocketAddr) -> SocketAddr {
     let near = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
     let far = Arc::new(UdpSocket::bind("127.0.0.1:0").await.expect("a socket"));
@@ -35,7 +35,7 @@ fn way(
     whom: watch::Receiver<SocketAddr>,
     comes: Option<watch::Sender<SocketAddr>>,
 ) {
-    let (boats, mut due) = mpsc::unbounded_channel();
+    let (delayed, mut due) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         let (mut buffer, mut large) = ([0; 2_048], 0);
         while let Ok((length, sender)) = from.recv_from(&mut buffer).await {
@@ -44,7 +44,7 @@ fn way(
             }
             large += usize::from(length > 1_000);
             if length <= 1_000 || large % LOST != 0 {
-                let _ = boats.send((Instant::now() + LATE, buffer[..length].to_vec()));
+                let _ = delayed.send((Instant::now() + LATE, buffer[..length].to_vec()));
             }
         }
     });
@@ -63,7 +63,7 @@ fn noise() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_are_bundled_on_a_narrow_path_and_lie_there_as_they_lay_here() {
+async fn frames_are_bundled_on_a_narrow_path_and_are_there_as_they_lay_here() {
     let scenario = TestSetup::new();
     let (core, address, listening) = scenario.core(0);
     let edge = scenario.edge("edge", lossy_path(address).await);
@@ -73,9 +73,9 @@ async fn frames_are_bundled_on_a_narrow_path_and_lie_there_as_they_lay_here() {
         edge.offer(Signal::Logs, n, [noise.clone(), rest].concat()).await;
     }
     let threads = edge.send();
-    until("the edge has crossed off everything", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     let (there, here) = (core.frames(Signal::Logs), edge.frames(Signal::Logs));
-    assert_eq!(essence(&there), essence(&here));
+    assert_eq!(comparable(&there), comparable(&here));
     assert!([Codec::Raw, Codec::Lz4].iter().all(|codec| there.iter().any(|f| f.codec == *codec)));
     let (ledger, bundled) = (edge.ledger(Signal::Logs), edge.telemetry.edges().bundled_by("edge/core", Signal::Logs));
     assert!(ledger.sent == 20_100 && bundled > 0, "{bundled} of {} records were bundled", ledger.sent);
@@ -85,19 +85,20 @@ async fn frames_are_bundled_on_a_narrow_path_and_lie_there_as_they_lay_here() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
+async fn an_arbitrary_bundle_is_accepted_up_to_its_first_error() {
     let scenario = TestSetup::new();
     let (core, address, _listening) = scenario.core(0);
-    let stranger = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
+    let foreign = scenario.connect_raw(&scenario.pair("mine"), address, start(1)).await;
     let frame = |seq: u64| {
         let payload = format!("letter {seq}").into_bytes();
-        // It lay pressed there, and is not worth it here.
-        let slip = Slip { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Lz4, hops: 0, done: 0 };
-        [Message::Frame(slip).bytes(payload.len()), payload].concat()
+        // It was compressed there, and is not worth it here.
+        let frame_header =
+            FrameMessage { seq, items: 1, raw_len: payload.len() as u32, codec: Codec::Lz4, hops: 0, done: 0 };
+        [Message::Frame(frame_header).bytes(payload.len()), payload].concat()
     };
-    let bundle = |content: &[u8], says: usize| {
-        let pressed = zstd::bulk::compress(content, 1).expect("it has room");
-        [Message::Bundle(Bundle { content: says as u32 }).bytes(pressed.len()), pressed].concat()
+    let bundle = |content: &[u8], reports: usize| {
+        let compressed = zstd::bulk::compress(content, 1).expect("it has room");
+        [Message::Bundle(Bundle { content: reports as u32 }).bytes(compressed.len()), compressed].concat()
     };
     let (good, jump, cut) = ([frame(7), frame(8)].concat(), [frame(9), frame(11)].concat(), frame(10));
     let cases = [
@@ -107,16 +108,18 @@ async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
         (10, bundle(&cut[..cut.len() - 1], cut.len() - 1), 10, Some(Reason::Malformed)),
     ];
     for (next, bytes, held, wrong) in cases {
-        let (mut out, inbox): (_, MessageReader<_>) = stranger.stream(start(1), next).await;
+        let (mut out, inbox): (_, MessageReader<_>) = foreign.stream(start(1), next).await;
         out.write_all(&bytes).await.expect("room");
         out.finish().expect("it is open");
-        let said = answers(inbox).await;
-        let refused = said
+        let reported = answers(inbox).await;
+        let refused = reported
             .iter()
             .find_map(|m| if let Message::Refused(Refused { reason, .. }) = m { Some(*reason) } else { None });
-        let durable =
-            said.iter().filter_map(|m| if let Message::Durable(Ack { upto }) = m { Some(*upto) } else { None }).max();
-        assert_eq!((durable.unwrap_or(next), refused), (held, wrong), "{said:?}");
+        let durable = reported
+            .iter()
+            .filter_map(|m| if let Message::Durable(Ack { upto }) = m { Some(*upto) } else { None })
+            .max();
+        assert_eq!((durable.unwrap_or(next), refused), (held, wrong), "{reported:?}");
     }
     let there: Vec<(Codec, Vec<u8>)> =
         core.frames(Signal::Logs).iter().map(|f| (f.codec, f.payload.to_vec())).collect();
@@ -127,19 +130,19 @@ async fn a_bundle_from_anybody_is_taken_up_to_what_is_wrong_in_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
     let scenario = TestSetup::new();
-    let played = scenario.played("old");
-    let edge = scenario.edge("edge", lossy_path(played.local_addr().expect("it is bound")).await);
+    let fake = scenario.fake("old");
+    let edge = scenario.edge("edge", lossy_path(fake.local_addr().expect("it is bound")).await);
     // Enough for many more bundles behind the first one.
     for _ in 0..400 {
         edge.offer(Signal::Logs, 1, noise()).await;
     }
     let core = tokio::spawn(async move {
-        let connection = played.accept().await.expect("it is open").await.expect("an edge comes");
+        let connection = fake.accept().await.expect("it is open").await.expect("an edge comes");
         let (_control, mut bundles) = (welcome(&connection, 1 << 20).await, 0);
         while let Ok((mut out, from)) = connection.accept_bi().await {
             let mut inbox = MessageReader::new(from, Some(Budget::new(4 << 20)));
             while let Ok(Some(arrived)) = inbox.next().await {
-                let Message::Frame(slip) = arrived.message else {
+                let Message::Frame(frame_header) = arrived.message else {
                     if !matches!(arrived.message, Message::Bundle(_)) {
                         continue;
                     }
@@ -148,13 +151,13 @@ async fn a_core_that_cannot_read_a_bundle_gets_frames_one_by_one() {
                     let _ = out.write_all(&Message::Refused(no).bytes(0)).await;
                     break;
                 };
-                let _ = out.write_all(&Message::Durable(Ack { upto: slip.seq + 1 }).bytes(0)).await;
+                let _ = out.write_all(&Message::Durable(Ack { upto: frame_header.seq + 1 }).bytes(0)).await;
             }
         }
         bundles
     });
     let threads = edge.send();
-    until("the edge has crossed off everything", || edge.ledger(Signal::Logs).waiting.records == 0).await;
+    until("the edge has marked everything as delivered", || edge.ledger(Signal::Logs).waiting.records == 0).await;
     assert_eq!(edge.ledger(Signal::Logs).sent, 400);
     edge.end(threads).await;
     assert_eq!(core.await.expect("it ends with its edge"), 1, "bundles that were tried");

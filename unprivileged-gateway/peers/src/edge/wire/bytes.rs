@@ -12,12 +12,12 @@ use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 
 /// Bytes in front of every message.
 pub const HEAD_BYTES: usize = 8;
-/// Longest message without its freight. Unit: bytes.
+/// Longest message without its bulk. Unit: bytes.
 pub const BODY_BYTES_MAX: usize = 2_048;
 /// Longest text in a message; a longer one is cut. Unit: bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// The slip in front of a message.
+/// The header in front of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHeader {
     kind: u8,
@@ -31,11 +31,11 @@ const FRAME: u8 = 6;
 const BUNDLE: u8 = 13;
 
 fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
-    Err(Malformed { part: "message of the hop", what, at })
+    Err(Malformed { part: "message of the edge protocol", what, at })
 }
 
 impl MessageHeader {
-    /// Errors: a kind nobody knows, or a length that may not be.
+    /// Errors: an unknown kind, or an invalid length.
     pub fn read(bytes: &[u8; HEAD_BYTES]) -> Result<MessageHeader, Malformed> {
         let [kind, zero, low, high, bulk @ ..] = *bytes;
         let head = MessageHeader {
@@ -124,9 +124,9 @@ impl Message {
                 out.extend(durable.upto.to_le_bytes());
                 8
             }
-            Message::Pledge(pledge) => {
-                out.extend(pledge.proof);
-                out.extend(pledge.rules.to_le_bytes());
+            Message::Pledge(key_proof) => {
+                out.extend(key_proof.proof);
+                out.extend(key_proof.rules.to_le_bytes());
                 9
             }
             Message::Waiting(waiting) => {
@@ -204,7 +204,7 @@ impl Fields<'_> {
         let len = usize::from(self.take().map(u16::from_le_bytes)?);
         let (text, rest) = self.0.split_at_checked(len).filter(|_| len <= TEXT_BYTES_MAX)?;
         self.0 = rest;
-        // It is shown to people: what could steer a terminal or a log is not.
+        // It is shown to users: what could steer a terminal or a log is not.
         let text = std::str::from_utf8(text).ok()?;
         Some(text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
@@ -221,7 +221,7 @@ impl Fields<'_> {
                 version: self.version()?,
                 node: NodeId(self.take()?),
                 name: self.text()?,
-                // Cores said nothing of bundles before they took them.
+                // Cores without bundle support omit this field.
                 bundles: if self.0.is_empty() { 0 } else { self.u32()? },
             }),
             3 => Message::Leaving(match self.u8()? {
@@ -321,7 +321,7 @@ mod tests {
                 let is_older = matches!(message, Message::Welcome(_)) && cut + 4 == bytes.len();
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
-            // A later version may say more.
+            // A later version may append more.
             let mut longer = bytes.clone();
             longer.extend([1, 2, 3]);
             longer[2..4].copy_from_slice(&((bytes.len() + 3 - HEAD_BYTES) as u16).to_le_bytes());
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_refused_before_anybody_takes_memory_for_them() {
+    fn lengths_are_refused_before_memory_is_allocated_for_them() {
         let head = |kind: u8, body: u16, bulk: u32| {
             let mut bytes = [kind, 0, 0, 0, 0, 0, 0, 0];
             bytes[2..4].copy_from_slice(&body.to_le_bytes());

@@ -4,7 +4,7 @@
 
 use wal::{Codec, Epoch, NodeId};
 
-/// Version of everything below; both sides say theirs first.
+/// Version of everything below; both sides send theirs first.
 pub const VERSION: u16 = 1;
 /// Gateways that a record may pass. Two that send to each other would otherwise carry it round for ever.
 pub const HOPS_MAX: u8 = 4;
@@ -17,7 +17,7 @@ pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
 /// Stands for the quarantine where a signal is named: of a member whose disk ends with it.
 pub const QUARANTINE: u8 = 4;
 
-/// Everything that is said.
+/// Everything that is reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     Hello(Hello),
@@ -34,7 +34,7 @@ pub enum Message {
     Waiting(PendingDestination),
     Held(StoredUpTo),
     Remains(UndeliveredRest),
-    /// Frames that travel pressed together follow (`bundle.rs`).
+    /// Frames that travel compressed together follow (`bundle.rs`).
     Bundle(Bundle),
 }
 
@@ -45,7 +45,7 @@ pub struct Hello {
     pub node: NodeId,
     /// Of this start.
     pub epoch: Epoch,
-    /// Shown to people.
+    /// Shown to users.
     pub name: String,
 }
 
@@ -68,7 +68,7 @@ pub enum GoAway {
     Draining,
 }
 
-/// Why not, and when to ask again.
+/// Why not, and when to retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub reason: Reason,
@@ -94,7 +94,7 @@ pub enum Reason {
     Unavailable = 5,
     /// Nothing here takes this signal.
     Unserved = 6,
-    /// This one frame, for good.
+    /// This one frame, permanently.
     UnacceptableFrame = 7,
     /// A number is missing, or came twice.
     Order = 8,
@@ -117,13 +117,13 @@ pub struct Begin {
     pub epoch: Epoch,
     /// The edge's synced cursor: nothing below it will ever come again.
     pub first: u64,
-    /// Where this stream goes on: what lies between `first` and here was acknowledged, by whichever core.
+    /// Where this stream continues: what is between `first` and here was acknowledged, by whichever core.
     pub next: u64,
     /// Behind the newest number that the edge has given.
     pub last: u64,
 }
 
-/// A frame as it lies on the edge's disk.
+/// A frame as it is on the edge's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub seq: u64,
@@ -152,13 +152,13 @@ pub struct Gap {
 pub enum Cause {
     /// The edge's disk has damaged or lost them.
     Damaged = 1,
-    /// They were never given to a frame that anybody holds.
+    /// They were never given to a stored frame.
     Unused = 2,
     /// This destination does not get them, by the operator's choice.
     Excluded = 3,
-    /// They lie in the edge's quarantine.
+    /// They are in the edge's quarantine.
     Quarantined = 4,
-    /// Everybody has them.
+    /// Every destination has them.
     Delivered = 5,
 }
 
@@ -192,16 +192,16 @@ pub struct StoredUpTo {
     pub upto: u64,
 }
 
-/// What a member leaves on its volume because nobody could take it in time.
+/// What a member leaves on its volume because no successor could take it in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UndeliveredRest {
     pub records: u64,
     pub bytes: u64,
-    /// Which life of the member this is: the `incarnation` of its card.
+    /// Which start of the member this is: the `incarnation` of its record.
     pub life: u64,
 }
 
-/// Several frames, pressed as one.
+/// Several frames, compressed as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bundle {
     /// Bytes that it holds once it is open.
@@ -209,7 +209,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Whether so many bytes may become what it says.
+    /// Whether so many bytes may expand to the declared length.
     pub fn is_likely(self, bulk: usize) -> bool {
         self.content as usize <= BUNDLE_BYTES_MAX.min(bulk.saturating_mul(BUNDLE_RATIO_MAX))
     }

@@ -1,4 +1,4 @@
-//! The form that an edge and its core fill in: [`message`] is what can be said, [`bytes`] how it is written. Neither knows a socket.
+//! The edge protocol: [`message`] defines its messages and [`bytes`] encodes them. Neither knows a socket.
 
 pub mod bytes;
 mod message;

@@ -1,9 +1,9 @@
 //! OTLP/JSON in, OTLP protobuf out, in one pass.
 //!
-//! Serde_json reads the text; the tables of [`schema`] say what each name becomes; bytes go straight into one buffer. Structs in
-//! between would cost up to eighty times the text in memory (`{}` is a record) and a published decoder of that kind was found to lose
-//! values silently: a gauge of "NaN", an enum by name. Limitation: nested lengths are not known beforehand, so each message of 128
-//! bytes or more is moved once, by a byte or two, when its length is written in front of it.
+//! Serde_json reads the text; the tables of [`schema`] define what each name becomes; bytes go straight into one buffer. Structs in between would
+//! cost up to eighty times the text in memory (`{}` is a record) and a published decoder of that kind was found to lose values silently: a gauge of
+//! "NaN", an enum by name. Limitation: nested lengths are not known beforehand, so each message of 128 bytes or more is moved once, by a byte or two,
+//! when its length is written in front of it.
 
 mod characters;
 mod schema;
@@ -18,7 +18,7 @@ use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visito
 use serde_json::value::RawValue;
 use std::fmt;
 
-/// How deep messages may lie inside one another; a record's body lies at 4, each list inside it adds 2.
+/// How deep messages may be nested; a record's body is at 4, each list inside it adds 2.
 const NESTING_MAX: u32 = 32;
 /// The most that text can grow: `0,` in an array of fixed 64-bit numbers.
 pub(super) const GROWTH_MAX: u64 = 4;
@@ -264,7 +264,7 @@ impl<'de> DeserializeSeed<'de> for ElementSeed<'_> {
     }
 }
 
-/// Reads one value of a field's type and writes it, with its tag unless it lies in a packed array.
+/// Reads one value of a field's type and writes it, with its tag unless it is in a packed array.
 struct ValueVisitor<'a> {
     field: &'static Field,
     out: &'a mut Out,
@@ -443,7 +443,7 @@ fn double(text: &str) -> Option<f64> {
         "NaN" => Some(f64::NAN),
         "Infinity" => Some(f64::INFINITY),
         "-Infinity" => Some(f64::NEG_INFINITY),
-        // Rust also reads "inf" and "nan", which are nobody's JSON.
+        // Rust also reads "inf" and "nan", which are not JSON.
         _ => text.parse().ok().filter(|value: &f64| value.is_finite()),
     }
 }

@@ -82,7 +82,7 @@ async fn a_request_without_records_is_fine_and_goes_nowhere() -> Outcome {
 }
 
 #[tokio::test]
-async fn what_nobody_takes_is_unimplemented() -> Outcome {
+async fn an_unserved_signal_is_unimplemented() -> Outcome {
     let listeners = open_listeners();
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     for path in [METRICS, "/grpc.health.v1.Health/Check", "/"] {
@@ -147,7 +147,7 @@ async fn a_wrong_credential_is_unauthenticated() -> Outcome {
     Ok(())
 }
 
-/// One call with hand-made bytes and headers; the gRPC status, wherever it stands.
+/// One call with hand-made bytes and headers; the gRPC status, wherever it is.
 pub(super) async fn raw(
     to: SocketAddr,
     headers: &[(&str, &str)],

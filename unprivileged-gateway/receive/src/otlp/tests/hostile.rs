@@ -18,7 +18,7 @@ async fn bombs_are_defused_in_any_packing() -> Outcome {
     let listeners = open_with(config, &[], 16 << 20, FakeIntake::new());
     let mut lying_block = vec![0xff, 0xff, 0xff, 0xff, 0x0f];
     lying_block.extend_from_slice(&[0; 100]);
-    // A zstd frame that asks for a window of 1 GiB: magic, descriptor (no size), window byte.
+    // A zstd frame that requests a window of 1 GiB: magic, descriptor (no size), window byte.
     let wide_window = [&0xfd2f_b528u32.to_le_bytes()[..], &[0x00, 20 << 3], &[0x03, 0, 0, 0]].concat();
     let cases: [(&str, Vec<u8>); 8] = [
         ("gzip", bomb(gzip)),

@@ -125,7 +125,7 @@ async fn wrong_method_and_wrong_content_type_get_the_texts_that_senders_know() -
 }
 
 #[tokio::test]
-async fn what_nobody_takes_is_not_found() -> Outcome {
+async fn an_unserved_signal_is_not_found() -> Outcome {
     let listeners = open_listeners();
     for path in ["/v1/metrics", "/v1development/profiles", "/", "/v1/logs/"] {
         let (status, ..) = send(listeners.http, post(path, &[], "")).await?;
@@ -258,10 +258,10 @@ async fn a_missing_or_wrong_credential_lets_nothing_in() -> Outcome {
 }
 
 #[tokio::test]
-async fn profiles_of_sdks_are_kept_as_they_come_where_somebody_takes_them() -> Outcome {
+async fn profiles_of_sdks_are_kept_as_they_come_where_a_destination_takes_them() -> Outcome {
     let listeners = open_listeners();
     let push = || post("/ingest?name=app", &[("content-type", "binary/octet-stream")], "whatever");
-    assert_eq!(send(listeners.http, push()).await?.0, StatusCode::NOT_FOUND, "nobody takes profiles");
+    assert_eq!(send(listeners.http, push()).await?.0, StatusCode::NOT_FOUND, "no destination takes profiles");
     let listeners = open_with(config(), &[], 64 << 20, FakeIntake::serving(&[Signal::Profiles]));
     assert_eq!(send(listeners.http, push()).await?.0, StatusCode::OK);
     let got = listeners.intake.got();

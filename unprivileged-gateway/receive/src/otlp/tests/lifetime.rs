@@ -29,7 +29,7 @@ async fn an_old_grpc_connection_finishes_its_calls_and_takes_no_more() -> Outcom
     let call = sender.send_request(request()?);
     let call = tokio::spawn(call);
     listeners.intake.offers().wait_for(|offers| *offers == 1).await?;
-    // GOAWAY shows as a sender that is never ready again, while the call goes on.
+    // GOAWAY shows as a sender that is never ready again, while the call continues.
     timeout(SOON, async {
         while sender.ready().await.is_ok() && sender.send_request(request().unwrap()).await.is_ok() {}
     })
@@ -70,7 +70,7 @@ async fn an_old_http_connection_says_that_it_closes() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_stop_lets_calls_in_flight_finish_and_nobody_new_in() -> Outcome {
+async fn a_stop_lets_calls_in_flight_finish_and_accepts_no_new_ones() -> Outcome {
     let mut listeners = open_listeners();
     listeners.intake.open(false);
     let (grpc_to, http_to) = (listeners.grpc, listeners.http);
@@ -82,7 +82,7 @@ async fn a_stop_lets_calls_in_flight_finish_and_nobody_new_in() -> Outcome {
     let idle = dial(listeners.http).await?;
     listeners.intake.offers().wait_for(|offers| *offers == 2).await?;
     listeners.stop.take().map(|stop| stop.send(()));
-    eventually("the doors are shut", || std::net::TcpStream::connect(listeners.grpc).is_err()).await;
+    eventually("the listeners are closed", || std::net::TcpStream::connect(listeners.grpc).is_err()).await;
     assert!(!listeners.served.is_finished());
     listeners.intake.open(true);
     grpc.await??;
@@ -130,18 +130,18 @@ async fn a_head_that_dribbles_is_cut_off_and_an_idle_connection_is_not() -> Outc
 }
 
 #[tokio::test]
-async fn a_silent_grpc_connection_is_closed_and_http_1_is_told_where_to_go() -> Outcome {
+async fn a_silent_grpc_connection_is_closed_and_http_1_learns_where_to_go() -> Outcome {
     let listeners = open_listeners();
     let mut silent = dial(listeners.grpc).await?;
-    let mut dribble = dial(listeners.grpc).await?;
-    dribble.write_all(b"PRI * HT").await?;
+    let mut slow_client = dial(listeners.grpc).await?;
+    slow_client.write_all(b"PRI * HT").await?;
     listeners.tally.open.subscribe().wait_for(|open| *open == 2).await?;
     tokio::time::sleep(Duration::from_millis(100)).await; // the first bytes reach the listener
     tokio::time::pause();
     tokio::time::advance(connection::HANDSHAKE + Duration::from_millis(1)).await;
     tokio::time::resume();
     assert_eq!(timeout(SOON, silent.read(&mut [0; 10])).await??, 0);
-    assert_eq!(timeout(SOON, dribble.read(&mut [0; 10])).await??, 0);
+    assert_eq!(timeout(SOON, slow_client.read(&mut [0; 10])).await??, 0);
     let mut lost = dial(listeners.grpc).await?;
     lost.write_all(b"POST /v1/logs HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n").await?;
     let mut answer = vec![0; 400];

@@ -41,7 +41,7 @@ pub(super) struct Got {
     pub(super) body: Bytes,
 }
 
-/// An intake that keeps what it gets, can be told to refuse, and can be told to wait.
+/// An intake that keeps what it gets, can be set to refuse, and can be set to wait.
 #[derive(Clone)]
 pub(super) struct FakeIntake(Arc<Inner>);
 
@@ -168,7 +168,7 @@ pub(super) fn open_listeners() -> TestReceiver {
     open_with(config(), &[], 64 << 20, FakeIntake::new())
 }
 
-/// Waits for a state that is told by no event of ours (a permit given back); fails rather than hangs.
+/// Waits for a state that is signalled by no event of ours (a permit given back); fails rather than hangs.
 pub(super) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     for _ in 0..500 {
         if is() {
@@ -220,7 +220,7 @@ pub(super) fn traces(spans: usize) -> ExportTraceServiceRequest {
     ExportTraceServiceRequest { resource_spans: vec![ResourceSpans { scope_spans: scopes, ..Default::default() }] }
 }
 
-/// A connection that sends at once what it is given.
+/// A connection that sends immediately what it is given.
 pub(super) async fn dial(to: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = TcpStream::connect(to).await?;
     socket.set_nodelay(true)?;

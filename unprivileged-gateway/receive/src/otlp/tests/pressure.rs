@@ -1,4 +1,4 @@
-//! Memory is asked for before bytes are taken, and given back whatever happens.
+//! Memory is requested before bytes are taken, and given back whatever happens.
 
 use super::grpc::{LOGS, channel, export_logs, framed};
 use super::*;
@@ -108,7 +108,7 @@ async fn a_body_that_turns_out_too_large_is_refused_at_the_limit() -> Outcome {
 }
 
 #[tokio::test]
-async fn without_memory_not_a_byte_is_taken_and_the_sender_is_told_within_a_second() -> Outcome {
+async fn without_memory_not_a_byte_is_taken_and_the_sender_is_refused_within_a_second() -> Outcome {
     let listeners = open_listeners();
     let all = listeners.budget.take(BudgetShare::ReadAhead, listeners.budget.limit(), Duration::ZERO).await?;
     let start = Instant::now();
@@ -147,12 +147,12 @@ async fn an_intake_that_waits_is_felt_by_senders_and_not_by_memory() -> Outcome 
                 });
             }
             let (status, headers, _) = send(http, post("/v1/logs", &[], body.encode_to_vec())).await.unwrap();
-            let told = status == StatusCode::OK || headers.contains_key(header::RETRY_AFTER);
-            assert!(told, "{status}");
+            let notified = status == StatusCode::OK || headers.contains_key(header::RETRY_AFTER);
+            assert!(notified, "{status}");
             if status == StatusCode::OK { Ok(()) } else { Err(()) }
         });
     }
-    // Those that found no memory are told so while the intake is still shut.
+    // Those that found no memory are refused while the intake is still shut.
     let (mut refused, mut accepted, mut most) = (0, 0, 0);
     while let Ok(Some(call)) = tokio::time::timeout(Duration::from_millis(1500), calls.join_next()).await {
         assert!(call?.is_err(), "accepted by a shut intake");

@@ -69,11 +69,11 @@ async fn equal_records_are_taken_however_well_they_compress() -> Outcome {
 async fn pages_of_listed_hosts_get_cors_headers_and_others_none() -> Outcome {
     let listeners = open_with(config(), &["shop.example.org"], 64 << 20, FakeIntake::new());
     for (origin, statuses) in [("https://shop.example.org", [204, 200]), ("https://other.example.org", [403, 403])] {
-        let asked =
+        let requested =
             [("origin", origin), ("access-control-request-method", "POST"), ("access-control-request-headers", "a,b")];
-        let mut preflight = post("/v1/traces", &asked, "");
+        let mut preflight = post("/v1/traces", &requested, "");
         *preflight.method_mut() = ::http::Method::OPTIONS;
-        let requests = [preflight, post("/v1/traces", &asked[..1], traces(1).encode_to_vec())];
+        let requests = [preflight, post("/v1/traces", &requested[..1], traces(1).encode_to_vec())];
         for (request, expected) in requests.into_iter().zip(statuses) {
             let (status, headers, _) = send(listeners.http, request).await?;
             let header =

@@ -72,9 +72,9 @@ async fn both_listeners_speak_tls() -> Outcome {
 }
 
 #[tokio::test]
-async fn without_the_right_client_certificate_nobody_comes_in() -> Outcome {
+async fn without_the_right_client_certificate_a_client_is_refused() -> Outcome {
     let folder = tempfile::tempdir()?;
-    let (authority, stranger) = (authority(), authority());
+    let (authority, foreign) = (authority(), authority());
     let mut files = write_pair(folder.path(), &leaf(&authority, &["localhost"]));
     let ca = folder.path().join("clients.pem");
     std::fs::write(&ca, authority.pem())?;
@@ -82,7 +82,7 @@ async fn without_the_right_client_certificate_nobody_comes_in() -> Outcome {
     let config = config::Otlp { tls: Some(files), auth: Auth::Mtls, ..config() };
     let listeners = open_with(config, &[], 64 << 20, FakeIntake::new());
     assert!(export(listeners.grpc, client(&authority, None)).await.is_err());
-    assert!(export(listeners.grpc, client(&authority, Some(&leaf(&stranger, &["sender"])))).await.is_err());
+    assert!(export(listeners.grpc, client(&authority, Some(&leaf(&foreign, &["sender"])))).await.is_err());
     assert!(listeners.intake.got().is_empty());
     export(listeners.grpc, client(&authority, Some(&leaf(&authority, &["sender"])))).await?;
     assert_eq!(listeners.intake.got().len(), 1);

@@ -6,7 +6,7 @@ use store::intake::{IncomingFrame, Intake};
 use telemetry::source::Source;
 
 #[test]
-fn frames_lie_in_the_log_in_their_order_and_are_acknowledged_once_they_are_synced() {
+fn frames_are_in_the_log_in_their_order_and_are_acknowledged_once_they_are_synced() {
     let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     assert_eq!(line.holds, [0, 0]);
@@ -133,7 +133,7 @@ fn a_window_that_cannot_be_read_is_left_out_and_does_not_block_the_next() {
     let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     let (head, table) = window(1, 5);
-    line.say(1, &Message::Stacks(head), &table.encode()[1..]);
+    line.emit(1, &Message::Stacks(head), &table.encode()[1..]);
     line.stacks(2, 7);
     line.until(StreamId::Profiles, 2);
     assert_eq!(gateway.held(Signal::Profiles).len(), 1);
@@ -162,7 +162,7 @@ fn fill(gateway: &Gateway) {
 }
 
 #[test]
-fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_goes_on() {
+fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_continues() {
     let (_fixture, mut probe, gateway) = setup();
     fill(&gateway);
     let mut line = probe.greet(1);
@@ -199,20 +199,20 @@ fn the_board_says_who_is_there_and_what_went_wrong() {
     for n in 1..=3u64 {
         let cpus = vec![ipc::CpuCount { cpu: 0, samples: n * 97 }];
         let status = ipc::Status { at_ns: n * 1_000_000_000, cpus, cpu_ns: n * 5_000_000, ..ipc::Status::default() };
-        line.say(0, &Message::Status(Box::new(status)), b"");
+        line.emit(0, &Message::Status(Box::new(status)), b"");
     }
     let third = |status: &serde_json::Value| status["cpus"][0]["samples"] == 291;
-    eventually("three notices arrive", || gateway.board.shown().status.as_ref().is_some_and(third));
-    let shown = gateway.board.shown();
+    eventually("three notices arrive", || gateway.probe_state.shown().status.as_ref().is_some_and(third));
+    let shown = gateway.probe_state.shown();
     assert!(shown.connected && shown.configured);
     assert_eq!(shown.hello.as_ref().map(|h| &h["start"]), Some(&serde_json::json!("07".repeat(16))));
     assert_eq!(shown.status.map(|s| s["cpus"][0]["samples"].clone()), Some(serde_json::json!(291)));
     assert!((shown.rates.probe_cpu_percent - 0.5).abs() < 1e-9);
     assert_eq!(gateway.telemetry.probe().samples(), (291, 0));
-    line.say(0, &Message::Hello(hello(7)), b"");
+    line.emit(0, &Message::Hello(hello(7)), b"");
     line.hung_up();
-    eventually("the connection is gone", || !gateway.board.is_connected());
-    let error = gateway.board.shown().last_error.expect("an error");
+    eventually("the connection is gone", || !gateway.probe_state.is_connected());
+    let error = gateway.probe_state.shown().last_error.expect("an error");
     assert!(error["text"].as_str().is_some_and(|t| t.contains("second Hello")), "{error}");
     gateway.end();
 }

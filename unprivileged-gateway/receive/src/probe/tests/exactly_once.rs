@@ -46,7 +46,7 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
         if round % 2 == 0 {
             line.until(StreamId::Profiles, sent);
         } else {
-            eventually("something is laid", || line.durable().1 > 0);
+            eventually("something is appended", || line.durable().1 > 0);
         }
         drop(line);
         gateway.end();
@@ -66,7 +66,7 @@ fn another_probe_start_begins_its_own_numbers() {
     line.stacks(1, 1);
     line.until(StreamId::Profiles, 1);
     drop(line);
-    probe.judge = AckValidator::default();
+    probe.validator = AckValidator::default();
     let mut line = probe.greet(2);
     assert_eq!(line.holds, [0, 0]);
     line.stacks(1, 1);
@@ -94,7 +94,7 @@ fn a_gateway_that_dies_between_laying_and_acknowledging_loses_nothing_and_stores
             if n == 20 + round * 3 {
                 let (index, seq) = line.durable();
                 acked[index as usize] = seq;
-                // The probe has this number; the copy is of a later moment, with frames laid and not yet acknowledged.
+                // The probe has this number; the copy is of a later moment, with frames appended and not yet acknowledged.
                 snapshot(&before, &after);
             }
         }

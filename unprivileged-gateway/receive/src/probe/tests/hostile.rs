@@ -10,7 +10,7 @@ fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
     ProbeContext {
         store: store.clone(),
         telemetry: telemetry.clone(),
-        board: ProbeState::new(Path::new("/none"), telemetry.clone()),
+        probe_state: ProbeState::new(Path::new("/none"), telemetry.clone()),
         node: "n".into(),
         sources: Default::default(),
         window: None,
@@ -20,7 +20,7 @@ fn gateway(store: &Store, telemetry: &Telemetry) -> ProbeContext {
     }
 }
 
-/// What a session says to these bytes and a closed connection.
+/// What a session responds to these bytes and a closed connection.
 fn answer(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -> (Over, bool) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
     runtime.block_on(async {
@@ -31,7 +31,7 @@ fn answer(store: &Store, telemetry: &Telemetry, budget: &Budget, bytes: &[u8]) -
         let budget = budget.clone();
         let mut gateway = gateway(store, telemetry);
         let session = run(&mut gateway, |from| FrameReader::new(from, budget), ours, stopped);
-        tokio::time::timeout(PATIENCE, session).await.expect("the session ends")
+        tokio::time::timeout(TIMEOUT, session).await.expect("the session ends")
     })
 }
 
@@ -132,7 +132,7 @@ fn frames_out_of_order_and_files_never_announced_are_not_believed() {
 }
 
 #[test]
-fn a_rude_probe_is_asked_again_after_pauses_that_grow() {
+fn a_probe_that_breaks_the_protocol_is_retried_with_backoff() {
     let (_fixture, mut probe, gateway) = setup();
     let begun = Instant::now();
     for _ in 0..2 {

@@ -26,7 +26,7 @@ use telemetry::Telemetry;
 use tokio::sync::watch;
 
 /// Nothing here takes this long; a test that waits for it has failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A gateway without receivers, pages and destinations.
 pub(super) struct TestStorage {
@@ -38,7 +38,7 @@ pub(super) struct TestStorage {
 pub(super) struct Gateway {
     pub(super) store: Store,
     pub(super) telemetry: Telemetry,
-    pub(super) board: ProbeState,
+    pub(super) probe_state: ProbeState,
     pub(super) pods: PodIndex,
     stop: watch::Sender<bool>,
     thread: JoinHandle<()>,
@@ -80,11 +80,11 @@ impl TestStorage {
             store: store.clone(),
             budget: Budget::new(64 << 20),
             telemetry: telemetry.clone(),
-            lines: LogFileMetadata::new(pods.clone(), PATIENCE),
+            lines: LogFileMetadata::new(pods.clone(), TIMEOUT),
             stop: stopped,
         };
-        let (board, thread) = setup.start().expect("a thread");
-        Gateway { store, telemetry, board, pods, stop, thread }
+        let (probe_state, thread) = setup.start().expect("a thread");
+        Gateway { store, telemetry, probe_state, pods, stop, thread }
     }
 }
 
@@ -133,35 +133,38 @@ pub(super) fn held(store: &Store, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8
 /// The other end.
 pub(super) struct FakeProbe {
     listener: UnixListener,
-    pub(super) judge: AckValidator,
+    pub(super) validator: AckValidator,
 }
 
 /// One connection of it.
 pub(super) struct FakeConnection<'a> {
     stream: UnixStream,
-    judge: &'a mut AckValidator,
-    /// What the gateway said it holds of each stream.
+    validator: &'a mut AckValidator,
+    /// What the gateway reported it holds of each stream.
     pub(super) holds: [u64; 2],
 }
 
 impl FakeProbe {
     pub(super) fn listen(fixture: &TestStorage) -> FakeProbe {
         let _ = std::fs::remove_file(fixture.socket());
-        FakeProbe { listener: UnixListener::bind(fixture.socket()).expect("a socket"), judge: AckValidator::default() }
+        FakeProbe {
+            listener: UnixListener::bind(fixture.socket()).expect("a socket"),
+            validator: AckValidator::default(),
+        }
     }
 
-    /// The next connection, before a word is said.
+    /// The next connection, before a word is reported.
     pub(super) fn accept(&mut self) -> FakeConnection<'_> {
         let (stream, _) = self.listener.accept().expect("the gateway comes");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
-        self.judge.connected();
-        FakeConnection { stream, judge: &mut self.judge, holds: [0; 2] }
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
+        self.validator.connected();
+        FakeConnection { stream, validator: &mut self.validator, holds: [0; 2] }
     }
 
     /// The next connection, greeted, with the gateway's first two numbers.
     pub(super) fn greet(&mut self, start: u8) -> FakeConnection<'_> {
         let mut line = self.accept();
-        line.say(0, &Message::Hello(hello(start)), b"");
+        line.emit(0, &Message::Hello(hello(start)), b"");
         for _ in StreamId::ALL {
             let (index, seq) = line.durable();
             line.holds[index as usize] = seq;
@@ -171,10 +174,10 @@ impl FakeProbe {
 }
 
 impl FakeConnection<'_> {
-    pub(super) fn say(&mut self, seq: u64, message: &Message, bulk: &[u8]) {
+    pub(super) fn emit(&mut self, seq: u64, message: &Message, bulk: &[u8]) {
         ipc::write_frame(&mut self.stream, seq, message, bulk).expect("the gateway reads");
         if let Some(index) = message.stream() {
-            self.judge.sent(index, seq);
+            self.validator.sent(index, seq);
         }
     }
 
@@ -187,7 +190,7 @@ impl FakeConnection<'_> {
     pub(super) fn durable(&mut self) -> (StreamId, u64) {
         let mut record = [0; ACK_BYTES];
         self.stream.read_exact(&mut record).expect("a number comes");
-        self.judge.validate(Ack::from_bytes(record)).expect("a number to believe")
+        self.validator.validate(Ack::from_bytes(record)).expect("a number to believe")
     }
 
     /// Reads numbers until `index` has reached `seq`.
@@ -196,20 +199,20 @@ impl FakeConnection<'_> {
     }
 
     pub(super) fn open(&mut self, file: u32, id: u8, position: u64) {
-        self.say(0, &Message::Opened(opened(file, id, position)), b"");
+        self.emit(0, &Message::Opened(opened(file, id, position)), b"");
     }
 
     pub(super) fn bytes(&mut self, seq: u64, file: u32, offset: u64, text: &str) {
-        self.say(seq, &Message::LogBytes(LogBytes { file, offset }), text.as_bytes());
+        self.emit(seq, &Message::LogBytes(LogBytes { file, offset }), text.as_bytes());
     }
 
     pub(super) fn close(&mut self, file: u32, end: u64) {
-        self.say(0, &Message::Closed(Closed { file, end, reason: "deleted".into() }), b"");
+        self.emit(0, &Message::Closed(Closed { file, end, reason: "deleted".into() }), b"");
     }
 
     pub(super) fn stacks(&mut self, seq: u64, count: u32) {
         let (head, table) = window(seq, count);
-        self.say(seq, &Message::Stacks(head), &table.encode());
+        self.emit(seq, &Message::Stacks(head), &table.encode());
     }
 
     /// Waits for the gateway to hang up.
@@ -266,14 +269,14 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
 
 /// What a gateway without Kubernetes calls things.
 pub(super) fn nameless() -> LogFileMetadata {
-    LogFileMetadata::new(PodIndex::default(), PATIENCE)
+    LogFileMetadata::new(PodIndex::default(), TIMEOUT)
 }
 
 /// Waits for something that happens on another thread.
 pub(super) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is() {
-        assert!(begun.elapsed() < PATIENCE, "{what}: it never happened");
+        assert!(begun.elapsed() < TIMEOUT, "{what}: it never happened");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

@@ -13,7 +13,7 @@ fn names(intake_meta: &IntakeMetadata) -> String {
 
 fn open(line: &mut FakeConnection<'_>, file: u32, uid: &str) {
     let path = format!("shop_cart_{uid}/web/0.log").into_bytes();
-    line.say(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
+    line.emit(0, &Message::Opened(Opened { path, ..opened(file, file as u8, 0) }), b"");
 }
 
 fn pod(uid: &str) -> Arc<pods::object::Pod> {
@@ -52,7 +52,7 @@ fn without_an_api_server_nothing_waits() {
     let begun = Instant::now();
     line.bytes(1, 1, 0, "x\n");
     line.until(StreamId::Logs, 1);
-    assert!(begun.elapsed() < PATIENCE, "the line has waited for a pod that cannot come");
+    assert!(begun.elapsed() < TIMEOUT, "the line has waited for a pod that cannot come");
     assert_eq!(names(&gateway.held(Signal::Logs)[0].0), "host.name=machine");
     gateway.end();
 }
@@ -69,7 +69,7 @@ fn stacks_are_called_by_their_container() {
     for (seq, (container, uid)) in (1..).zip(homes) {
         let (head, table) = window(seq, 1);
         let head = Stacks { container: container.into(), pod_uid: uid.into(), ..head };
-        line.say(seq, &Message::Stacks(head), &table.encode());
+        line.emit(seq, &Message::Stacks(head), &table.encode());
     }
     line.until(StreamId::Profiles, 3);
     let held: Vec<String> = gateway.held(Signal::Profiles).iter().map(|(intake_meta, _)| names(intake_meta)).collect();

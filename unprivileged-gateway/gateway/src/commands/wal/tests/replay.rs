@@ -87,42 +87,46 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
     for piece in &pieces {
         store.quarantine().store(piece).await.unwrap();
     }
-    let total = |fixture: &TestGateway| fixture.say(&send, &list()).json()["total"].as_u64().unwrap();
+    let total = |fixture: &TestGateway| fixture.emit(&send, &list()).json()["total"].as_u64().unwrap();
 
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(None, None)));
-    assert_eq!((told.exit, told.err.as_str()), (Exit::Failed, ""), "{told:?}");
+    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, None)));
+    assert_eq!((notified.exit, notified.err.as_str()), (Exit::Failed, ""), "{notified:?}");
     assert!(
-        told.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
+        notified.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
         "{}",
-        told.out
+        notified.out
     );
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(Some("loki/logs"), None)));
+    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(Some("loki/logs"), None)));
     assert!(
-        told.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
+        notified.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
         "{}",
-        told.out
+        notified.out
     );
     assert_eq!(tokio::task::block_in_place(|| total(&fixture)), 7);
 
     sink.fault(Fault::default());
     tokio::task::block_in_place(|| {
-        let second = fixture.say(&send, &list()).json()["items"][5]["id"].as_u64();
-        let told = fixture.say(&send, &replay(None, second));
-        assert_eq!((told.exit, told.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
+        let second = fixture.emit(&send, &list()).json()["items"][5]["id"].as_u64();
+        let notified = fixture.emit(&send, &replay(None, second));
+        assert_eq!((notified.exit, notified.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
         assert_eq!(total(&fixture), 6);
-        assert_eq!(fixture.say(&send, &replay(None, second)).out, "there was nothing to send\n", "it is crossed off");
-        let told = fixture.say(&send, &replay(None, None));
-        assert_eq!(told.exit, Exit::Failed);
+        assert_eq!(
+            fixture.emit(&send, &replay(None, second)).out,
+            "there was nothing to send\n",
+            "it is marked as handled"
+        );
+        let notified = fixture.emit(&send, &replay(None, None));
+        assert_eq!(notified.exit, Exit::Failed);
         assert!(
-            told.out.contains("loki/gone: 0 refused again, 1 not tried")
-                && told.out.contains("not in the configuration"),
+            notified.out.contains("loki/gone: 0 refused again, 1 not tried")
+                && notified.out.contains("not in the configuration"),
             "{}",
-            told.out
+            notified.out
         );
         assert_eq!(total(&fixture), 1);
-        let left = fixture.say(&send, &export_quarantine()).lines();
+        let left = fixture.emit(&send, &export_quarantine()).lines();
         assert_eq!((left.len(), &left[0]["destination"]), (1, &"loki/gone".into()));
     });
 
@@ -139,7 +143,7 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_crossed_off_is_seen_by_nobody_and_gives_its_room_back_with_the_older_ones() {
+async fn handled_entries_are_hidden_and_free_their_space_with_the_older_ones() {
     let fixture = TestGateway::new();
     let store = fixture.fill().await;
     let hashes = |store: &Store| -> Vec<u128> {
@@ -152,12 +156,12 @@ async fn what_is_crossed_off_is_seen_by_nobody_and_gives_its_room_back_with_the_
     store.close();
     drop(store);
     tokio::task::block_in_place(|| {
-        let value = fixture.say(NEW, &list()).json();
+        let value = fixture.emit(NEW, &list()).json();
         assert_eq!((&value["total"], &value["records"]), (&json!(2), &json!(2)));
-        assert_eq!(fixture.say(NEW, &show(2)).exit, Exit::Failed);
-        assert_eq!(fixture.say(NEW, &export_quarantine()).lines().len(), 2);
-        let told = fixture.say(NEW, &replay(None, None));
-        assert!(told.exit == Exit::Unavailable && told.err.contains("start it"), "{told:?}");
+        assert_eq!(fixture.emit(NEW, &show(2)).exit, Exit::Failed);
+        assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len(), 2);
+        let notified = fixture.emit(NEW, &replay(None, None));
+        assert!(notified.exit == Exit::Unavailable && notified.err.contains("start it"), "{notified:?}");
     });
     let (store, _) = fixture.store(NEW);
     store.quarantine().release_up_to(2, 1);
@@ -185,17 +189,18 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     let again = |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
     let arrived = |sink: &Sink| sink.report(false).listeners.get("loki").map_or(0, |listener| listener.records);
     tokio::task::block_in_place(|| {
-        let told = fixture.say(&send, &again("loki/logs"));
+        let notified = fixture.emit(&send, &again("loki/logs"));
         assert!(
-            told.exit == Exit::Success && told.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
-            "{told:?}"
+            notified.exit == Exit::Success
+                && notified.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
+            "{notified:?}"
         );
         assert_eq!(arrived(&sink), 40);
         for (to, why) in
             [("remote_write/prom", "in the order of their times"), ("loki/none", "not in the configuration")]
         {
-            let told = fixture.say(&send, &again(to));
-            assert!(told.exit == Exit::Failed && told.err.contains(why), "{told:?}");
+            let notified = fixture.emit(&send, &again(to));
+            assert!(notified.exit == Exit::Failed && notified.err.contains(why), "{notified:?}");
         }
     });
     let config = fixture.loaded(&send).config;
@@ -203,8 +208,11 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     let row = retained::replay((&store, &config), &DestinationId::new("loki", "logs"), (Signal::Logs, log), span).await;
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let told = tokio::task::block_in_place(|| fixture.say(&send, &again("loki/logs")));
-    assert!(told.exit == Exit::Failed && told.out.contains("0 records of logs sent, 40 records refused"), "{told:?}");
+    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &again("loki/logs")));
+    assert!(
+        notified.exit == Exit::Failed && notified.out.contains("0 records of logs sent, 40 records refused"),
+        "{notified:?}"
+    );
     assert_eq!((arrived(&sink), store.quarantine().kept()), (60, 0), "the log has them; they need no second place");
     store.close();
 }
@@ -219,8 +227,8 @@ async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
         store.quarantine().store(&piece).await.unwrap();
     }
     for (id, kept) in [(Some(3), 3), (Some(1), 2), (None, 0)] {
-        let told = tokio::task::block_in_place(|| fixture.say(&send, &replay(None, id)));
-        assert_eq!((told.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {told:?}");
+        let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, id)));
+        assert_eq!((notified.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {notified:?}");
     }
     store.close();
 }
@@ -239,13 +247,17 @@ async fn a_piece_that_was_sent_is_not_counted_as_dropped_when_room_is_needed() {
     let second = quarantined(&view).nth(1).unwrap().hash;
     store.quarantine().mark_resolved(&[second]).await.unwrap();
     let dropped = || telemetry.dropped_by_rule(Signal::Logs, &Default::default()).get("quarantine_full").copied();
-    let mut laid = 2;
+    let mut appended = 2;
     while dropped().is_none() {
-        laid += 1;
-        assert!(laid < 1_000, "it is never full");
-        store.quarantine().store(&piece(laid)).await.unwrap();
+        appended += 1;
+        assert!(appended < 1_000, "it is never full");
+        store.quarantine().store(&piece(appended)).await.unwrap();
     }
     let view = LogView::live(store.quarantine().log()).unwrap();
-    assert_eq!(dropped().unwrap() + quarantined(&view).count() as u64 + 1, laid, "each is dropped, kept, or was sent");
+    assert_eq!(
+        dropped().unwrap() + quarantined(&view).count() as u64 + 1,
+        appended,
+        "each is dropped, kept, or was sent"
+    );
     store.close();
 }

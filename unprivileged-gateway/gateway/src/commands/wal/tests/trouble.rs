@@ -33,18 +33,18 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
     let ledger = log.ledger(&DestinationId::new("loki", "logs")).unwrap();
     offer(&store, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
-        let told = fixture.say(NEW, &set_aside("loki/logs"));
-        assert!(told.exit == Exit::Failed && told.err.contains("nothing to set aside"), "{told:?}");
-        let told = fixture.say(NEW, &set_aside("loki/other"));
-        assert!(told.exit == Exit::Failed && told.err.contains("registered are loki/logs"), "{told:?}");
+        let notified = fixture.emit(NEW, &set_aside("loki/logs"));
+        assert!(notified.exit == Exit::Failed && notified.err.contains("nothing to set aside"), "{notified:?}");
+        let notified = fixture.emit(NEW, &set_aside("loki/other"));
+        assert!(notified.exit == Exit::Failed && notified.err.contains("registered are loki/logs"), "{notified:?}");
         assert!(!ledger.takes_set_aside());
 
         fails_on_a_record(&ledger);
-        let told = fixture.say(NEW, &set_aside("loki/logs"));
-        assert!(told.exit == Exit::Success && told.out.contains("1 record of shop/cart"), "{told:?}");
+        let notified = fixture.emit(NEW, &set_aside("loki/logs"));
+        assert!(notified.exit == Exit::Success && notified.out.contains("1 record of shop/cart"), "{notified:?}");
         assert!(ledger.takes_set_aside() && !ledger.takes_set_aside());
 
-        fixture.say(NEW, &set_aside("loki/logs"));
+        fixture.emit(NEW, &set_aside("loki/logs"));
         ledger.suspects(None);
         assert!(!ledger.takes_set_aside(), "the wish was for those records, not for the next ones");
     });

@@ -1,6 +1,6 @@
-"""The nodes of the scenes, as the modules describe them, in a form that a Debian guest can be given.
+"""The nodes of the scenarios, as the modules describe them, in a form that a Debian guest can be given.
 
-Like a stage manager's list: for each node, every file, link and program and where it stands. The lists are kept in
+Lists, for each node, every file, link and program and where it is. The lists are kept in
 vm-tests/runner/nodes, so that `make vm` needs no Nix; a test compares them with the modules. Limitation: what NixOS does beyond units
 and files (its firewall, its activation) is not in them.
 """
@@ -15,25 +15,25 @@ NODES = ROOT / "vm-tests" / "runner" / "nodes"
 
 
 def evaluated(nix):
-    """Scene -> node -> description."""
+    """Scenario -> node -> description."""
     checks = f"import {ROOT}/nix/checks.nix {{ inherit lib pkgs; }}"
-    scenes = nix.value(f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))')
-    needed = {d for nodes in scenes.values() for node in nodes.values() for d in node["derivations"]}
+    scenarios = nix.value(f'lib.mapAttrs (_: c: c.nodes) (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) ({checks}))')
+    needed = {d for nodes in scenarios.values() for node in nodes.values() for d in node["derivations"]}
     nix.build(sorted(needed))
-    return {scene.removeprefix("vm-"): {name: described(nix, node["said"]) for name, node in nodes.items()} for scene, nodes in scenes.items()}
+    return {scenario.removeprefix("vm-"): {name: described(nix, node["said"]) for name, node in nodes.items()} for scenario, nodes in scenarios.items()}
 
 
-def described(nix, said):
-    files = {f"/etc/systemd/system/{name}": text for name, text in said["units"].items()}
-    links = {f"/etc/systemd/system/{target}.wants/{name}": f"../{name}" for name, targets in said["wantedBy"].items() for target in targets}
-    links |= {f"/etc/{name}": source for name, source in said["etc"].items()}
-    files["/etc/sysusers.d/nixos.conf"] = "".join(f"g {group} -\n" for group in said["groups"]) + "".join(
-        f"u {user} -:{group}\n" for user, group in said["users"].items()
+def described(nix, output):
+    files = {f"/etc/systemd/system/{name}": text for name, text in output["units"].items()}
+    links = {f"/etc/systemd/system/{target}.wants/{name}": f"../{name}" for name, targets in output["wantedBy"].items() for target in targets}
+    links |= {f"/etc/{name}": source for name, source in output["etc"].items()}
+    files["/etc/sysusers.d/nixos.conf"] = "".join(f"g {group} -\n" for group in output["groups"]) + "".join(
+        f"u {user} -:{group}\n" for user, group in output["users"].items()
     )
-    files["/etc/sysctl.d/60-nixos.conf"] = "".join(f"{key} = {value}\n" for key, value in said["sysctl"].items())
+    files["/etc/sysctl.d/60-nixos.conf"] = "".join(f"{key} = {value}\n" for key, value in output["sysctl"].items())
     programs = {}
     # What is on the path of a login on NixOS.
-    for package in said["packages"]:
+    for package in output["packages"]:
         for program in (pathlib.Path(package) / "bin").glob("*") if not os.path.islink(package) else []:
             programs[f"/usr/local/bin/{program.name}"] = program.name
     waiting = [json.dumps([files, links])]
@@ -51,11 +51,11 @@ def described(nix, said):
     plain = {nix.plain(path): nix.plain(text).splitlines() for path, text in files.items() if text}
     assert len(plain) == len([f for f in files.values() if f]), "two files of one node have the same name"
     return {
-        "memory": said["memory"],
+        "memory": output["memory"],
         "files": plain,
         "links": {nix.plain(path): nix.plain(target) for path, target in links.items()},
         "programs": {nix.plain(path): name for path, name in programs.items()},
-        "refused": said["refused"],
+        "refused": output["refused"],
     }
 
 

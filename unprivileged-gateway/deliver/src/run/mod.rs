@@ -1,27 +1,24 @@
 //! The delivery loop of one destination and signal: reads frames in log order, encodes, sends, advances the cursor.
 //!
-//! A batch of frames becomes pushes, which a [`Dispatcher`] sends and sends again: several at once, a stream always in order, and a failing one
-//! beside the others. Rejected records are synced in quarantine before the cursor passes them. Streams that the destination limits by name are
-//! read again later, at their own pace ([`crate::limited`]). Nothing is given up because a destination is down.
+//! A batch of frames becomes pushes, which a [`Dispatcher`] sends and sends again: several at a time, a stream always in order, and a failing one
+//! beside the others. Rejected records are synced in quarantine before the cursor passes them. Streams that the destination limits by name are read
+//! again later, at their own pace ([`crate::limited`]). Nothing is given up because a destination is down.
 //!
-//! Lines of files may begin in one frame and end in another: then the cursor stays where the line began, `sent_upto` says what was sent, and
-//! the next start reads what lies between for its unfinished lines only.
+//! Lines of files may begin in one frame and end in another: then the cursor stays where the line began, `sent_upto` records what was sent, and the
+//! next start reads what is between for its unfinished lines only.
 
-use crate::dispatch::{Dispatcher, Load, Piece, Reply, Settled};
-use crate::exporter::{Cargo, Exporter, Form};
+mod outcome;
+
+use crate::dispatch::{Dispatcher, Load, Piece};
+use crate::exporter::{Exporter, PushPayload};
 use crate::limited::Limited;
-use crate::response::{SendResult, failure};
+use crate::response::SendResult;
 use crate::transform::{EncodePosition, Part, PushBatch, RecipientFilter};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use model::chunk::FileLabels;
 use model::chunk::join::LineAssembler;
-use model::loki::push_response::{
-    NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND, rejected, stream_rate,
-};
-use model::loki::pushed::{Change, Pushed};
 use model::signal::Signal;
-use net::http::one_line;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
@@ -35,28 +32,23 @@ use telemetry::destination::NOT_OTLP;
 use telemetry::{Request, Suspects, now_ns};
 use tokio::sync::watch;
 use wal::{DestinationId, Frame, Log};
-use xxhash_rust::xxh3::xxh3_64;
 
-/// How long new records wait for company. A destination that is kept busy gets fewer and fuller pushes, at most one a second.
+/// How long new records wait for a fuller batch. A destination that is kept busy gets fewer and fuller pushes, at most one a second.
 const LINGER: Duration = Duration::from_millis(200);
 const LINGER_MAX: Duration = Duration::from_secs(1);
 /// Log bytes of a batch that earn one more [`LINGER`].
 const LINGER_BYTES: u64 = 64 << 10;
-/// Batches that may lie behind an unfinished one before the loop waits for it.
+/// Batches that may queue behind an unfinished one before the loop waits for it.
 const TRACKER_MAX: usize = 512;
-/// Rule under which records are counted that the destination accepted and threw away.
-const BLOCKED: &str = "blocked_by_destination";
 /// Reason of records that an operator set aside.
 const SET_ASIDE: &str = "set_aside";
-/// Reason of records that stood alone when the gateway ended.
+/// Reason of records that were isolated when the gateway ended.
 const UNSETTLED: &str = "unsettled";
-/// Label of entries that were too far behind the others of their stream; its value is the name of this gateway's node.
-const LATE: &str = "late";
 /// How long after the stop the remaining pushes of partly sent batches are still begun.
 const FINISH_FOR: Duration = Duration::from_millis(1_500);
 /// Pause after a failed read of the log.
 const READ_AGAIN: Duration = Duration::from_secs(1);
-/// How often the process log tells that a destination fails.
+/// How often the process log reports that a destination fails.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// How often the status is brought up to date while the destination fails.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -79,12 +71,12 @@ pub struct Setup {
     pub joiner: LineAssembler,
 }
 
-/// What ends while the loop goes on.
+/// What ends while the loop continues.
 pub(super) enum Done {
     /// A push has its answer. None: the process ends.
-    Sent(Piece<Cargo>, Option<SendResult>),
+    Sent(Piece<PushPayload>, Option<SendResult>),
     /// The same for a push of a limited stream, by the number of its [`Limited`].
-    SentLimited(u64, Cargo, Option<SendResult>),
+    SentLimited(u64, PushPayload, Option<SendResult>),
     /// Records are synced in quarantine, each with the batch that waits for it; false: the process ends.
     Kept(Vec<QuarantineItem>, Vec<u64>, bool),
 }
@@ -101,9 +93,9 @@ struct Open {
 }
 
 pub struct DestinationLoop {
-    pub(super) it: Setup,
+    pub(super) setup: Setup,
     pub(super) tracker: CursorTracker,
-    dispatcher: Dispatcher<Cargo>,
+    dispatcher: Dispatcher<PushPayload>,
     open: Option<Open>,
     pub(super) limited: Vec<Limited>,
     /// Records on their way to quarantine, and their batches.
@@ -129,7 +121,7 @@ impl DestinationLoop {
             dispatcher.limit(bytes);
         }
         DestinationLoop {
-            it: setup,
+            setup,
             tracker: CursorTracker::default(),
             dispatcher,
             open: None,
@@ -149,15 +141,15 @@ impl DestinationLoop {
 
     /// Runs until `stop` turns true. Whatever was not finished is read again by the next start.
     pub async fn run(mut self) {
-        let cursor = self.it.log.cursor(&self.it.id).unwrap_or_default();
-        self.sent_upto = if self.it.signal == Signal::Logs { cursor.sent_upto } else { 0 };
-        let mut reader = self.it.log.reader(cursor.seq);
+        let cursor = self.setup.log.cursor(&self.setup.id).unwrap_or_default();
+        self.sent_upto = if self.setup.signal == Signal::Logs { cursor.sent_upto } else { 0 };
+        let mut reader = self.setup.log.reader(cursor.seq);
         let mut work = Work::new();
-        while !*self.it.stop.borrow() {
+        while !*self.setup.stop.borrow() {
             self.give_up();
             if let Err(text) = self.fill(&mut reader) {
-                self.it.ledger.failed(text, READ_AGAIN);
-                tokio::select! { _ = self.it.stop.changed() => {} () = tokio::time::sleep(READ_AGAIN) => {} }
+                self.setup.ledger.failed(text, READ_AGAIN);
+                tokio::select! { _ = self.setup.stop.changed() => {} () = tokio::time::sleep(READ_AGAIN) => {} }
                 continue;
             }
             self.report();
@@ -167,8 +159,12 @@ impl DestinationLoop {
         }
         self.finish_batches(&mut work).await;
         // A record that fails alone would have the next start send again all that was sent after it.
-        for cargo in self.dispatcher.remove(|cargo, failures| cargo.is_single() && failures.confirmed() > 0) {
-            self.reject(cargo, UNSETTLED, "the destination failed on it and accepted others, until this gateway ended");
+        for outgoing in self.dispatcher.remove(|outgoing, failures| outgoing.is_single() && failures.confirmed() > 0) {
+            self.reject(
+                outgoing,
+                UNSETTLED,
+                "the destination failed on it and accepted others, until this gateway ended",
+            );
         }
         self.keep_aside(&mut work);
         // What is on its way may end within its grace; its answer still moves the cursor.
@@ -178,7 +174,7 @@ impl DestinationLoop {
         }
         self.step();
         if !self.dispatcher.is_empty() || self.open.is_some() {
-            let (destination, signal) = (&self.it.id, self.it.signal);
+            let (destination, signal) = (&self.setup.id, self.setup.signal);
             tracing::info!(%destination, %signal, "stopped within a batch; the next start sends it again");
         }
     }
@@ -187,7 +183,7 @@ impl DestinationLoop {
     async fn finish_batches(&mut self, work: &mut Work) {
         let (until, begun) = (Instant::now() + FINISH_FOR, self.last_begun);
         // Later batches stay unfinished in the tracker, so the cursor stops before them.
-        self.dispatcher.remove(|cargo, _| cargo.batch > begun);
+        self.dispatcher.remove(|outgoing, _| outgoing.batch > begun);
         self.open.take_if(|open| open.batch > begun);
         while Instant::now() < until && !self.dispatcher.is_paused() {
             while self.dispatcher.has_room() && self.aside.0.is_empty() && self.encode_next() {}
@@ -224,7 +220,7 @@ impl DestinationLoop {
                 return Ok(());
             }
             let batch = reader.read(BATCH_BYTES).map_err(|e| {
-                let (destination, signal) = (&self.it.id, self.it.signal);
+                let (destination, signal) = (&self.setup.id, self.setup.signal);
                 tracing::error!(%destination, %signal, error = %e, "reading the log failed, will retry");
                 format!("reading the log: {e}")
             })?;
@@ -242,7 +238,7 @@ impl DestinationLoop {
 
     fn skip_damage(&mut self, batch: &wal::ReadBatch) {
         for gap in &batch.skipped {
-            let (destination, signal) = (&self.it.id, self.it.signal);
+            let (destination, signal) = (&self.setup.id, self.setup.signal);
             tracing::error!(%destination, %signal, from = gap.from, to = gap.to, "unreadable records skipped");
             let id = self.tracker.add_batch(gap.to, gap.items);
             self.tracker.finish(id, Counts::damaged(gap.items));
@@ -254,15 +250,15 @@ impl DestinationLoop {
         let (Some(first), Some(last)) = (frames.first(), frames.last()) else { return };
         self.last_batch = frames.iter().map(|frame| frame.payload.len() as u64).sum();
         let items = |frames: &[Frame]| frames.iter().map(|f| u64::from(f.items)).sum::<u64>();
-        let floor = self.it.ledger.floor();
+        let floor = self.setup.ledger.floor();
         let given_up = frames.partition_point(|frame| frame.seq < floor);
         let begin = frames.partition_point(|frame| frame.seq < self.sent_upto.max(floor));
         let batch = self.tracker.add_batch(last.seq + 1, items(&frames));
         self.tracker.count(batch, Counts::dropped("intake_off", self.reader().count_excluded(&frames[given_up..])));
         self.tracker.count(batch, Counts::dropped(AT_MOST, items(&frames[..given_up])));
-        let mut joiner = self.it.joiner.clone();
+        let mut joiner = self.setup.joiner.clone();
         let lead = joiner.first_needed_frame().unwrap_or(first.seq).min(first.seq);
-        if self.it.signal == Signal::Logs {
+        if self.setup.signal == Signal::Logs {
             self.reader().skim(&mut joiner, &frames[..begin]);
         }
         let walk = EncodePosition::new(Part { frames: begin..frames.len(), streams: None }, joiner);
@@ -283,15 +279,15 @@ impl DestinationLoop {
                 self.tracker.hold(open.batch);
             }
         }
-        self.it.joiner = open.walk.into_joiner();
-        if let Some(seq) = self.it.joiner.first_needed_frame() {
+        self.setup.joiner = open.walk.into_joiner();
+        if let Some(seq) = self.setup.joiner.first_needed_frame() {
             self.tracker.hold_cursor_at(open.batch, seq);
         }
         self.tracker.finish(open.batch, Counts::default());
     }
 
     pub(super) fn reader(&self) -> RecipientFilter<'_> {
-        RecipientFilter { id: &self.it.id, signal: self.it.signal, files: &self.it.files }
+        RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files }
     }
 
     /// The next round of a part. None: there is no more of it.
@@ -301,8 +297,8 @@ impl DestinationLoop {
         walk: &mut EncodePosition,
         held: &BTreeSet<String>,
     ) -> Option<PushBatch> {
-        let reader = RecipientFilter { id: &self.it.id, signal: self.it.signal, files: &self.it.files };
-        self.it.out.round(reader, frames, walk, held)
+        let reader = RecipientFilter { id: &self.setup.id, signal: self.setup.signal, files: &self.setup.files };
+        self.setup.out.round(reader, frames, walk, held)
     }
 
     fn take_round(&mut self, open: &Open, round: PushBatch) {
@@ -317,8 +313,8 @@ impl DestinationLoop {
         for push in round.pushes {
             let seqs = open.frames[push.frames.start].seq..open.frames[push.frames.end - 1].seq + 1;
             self.tracker.hold(batch);
-            let format = self.it.out.format();
-            self.dispatcher.push(Cargo::new(push, batch, seqs, self.it.signal, format));
+            let format = self.setup.out.format();
+            self.dispatcher.push(PushPayload::new(push, batch, seqs, self.setup.signal, format));
         }
     }
 
@@ -343,9 +339,10 @@ impl DestinationLoop {
     }
 
     /// One request with one push. None: the process ends before there is an answer.
-    pub(super) fn request(&self, cargo: &Cargo) -> impl Future<Output = Option<SendResult>> + use<> {
-        let (sender, ledger, stop) = (self.it.out.sender(), self.it.ledger.clone(), self.it.stop.clone());
-        let (body, items, last_seq) = (cargo.push.body.clone(), cargo.push.items, cargo.seqs.end.saturating_sub(1));
+    pub(super) fn request(&self, outgoing: &PushPayload) -> impl Future<Output = Option<SendResult>> + use<> {
+        let (sender, ledger, stop) = (self.setup.out.sender(), self.setup.ledger.clone(), self.setup.stop.clone());
+        let (body, items, last_seq) =
+            (outgoing.push.body.clone(), outgoing.push.items, outgoing.seqs.end.saturating_sub(1));
         async move {
             let begun = Instant::now();
             let (answer, bytes) = unless_stopped(&stop, sender.send(body)).await?;
@@ -368,7 +365,8 @@ impl DestinationLoop {
         }
         self.is_keeping = true;
         let (items, batches) = std::mem::take(&mut self.aside);
-        let (quarantine, ledger, stop) = (self.it.quarantine.clone(), self.it.ledger.clone(), self.it.stop.clone());
+        let (quarantine, ledger, stop) =
+            (self.setup.quarantine.clone(), self.setup.ledger.clone(), self.setup.stop.clone());
         work.push(Box::pin(async move {
             let is_synced = keep_all(&quarantine, &ledger, &stop, &items).await;
             Done::Kept(items, batches, is_synced)
@@ -377,7 +375,7 @@ impl DestinationLoop {
 
     /// Records that go to quarantine; their batch waits until they are synced there.
     pub(super) fn put_aside(&mut self, item: QuarantineItem, batch: u64) {
-        self.it.ledger.rejected(item.reason, item.items, item.text(), item.labels());
+        self.setup.ledger.rejected(item.reason, item.items, item.text(), item.labels());
         self.tracker.hold(batch);
         self.aside.0.push(item);
         self.aside.1.push(batch);
@@ -388,9 +386,9 @@ impl DestinationLoop {
         let now = Instant::now();
         let nothing_waits = self.dispatcher.is_empty() && self.limited.iter().all(Limited::is_over);
         if nothing_waits && self.open.is_none() && work.is_empty() {
-            self.it.ledger.idle();
+            self.setup.ledger.idle();
         }
-        let closing = self.closing.due(&self.it.joiner).filter(|_| self.caught_up);
+        let closing = self.closing.due(&self.setup.joiner).filter(|_| self.caught_up);
         let can_read = self.dispatcher.has_room() && self.aside.0.is_empty() && self.tracker.len() < TRACKER_MAX;
         let reads = self.look_at.filter(|_| can_read);
         let is_paused = self.dispatcher.is_paused();
@@ -402,7 +400,7 @@ impl DestinationLoop {
             None => std::future::pending().await,
         };
         let waits_for_more = self.caught_up && self.look_at.is_none();
-        let it = &mut self.it;
+        let it = &mut self.setup;
         tokio::select! {
             _ = it.stop.changed() => {}
             Some(done) = work.next(), if !work.is_empty() => self.done(done),
@@ -420,7 +418,7 @@ impl DestinationLoop {
         match done {
             Done::Sent(_, None) | Done::SentLimited(_, _, None) | Done::Kept(_, _, false) => {}
             Done::Sent(piece, Some(answer)) => self.answered(piece, answer),
-            Done::SentLimited(number, cargo, Some(answer)) => self.answered_limited(number, cargo, answer),
+            Done::SentLimited(number, outgoing, Some(answer)) => self.answered_limited(number, outgoing, answer),
             Done::Kept(items, batches, true) => {
                 self.is_keeping = false;
                 for (item, batch) in items.into_iter().zip(batches) {
@@ -430,165 +428,22 @@ impl DestinationLoop {
         }
     }
 
-    fn answered(&mut self, piece: Piece<Cargo>, answer: SendResult) {
-        let (reply, reason, text) = match &answer {
-            SendResult::Stored { .. }
-            | SendResult::Discarded { .. }
-            | SendResult::PartlyStored { .. }
-            | SendResult::RetryStreams { .. } => (Reply::Accepted, "", String::new()),
-            SendResult::TooLarge { text } => (Reply::TooLarge, "too_large", text.clone()),
-            SendResult::Refused { reason, text, .. } => (Reply::Rejected, *reason, text.clone()),
-            SendResult::Retry { status, after, text } => {
-                let kind: String = text.chars().filter(|c| !c.is_numeric()).collect();
-                let failure = failure(*status, text);
-                let reply = Reply::Failed { failure, after: *after, text: xxh3_64(kind.as_bytes()) };
-                (reply, "server_error", text.clone())
-            }
-        };
-        match self.dispatcher.answered(piece, reply, Instant::now(), fastrand::f64()) {
-            Settled::Accepted(cargo) => {
-                self.it.ledger.succeeded();
-                self.accepted(cargo, answer);
-            }
-            Settled::Rejected(cargo) => self.reject(cargo, reason, &text),
-            Settled::Waits => {}
-        }
-        if matches!(reply, Reply::Failed { .. }) {
-            let now = Instant::now();
-            let pause = self.dispatcher.wakes(now).map_or(Duration::ZERO, |at| at.duration_since(now));
-            if self.warned.is_none_or(|at| now.duration_since(at) >= WARN_EVERY) {
-                self.warned = Some(now);
-                let (destination, signal) = (&self.it.id, self.it.signal);
-                tracing::warn!(%destination, %signal, error = text, "push failed, will retry");
-            }
-            self.it.ledger.failed(text, pause);
-        }
-    }
-
-    /// All of it, or a part, is the destination's now.
-    pub(super) fn accepted(&mut self, cargo: Cargo, answer: SendResult) {
-        let batch = cargo.batch;
-        let (id, signal, seq) = (&self.it.id, self.it.signal, cargo.seqs.start);
-        match answer {
-            SendResult::Stored { rejected, text } if rejected > 0 => {
-                let items = rejected.min(cargo.push.items);
-                let item = QuarantineItem::new(id, signal, seq, "partly_stored", &text, self.it.out.format())
-                    .with_labels(cargo.from())
-                    .with_payload(cargo.push.body.clone(), items);
-                self.put_aside(item, batch);
-            }
-            SendResult::Discarded { text } => {
-                self.it.ledger.rejected(BLOCKED, cargo.push.items, &text, &cargo.from());
-                self.tracker.count(batch, Counts::dropped(BLOCKED, cargo.push.items));
-            }
-            SendResult::PartlyStored { said, text } | SendResult::RetryStreams { said, text, .. } => {
-                self.partly_stored(&cargo, &said, &text);
-            }
-            _ => {}
-        }
-        self.tracker.count(batch, Counts::sent(cargo.push.bytes()));
-        self.settle(&cargo);
-    }
-
-    /// Loki has stored the entries that its answer does not name.
-    fn partly_stored(&mut self, cargo: &Cargo, said: &str, text: &str) {
-        let push = (cargo.form == Form::Loki).then(|| Pushed::read(&cargo.push.body)).flatten();
-        let Some(push) = push else {
-            return self.aside_of(cargo, "partly_stored", text, cargo.push.body.clone(), cargo.push.items);
-        };
-        for Rejected { reason, text, entries } in rejected(&push, said) {
-            // Loki writes a line for each entry.
-            let text = one_line(text.lines().next().unwrap_or_default().as_bytes());
-            let select = |change: Change<'_>| push.select(change, |number| entries.contains(&number));
-            let again = match reason {
-                TOO_FAR_BEHIND if !cargo.is_late => {
-                    let node = self.it.node.clone();
-                    select(Change { label: Some((LATE, &node)), ..Change::default() })
-                        .map(|push| cargo.part(push).late())
-                }
-                NO_METADATA => {
-                    if self.it.out.leave_out_metadata() {
-                        let destination = &self.it.id;
-                        tracing::warn!(%destination, answer = text, "this Loki stores no structured metadata: attributes of log records are left out from now on; allow it there, or set `line: alloy_json` here to keep them in the line");
-                    }
-                    self.tracker.count(cargo.batch, Counts { cut: entries.len() as u64, ..Counts::default() });
-                    select(Change { without_metadata: true, ..Change::default() }).map(|push| cargo.part(push))
-                }
-                STREAM_RATE | STREAM_LIMIT => {
-                    if let Some(rate) = stream_rate(said) {
-                        self.it.out.learn_stream_rate(rate);
-                    }
-                    if let Some(push) = select(Change::default()) {
-                        let part = cargo.part(push);
-                        self.limit(part, stream_rate(said), &text);
-                    }
-                    continue;
-                }
-                _ => None,
-            };
-            match again {
-                Some(cargo) => self.dispatcher.push(cargo),
-                None => {
-                    if let Some(push) = select(Change::default()) {
-                        let part = cargo.part(push);
-                        self.reject(part, reason, &format!("HTTP 400: {text}"));
-                    }
-                }
-            }
-        }
-    }
-
-    /// A push goes to quarantine as it is.
-    pub(super) fn reject(&mut self, cargo: Cargo, reason: &'static str, text: &str) {
-        self.aside_of(&cargo, reason, text, cargo.push.body.clone(), cargo.push.items);
-        self.settle(&cargo);
-    }
-
-    fn aside_of(&mut self, cargo: &Cargo, reason: &'static str, text: &str, payload: bytes::Bytes, items: u64) {
-        let item =
-            QuarantineItem::new(&self.it.id, self.it.signal, cargo.seqs.start, reason, text, self.it.out.format())
-                .with_labels(cargo.from())
-                .with_payload(payload, items);
-        self.put_aside(item, cargo.batch);
-    }
-
-    /// One part of a push is done with.
-    fn settle(&mut self, cargo: &Cargo) {
-        if cargo.settle() {
-            self.tracker.finish(cargo.batch, Counts::default());
-        }
-    }
-
-    /// Records that the destination fails on and an operator wants out of the way, and those that are over its `at_most`.
-    fn give_up(&mut self) {
-        if !self.dispatcher.is_retrying() && self.it.ledger.takes_set_aside() {
-            for cargo in self.dispatcher.remove(|_, failures| failures.tries() > 0) {
-                self.reject(cargo, SET_ASIDE, "set aside by an operator while the destination failed on it");
-            }
-        }
-        let floor = self.it.ledger.floor();
-        for cargo in self.dispatcher.remove(|cargo, _| cargo.seqs.end <= floor) {
-            self.tracker.count(cargo.batch, Counts::dropped(AT_MOST, cargo.push.items));
-            self.settle(&cargo);
-        }
-    }
-
     fn step(&mut self) {
         if let Some(step) = self.tracker.step() {
-            self.it.ledger.pass(&self.it.log, &step);
+            self.setup.ledger.pass(&self.setup.log, &step);
         }
     }
 
-    /// What the destination fails on and limits, for people.
+    /// What the destination fails on and limits, for users.
     fn report(&mut self) {
         let now = Instant::now();
         if self.reported.is_some_and(|at| now.duration_since(at) < REPORT_EVERY) {
             return;
         }
-        let suspects = self.dispatcher.suspect().map(|(cargo, since, others_accepted)| Suspects {
-            records: cargo.push.items,
-            from: cargo.from(),
-            text: self.it.ledger.health().last_error.map_or(String::new(), |error| error.text),
+        let suspects = self.dispatcher.suspect().map(|(outgoing, since, others_accepted)| Suspects {
+            records: outgoing.push.items,
+            from: outgoing.from(),
+            text: self.setup.ledger.health().last_error.map_or(String::new(), |error| error.text),
             since_ms: (now_ns() / 1_000_000).saturating_sub(now.duration_since(since).as_millis() as u64),
             others_accepted,
         });
@@ -599,8 +454,8 @@ impl DestinationLoop {
         if is_quiet && self.reported.is_none() {
             return;
         }
-        self.it.ledger.suspects(suspects);
-        self.it.ledger.limited(self.limited.iter().flat_map(|limited| limited.streams().cloned()).collect());
+        self.setup.ledger.suspects(suspects);
+        self.setup.ledger.limited(self.limited.iter().flat_map(|limited| limited.streams().cloned()).collect());
         self.reported = (!is_quiet).then_some(now);
     }
 }

@@ -3,21 +3,22 @@
 //! - A rejected request is divided by parts, a part by series, until the rejected series stands alone; it goes to quarantine. Prometheus' 1.0
 //!   receiver stores nothing of a rejected request, Mimir and 2.0 keep the good series: sending them again is right for both ([`super::target_queues`]).
 //! - A part that an earlier run may have sent is divided once: if both halves are rejected, the receiver has it already.
-//! - A request that fails without a word about its data is judged by [`crate::evidence`]. While nothing is accepted, requests of
+//! - A request that fails without a word about its data is checked by [`crate::evidence`]. While nothing is accepted, requests of
 //!   one series are tried in its place, so that a receiver that is back is noticed and a request that fails alone is told from an outage.
 //!   What they bring is sent again with the whole: a receiver takes the newest sample of a series twice.
 //!
 //! Limitation: looking for a culprit costs requests. If the first [`REJECTIONS_MIN`] rejections find nothing that is accepted, or after
 //! [`REJECTIONS_MAX`], the rest of what is rejected goes to quarantine together.
 
-use super::circuit_breaker::{CircuitBreaker, Permit};
+mod attempt;
+
+use super::circuit_breaker::CircuitBreaker;
 use super::rejected::{REJECTED_AGAIN, RejectedSeries};
 use super::response::{Failed, Rejection, Response, TOO_LARGE, classify};
 use super::target_queues::{QueuedPart, RequestParts};
-use crate::evidence::{Failure, Failures, Step};
+use crate::evidence::{Failure, Failures};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{HeaderMap, HeaderValue};
 use model::remote_write::{Doubt, ItemCounts, Part, Protocol, body, identity};
 use net::http::{HttpClient, Reply};
 use std::cell::{Cell, RefCell};
@@ -30,16 +31,14 @@ use store::reader::{quarantine_until_synced, unless_stopped};
 use store::{AT_MOST, Ledger, QuarantineItem, QuarantineLog};
 use telemetry::{RemoteStorage, Request, Suspects, now_ns};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Rejections that are followed up in one load; fewer if nothing of it is accepted.
 const REJECTIONS_MAX: u32 = 1_024;
 const REJECTIONS_MIN: u32 = 64;
 /// Longest pause between two tries of a request that fails while others are accepted.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often a pause is interrupted to see whether the request is still wanted.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Loads whose lanes go on without them while their last series is tried for the receiver's patience.
+/// Loads whose lanes continue without them while their last series is tried for `limits.patience`.
 const OUTLASTED_MAX: usize = 8;
 /// Reason of records that an operator set aside.
 const SET_ASIDE: &str = "set_aside";
@@ -65,7 +64,7 @@ pub(super) struct Sender {
     pub(super) good: RefCell<Option<(u64, Part)>>,
     /// Loads so far.
     pub(super) loads: Cell<u64>,
-    /// Lanes that go on although a load of theirs is not at its end, and how many such loads there are.
+    /// Lanes that continue although a load of theirs is not at its end, and how many such loads there are.
     pub(super) released: RefCell<Vec<u64>>,
     pub(super) outlasted: Cell<usize>,
     pub(super) is_released: Notify,
@@ -76,7 +75,7 @@ pub(super) struct Delivered {
     pub(super) lanes: Vec<u64>,
     /// Records in the cursor tracker, and what to book for their parts. None: the process ends, and nothing may be booked.
     pub(super) settled: Option<Vec<(u64, Counts)>>,
-    /// If it was accepted at once: how long it took, and samples in it.
+    /// If it was accepted at the first attempt: how long it took, and samples in it.
     pub(super) took: Option<(Duration, u32)>,
 }
 
@@ -132,7 +131,7 @@ impl Group {
 /// What a load has in common.
 struct Case<'a> {
     sender: &'a Sender,
-    /// Tells loads apart.
+    /// Identifies a load.
     who: u64,
     last_seq: u64,
     /// Unix nanoseconds.
@@ -151,7 +150,7 @@ struct Case<'a> {
     set_aside: Option<u64>,
     /// Records below it have been dropped.
     floor: u64,
-    /// Its lanes go on without it.
+    /// Its lanes continue without it.
     is_released: bool,
     took: Option<(Duration, u32)>,
 }
@@ -164,13 +163,6 @@ struct Head {
     lane: u64,
     /// An earlier run may have sent it.
     again: bool,
-}
-
-/// One series that shows whether the receiver accepts anything.
-struct Small {
-    part: Part,
-    /// It was accepted before.
-    is_proven: bool,
 }
 
 /// The end of one try.
@@ -432,7 +424,7 @@ impl<'a> Case<'a> {
         ledger.rejected(reason, items, text, &labels);
         self.sender.remote().failed(part.tally);
         let known = identity(&series).filter(|_| is_single && *reason != SET_ASIDE);
-        // Late samples say nothing about the next ones of their series.
+        // Late samples prove nothing about the next ones of their series.
         if known.is_some_and(|series| !rejected.add(series, reason, part.doubt != Some(Doubt::Late))) {
             self.counts[of] += Counts::dropped(REJECTED_AGAIN, items);
             return;
@@ -441,7 +433,7 @@ impl<'a> Case<'a> {
         self.refused.push((of, item.with_labels(labels).with_payload(series.into(), items)));
     }
 
-    /// All at once, so that they wait for one sync. None: the process ends.
+    /// All together, so that they wait for one sync. None: the process ends.
     async fn keep_refused(&mut self) -> Option<()> {
         let Sender { quarantine, ledger, stop, .. } = self.sender;
         let refused = std::mem::take(&mut self.refused);
@@ -490,185 +482,6 @@ impl<'a> Case<'a> {
             }
         }
         groups.retain(|group| !group.pieces.is_empty());
-    }
-
-    /// One try. While the receiver accepts nothing, and before each try of a single series that has failed, something small goes first.
-    async fn send(&mut self, group: &mut Group) -> Outcome {
-        while let Some(at) = group.retry_at.filter(|at| *at > Instant::now()) {
-            if self.is_interrupted() {
-                return Outcome::Interrupted;
-            }
-            sleep_until(at.min(Instant::now() + LOOK_EVERY)).await;
-        }
-        group.retry_at = None;
-        let Sender { breaker, protocol, .. } = self.sender;
-        let is_single = group.text.is_some() && group.single(*protocol).is_some();
-        let mut is_tried = group.text.is_none();
-        loop {
-            let Some(permit) = breaker.acquire(self.who, || self.is_interrupted()).await else {
-                return Outcome::Interrupted;
-            };
-            let is_blind = is_single || !group.failures.can_tell(breaker.accepted());
-            if (permit.is_trial || !is_tried && is_blind)
-                && let Some(small) = self.small(group)
-            {
-                is_tried = self.try_small(permit, small, group).await;
-                continue;
-            }
-            return self.send_whole(permit, group).await;
-        }
-    }
-
-    /// Of what was accepted last, else of the group. None: there is nothing smaller than the group.
-    fn small(&self, group: &Group) -> Option<Small> {
-        let protocol = self.sender.protocol;
-        let proven = |part: &Part| part.one(protocol, 0).map(|part| Small { part, is_proven: true });
-        let of_others = || self.sender.good.borrow().as_ref().and_then(|(_, part)| proven(part));
-        if let Some(small) = self.good.as_ref().and_then(proven) {
-            return Some(small);
-        }
-        if group.single(protocol).is_some() {
-            return of_others();
-        }
-        // Another one each time: it may be the one that fails, and so may be all of the group.
-        let nth = self.tries as usize;
-        let other = if nth % 4 == 3 { of_others() } else { None };
-        other.or_else(|| {
-            let piece = group.pieces.get(nth % group.pieces.len().max(1))?;
-            let part = piece.part.one(protocol, nth.wrapping_mul(0x9e37_79b9) >> 7)?;
-            Some(Small { part, is_proven: false })
-        })
-    }
-
-    /// True: the receiver has answered.
-    async fn try_small(&mut self, permit: Permit<'_>, small: Small, group: &mut Group) -> bool {
-        let body = Bytes::from(body([&small.part].into_iter()));
-        match self.post(&body, small.part.tally).await {
-            Response::Accepted => {
-                permit.answered(true);
-                self.good.get_or_insert(small.part);
-                true
-            }
-            Response::Rejected(_) => {
-                permit.answered(false);
-                if small.is_proven && self.good.take().is_none() {
-                    self.sender.good.take();
-                }
-                true
-            }
-            Response::Failed(failed) => {
-                if small.is_proven {
-                    // The receiver fails with what it accepted before, too: what the group has met says nothing.
-                    group.failures = Failures::default();
-                }
-                if group.text.is_none() {
-                    self.note(group, &failed, false);
-                    group.text = Some(failed.text.clone());
-                }
-                self.fail(permit, &failed);
-                false
-            }
-        }
-    }
-
-    /// The receiver does not answer: all requests wait.
-    fn fail(&self, permit: Permit<'_>, failed: &Failed) {
-        let pause = permit.failed(self.who, failed.after);
-        self.sender.failures.set(self.sender.failures.get() + 1);
-        self.sender.ledger.failed(failed.text.clone(), pause);
-    }
-
-    async fn post(&mut self, body: &Bytes, tally: ItemCounts) -> Response {
-        let mut headers = HeaderMap::new();
-        if self.tries > 0 {
-            // For the receiver's own counters.
-            headers.insert("retry-attempt", HeaderValue::from(self.tries));
-        }
-        let begun = Instant::now();
-        let reply = self.sender.client.post_with(body.clone(), headers).await;
-        self.sender.requested(&reply, begun, body, tally.items(), Some(self));
-        let response = classify(reply, self.sender.protocol, tally);
-        self.tries += u32::from(matches!(response, Response::Failed(_)));
-        response
-    }
-
-    async fn send_whole(&mut self, permit: Permit<'_>, group: &mut Group) -> Outcome {
-        let (body, tally, begun) = (group.body(), group.tally(), Instant::now());
-        let is_first = self.tries == 0 && self.rejections == 0;
-        match self.post(&body, tally).await {
-            Response::Accepted => {
-                permit.answered(true);
-                self.sender.ledger.succeeded();
-                self.sender.remote().sent(tally, body.len() as u64, self.newest);
-                self.took = is_first.then(|| (begun.elapsed(), tally.items()));
-                Outcome::Accepted
-            }
-            Response::Rejected(rejection) => {
-                permit.answered(false);
-                Outcome::Rejected(rejection)
-            }
-            Response::Failed(failed) => self.judge(permit, group, failed),
-        }
-    }
-
-    /// What follows from a failure of a whole group.
-    fn judge(&mut self, permit: Permit<'_>, group: &mut Group, failed: Failed) -> Outcome {
-        let Sender { breaker, protocol, rejected, ledger, patience, .. } = self.sender;
-        let accepted = breaker.accepted();
-        let is_alone = group.text.is_some() && group.failures.tries() > 0 && group.failures.can_tell(accepted);
-        let single = group.single(*protocol).map(|part| identity(&part.as_text(*protocol).0));
-        let step = group.failures.add(failed.failure, accepted, single.is_some(), Instant::now().into_std());
-        self.note(group, &failed, is_alone);
-        self.sender.remote().retried(group.tally());
-        if permit.is_trial || !is_alone && !group.is_suspect {
-            self.fail(permit, &failed);
-        } else {
-            let pause = group.backoff.next(fastrand::f64(), failed.after);
-            let pause = if failed.after.is_some() { pause } else { pause.min(PAUSE_MAX) };
-            ledger.failed(failed.text.clone(), pause);
-            group.retry_at = Some(Instant::now() + pause);
-        }
-        group.is_suspect |= is_alone;
-        group.text = Some(failed.text.clone());
-        let (reason, is_unclear) = match failed.failure {
-            Failure::Unclear => ("server_error", true),
-            Failure::Unavailable => ("unavailable", false),
-            Failure::Limited => ("limited", false),
-        };
-        // Of a series that was rejected for the same answer before, one failure beside accepted requests is enough.
-        let is_known = is_alone && single.flatten().is_some_and(|series| rejected.is_known(series, reason));
-        let is_over = is_unclear || group.failures.since().is_some_and(|since| since.elapsed() >= *patience);
-        match step {
-            Step::Divide => {
-                group.retry_at = None;
-                Outcome::Divide
-            }
-            Step::Reject | Step::Wait if is_known || is_over && step == Step::Reject => {
-                Outcome::GivenUp(Rejection { reason, text: failed.text, is_whole: false })
-            }
-            Step::Reject | Step::Wait => {
-                group.is_outlasting |= step == Step::Reject;
-                Outcome::Wait
-            }
-        }
-    }
-
-    /// Shows what fails; the first time also in the program's own log.
-    fn note(&mut self, group: &Group, failed: &Failed, others_accepted: bool) {
-        let Sender { ledger, failing, protocol, set_aside, .. } = self.sender;
-        if self.set_aside.is_none() {
-            tracing::warn!(destination = %ledger.id, error = failed.text, "push failed, will retry");
-            if failing.borrow().is_empty() {
-                // A request from before was not about this failure.
-                ledger.takes_set_aside();
-            }
-            self.set_aside = Some(set_aside.get());
-        }
-        let from = group.pieces.first().map(|piece| piece.part.as_text(*protocol).1).unwrap_or_default();
-        let since_ms = failing.borrow().get(&self.who).map_or(now_ns() / 1_000_000, |before| before.since_ms);
-        let (records, text) = (group.tally().items().into(), failed.text.clone());
-        failing.borrow_mut().insert(self.who, Suspects { records, from, text, since_ms, others_accepted });
-        self.sender.show_suspects();
     }
 }
 

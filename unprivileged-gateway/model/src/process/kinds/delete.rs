@@ -1,0 +1,49 @@
+//! `delete`: removes attributes from resources, scopes and records, or labels.
+
+use super::{Kind, Name};
+use crate::labels::LabelsBuilder;
+use crate::process::check::StageValidator;
+use crate::process::edit::EditError;
+use crate::process::field::Field;
+use crate::process::lines::{LineEdit, LineView, file_label};
+use crate::process::otlp::{AttributeRewrite, GroupPass, List};
+use crate::process::series::{SeriesEdit, edit_labels};
+use crate::process::{Pairs, attributes};
+
+#[derive(Debug)]
+pub(super) struct Delete(Vec<Name>);
+
+impl Delete {
+    pub(super) fn new(names: &[String], check: &mut StageValidator<'_>) -> Delete {
+        Delete(check.written_names(&names.iter().map(|name| (name.clone(), String::new())).collect()))
+    }
+}
+
+impl Kind for Delete {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.rewrite(self)
+    }
+
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let found = self.0.iter().filter_map(|name| file_label(labels, &Field::new(&name.attribute)));
+        found.map(|(name, _)| (name.to_owned(), String::new())).collect()
+    }
+
+    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(LineEdit::Keep)
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        edit_labels(labels, |labels, _| self.0.iter().for_each(|name| labels.remove(&name.label)))
+    }
+}
+
+impl AttributeRewrite for Delete {
+    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        attributes::without(message, list.number, |found| self.0.iter().any(|name| name.attribute.as_bytes() == found))
+    }
+}

@@ -1,0 +1,48 @@
+//! `drop`: drops the records that match all conditions.
+
+use super::Kind;
+use crate::labels::LabelsBuilder;
+use crate::process::Pairs;
+use crate::process::check::StageValidator;
+use crate::process::edit::{EditError, FieldEdit};
+use crate::process::field::Conditions;
+use crate::process::lines::{LineEdit, LineView};
+use crate::process::otlp::GroupPass;
+use crate::process::series::{SeriesEdit, series_matches};
+
+#[derive(Debug)]
+pub(super) struct DropMatching(Conditions);
+
+impl DropMatching {
+    pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> DropMatching {
+        if pairs.is_empty() {
+            let help = "write FIELD: REGEX, such as `line: healthz`";
+            check.error("drop", "names no field: it would be for every record", help);
+        }
+        DropMatching(check.conditions("drop", pairs))
+    }
+}
+
+impl Kind for DropMatching {
+    fn can_drop(&self) -> bool {
+        true
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.records(&mut |record| {
+            Ok(if self.0.pass(|field| record.get(field))? { FieldEdit::Drop } else { FieldEdit::Keep })
+        })
+    }
+
+    fn file_labels(&self, _: &[(String, String)]) -> Pairs {
+        Pairs::new()
+    }
+
+    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(if line.matches(&self.0) { LineEdit::Drop } else { LineEdit::Keep })
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        if series_matches(labels, &self.0) { SeriesEdit::Drop } else { SeriesEdit::Keep }
+    }
+}

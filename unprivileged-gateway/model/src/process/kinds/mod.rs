@@ -1,0 +1,70 @@
+//! The kinds of stage. Each file has one kind's validation and its effect on OTLP, lines of files and series.
+//!
+//! A new kind needs a variant of [`Action`], a file here and its key in `config/src/process.rs`. [`Kind`] has no default methods, so
+//! none of the three forms can be forgotten.
+
+mod delete;
+mod drop;
+pub(super) mod redact;
+mod relabel;
+mod rename;
+mod sample;
+mod set;
+
+use super::check::StageValidator;
+use super::edit::EditError;
+use super::lines::{LineEdit, LineView};
+use super::otlp::GroupPass;
+use super::series::SeriesEdit;
+use super::{Action, Pairs};
+use crate::labels::LabelsBuilder;
+use std::sync::Arc;
+
+/// A compiled action. It is applied only to the records that the stage's `where` selects.
+pub(super) trait Kind: std::fmt::Debug + Send + Sync {
+    /// Whether the stage needs a counter of dropped records.
+    fn can_drop(&self) -> bool;
+
+    /// Processes one resource of an OTLP request. Returns whether it changed.
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError>;
+
+    /// The changes to the labels that all lines of a file share. An empty value removes a label.
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs;
+
+    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError>;
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit;
+}
+
+/// Errors go to `check`; the result must not be used if there are any.
+pub(super) fn compile(action: &Action, check: &mut StageValidator<'_>) -> Arc<dyn Kind> {
+    match action {
+        Action::Drop(pairs) => Arc::new(drop::DropMatching::new(pairs, check)),
+        Action::Redact(pairs, with) => Arc::new(redact::Redaction::new(pairs, with, check)),
+        Action::Set(pairs) => Arc::new(set::Set::new(pairs, check)),
+        Action::Delete(names) => Arc::new(delete::Delete::new(names, check)),
+        Action::Rename(pairs) => Arc::new(rename::Rename::new(pairs, check)),
+        Action::Relabel(rules) => Arc::new(relabel::Relabel::new(rules, check)),
+        Action::Sample(share) => Arc::new(sample::Sample::new(*share, check)),
+    }
+}
+
+/// A name in the spelling of attributes and of labels, with its value or new name.
+#[derive(Clone, Debug)]
+pub(super) struct Name {
+    attribute: String,
+    label: String,
+    value: String,
+    /// The value as the name of a label.
+    value_label: String,
+}
+
+impl Name {
+    pub(super) fn new(name: &str, value: &str) -> Name {
+        let label = |name: &str| match name {
+            crate::labels::NAME => name.to_owned(),
+            _ => crate::metric_names::label(name),
+        };
+        Name { attribute: name.to_owned(), label: label(name), value: value.to_owned(), value_label: label(value) }
+    }
+}

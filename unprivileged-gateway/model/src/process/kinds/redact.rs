@@ -1,0 +1,216 @@
+//! `redact`: replaces matched text with a fixed text or a hash.
+//!
+//! With [`Replacement::Hash`] equal values stay equal. Text that the expression misses stays unchanged.
+
+use super::Kind;
+use crate::labels::{LabelsBuilder, NAME};
+use crate::process::attributes::{self, AttributeEdit, any_text, text_of};
+use crate::process::check::StageValidator;
+use crate::process::edit::{EditError, FieldEdit, edit, edit_each};
+use crate::process::field::Field;
+use crate::process::lines::{LineEdit, LineView};
+use crate::process::otlp::{AttributeRewrite, GroupPass, List};
+use crate::process::series::{SeriesEdit, edit_labels, label_of};
+use crate::process::{Pairs, StageSignal};
+use crate::relabel::{Pattern, Search};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+const REPLACEMENT_BYTES_MAX: usize = 32;
+
+type Hash = dyn Fn(&[u8]) -> u64 + Send + Sync;
+
+/// A keyed hash of a text. The caller supplies the key.
+#[derive(Clone)]
+pub struct Hasher(pub Arc<Hash>);
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hasher")
+    }
+}
+
+/// What is there instead.
+#[derive(Clone, Debug)]
+pub enum Replacement {
+    Text(String),
+    /// Sixteen hex digits.
+    Hash(Hasher),
+}
+
+impl Replacement {
+    fn write(&self, secret: &[u8], out: &mut Vec<u8>) {
+        match self {
+            Replacement::Text(text) => out.extend_from_slice(text.as_bytes()),
+            Replacement::Hash(Hasher(hash)) => out.extend_from_slice(format!("{:016x}", hash(secret)).as_bytes()),
+        }
+    }
+}
+
+/// A compiled `redact`.
+#[derive(Clone, Debug)]
+pub(super) struct Redaction {
+    lines: Vec<Search>,
+    /// Everything but `line`: the value as a whole.
+    fields: Vec<(Field, Pattern)>,
+    with: Replacement,
+}
+
+impl Redaction {
+    pub(super) fn new(pairs: &Pairs, with: &Replacement, check: &mut StageValidator<'_>) -> Redaction {
+        let (mut lines, mut fields) = (Vec::new(), Vec::new());
+        if pairs.is_empty() {
+            check.error("redact", "names no field", "write FIELD: REGEX, such as `line: '\\d{16}'`");
+        }
+        if let Replacement::Text(text) = with
+            && (text.len() > REPLACEMENT_BYTES_MAX || text.contains(['\n', '\r']))
+        {
+            check.error("redact.with", "is longer than 32 bytes, or more than one line", "write a word, such as `***`");
+        }
+        for (name, expression) in pairs {
+            let path = format!("redact.{name}");
+            let Some(field) = check.field(&path, name) else { continue };
+            let compiled = match field {
+                Field::Level => {
+                    check.error(&path, "is no text that could hold a secret", "name `line` or an attribute");
+                    continue;
+                }
+                Field::Line => Search::new(expression, check.budget).map(|search| lines.push(search)),
+                field => Pattern::new(expression, check.budget).map(|pattern| fields.push((field, pattern))),
+            };
+            if let Err(why) = compiled {
+                check.invalid_regex(&path, expression, &why);
+            }
+        }
+        if pairs.iter().any(|(name, _)| name != "line") {
+            check.selects_whole_files();
+        }
+        Redaction { lines, fields, with: with.clone() }
+    }
+
+    /// A line without its secrets. None: it has none.
+    fn text(&self, text: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
+        let mut now = Cow::Borrowed(text);
+        for search in &self.lines {
+            let (mut out, mut copied) = (None, 0);
+            for found in search.matches(&now) {
+                let out = out.get_or_insert_with(|| Vec::with_capacity(now.len()));
+                out.extend_from_slice(now.get(copied..found.start).unwrap_or_default());
+                self.with.write(now.get(found.clone()).unwrap_or_default(), out);
+                copied = found.end;
+                if out.len() > max {
+                    return Err(EditError::TooLarge(max));
+                }
+            }
+            if let Some(mut out) = out {
+                out.extend_from_slice(now.get(copied..).unwrap_or_default());
+                now = Cow::Owned(out);
+            }
+        }
+        Ok(match now {
+            Cow::Owned(new) => Some(new),
+            Cow::Borrowed(_) => None,
+        })
+    }
+
+    /// A field's value without its secret. `is`: whether a field is this one. None: it is none.
+    fn value(&self, value: &[u8], is: impl Fn(&Field) -> bool) -> Option<Vec<u8>> {
+        let text = String::from_utf8_lossy(value);
+        let secret = !value.is_empty() && self.fields.iter().any(|(field, test)| is(field) && test.is_match(&text));
+        secret.then(|| {
+            let mut out = Vec::new();
+            self.with.write(value, &mut out);
+            out
+        })
+    }
+
+    /// The body of a log record. A map keeps its form where the secrets are in its texts, and becomes a text where they do not.
+    fn body(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
+        let text = text_of(any)?;
+        let Some(clean) = self.text(&text, max)? else { return Ok(None) };
+        if matches!(text, Cow::Borrowed(_)) {
+            return Ok(Some(any_text(&clean)));
+        }
+        let leaves = self.leaves(any, max)?.unwrap_or_else(|| any.to_vec());
+        let left = self.text(&text_of(&leaves)?, max)?;
+        Ok(Some(left.map_or(leaves, |clean| any_text(&clean))))
+    }
+
+    /// The texts within an `AnyValue`, those of lists and maps included.
+    fn leaves(&self, any: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
+        edit(any, |number, content| {
+            Ok(match number {
+                1 => {
+                    self.text(content, max)?.map(|text| String::from_utf8_lossy(&text).into_owned().into_bytes()).into()
+                }
+                5 => edit_each(content, 1, |any| Ok(self.leaves(any, max)?.into()))?.into(),
+                6 => edit_each(content, 1, |pair| {
+                    Ok(edit_each(pair, 2, |any| Ok(self.leaves(any, max)?.into()))?.into())
+                })?
+                .into(),
+                _ => FieldEdit::Keep,
+            })
+        })
+    }
+}
+
+impl Kind for Redaction {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        if !self.fields.is_empty() {
+            return pass.rewrite(self);
+        }
+        let max = pass.max;
+        pass.records(&mut |record| Ok(edit_each(record.content, 5, |any| Ok(self.body(any, max)?.into()))?.into()))
+    }
+
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let redacted = |(name, value): &(String, String)| {
+            let new = self.value(value.as_bytes(), |field| field.is(name.as_bytes()))?;
+            Some((name.clone(), String::from_utf8_lossy(&new).into_owned()))
+        };
+        labels.iter().filter_map(redacted).collect()
+    }
+
+    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(self.text(line.text, line.max)?.map_or(LineEdit::Keep, LineEdit::Replace))
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        edit_labels(labels, |labels, before| {
+            for (name, value) in before.iter() {
+                let is_this_label = |field: &Field| match field {
+                    Field::Name => name == NAME,
+                    _ => label_of(before, field).is_some_and(|(found, _)| found == name),
+                };
+                if let Some(new) = self.value(value.as_bytes(), is_this_label) {
+                    labels.set(name, &String::from_utf8_lossy(&new));
+                }
+            }
+        })
+    }
+}
+
+impl AttributeRewrite for Redaction {
+    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        attributes::change(message, list.number, &mut |name, value| {
+            Ok(self.value(&text_of(value)?, |field| field.is(name)).map_or(AttributeEdit::Keep, AttributeEdit::Value))
+        })
+    }
+
+    fn record(&self, signal: StageSignal, record: &[u8], max: usize) -> Result<Option<Vec<u8>>, EditError> {
+        edit(record, |number, part| match (signal, number) {
+            (StageSignal::Logs, 5) => Ok(self.body(part, max)?.into()),
+            (StageSignal::Traces, 5) => Ok(self.value(part, |field| *field == Field::Name).into()),
+            _ => Ok(FieldEdit::Keep),
+        })
+    }
+
+    fn metric(&self, metric: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        edit_each(metric, 1, |name| Ok(self.value(name, |field| *field == Field::Name).into()))
+    }
+}

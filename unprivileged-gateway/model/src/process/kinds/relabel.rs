@@ -1,0 +1,127 @@
+//! `relabel`: Prometheus' relabelling, also for records that have attributes instead of labels.
+//!
+//! Attributes are presented as labels, and changes are written back under the attributes' names. A resource's attribute is overridden
+//! on the record and not changed.
+
+use super::Kind;
+use crate::cri::Stream;
+use crate::labels::{Labels, LabelsBuilder, NAME};
+use crate::metric_names::label;
+use crate::process::attributes::{self, AttributeEdit, each};
+use crate::process::check::StageValidator;
+use crate::process::edit::{EditError, FieldEdit, last};
+use crate::process::items::RecordView;
+use crate::process::lines::{LineEdit, LineView};
+use crate::process::otlp::GroupPass;
+use crate::process::series::{SeriesEdit, edit_labels};
+use crate::process::{Pairs, StageSignal};
+use crate::relabel::{Rule, Rules};
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub(super) struct Relabel(Rules);
+
+impl Relabel {
+    pub(super) fn new(rules: &[Rule], check: &mut StageValidator<'_>) -> Relabel {
+        Relabel(Rules::new(rules).unwrap_or_else(|bad| {
+            let help = "the keys and their meaning are those of Prometheus' relabel_configs";
+            check.error(&format!("relabel.{}", bad.at), format!("cannot be used: {}", bad.why), help);
+            Rules::default()
+        }))
+    }
+}
+
+impl Kind for Relabel {
+    fn can_drop(&self) -> bool {
+        true
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.records(&mut |record| relabel_record(&self.0, record))
+    }
+
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let (before, names) = labels_of(labels, None);
+        let mut after = before.edit();
+        self.0.apply(&mut after);
+        let gone = before.iter().filter(|(name, _)| after.get(name).is_empty()).map(|(name, _)| (name, ""));
+        let written = after.iter().filter(|(name, value)| before.get(name) != *value);
+        let original = |name: &str| names.get(name).map_or(name, |name| name).to_owned();
+        written.chain(gone).map(|(name, value)| (original(name), value.to_owned())).collect()
+    }
+
+    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
+        let is_kept =
+            line.is_stream_kept.get_or_init(|| self.0.apply(&mut labels_of(line.labels, line.stream).0.edit()));
+        Ok(if *is_kept { LineEdit::Keep } else { LineEdit::Drop })
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        let mut is_kept = true;
+        let change = edit_labels(labels, |labels, _| is_kept = self.0.apply(labels));
+        if is_kept { change } else { SeriesEdit::Drop }
+    }
+}
+
+/// A file's labels and metadata as Prometheus labels, and the original name of each.
+fn labels_of(known: &[(String, String)], stream: Option<Stream>) -> (Labels, BTreeMap<String, &str>) {
+    let names = known.iter().map(|(name, _)| (label(name), name.as_str())).collect();
+    let mut labels = Labels::default().edit();
+    known.iter().for_each(|(name, value)| labels.set(&label(name), value));
+    stream.iter().for_each(|stream| labels.set("stream", stream.name()));
+    (labels.finish(), names)
+}
+
+fn relabel_record(rules: &Rules, item: &RecordView<'_>) -> Result<FieldEdit, EditError> {
+    let mut labels = LabelsBuilder::default();
+    // The attribute behind each label.
+    let mut names: BTreeMap<String, Vec<u8>> = BTreeMap::new();
+    let shared = item.shared;
+    let lists = [(shared.known, 1), (shared.resource, 1), (shared.scope, 3), (item.content, item.attributes)];
+    for (message, number) in lists {
+        each(message, number, &mut |name, value| {
+            let as_label = label(&String::from_utf8_lossy(name));
+            labels.set(&as_label, &String::from_utf8_lossy(value));
+            names.insert(as_label, name.to_vec());
+        })?;
+    }
+    if item.signal == StageSignal::Metrics {
+        labels.set(NAME, &String::from_utf8_lossy(last(item.metric, 1)));
+    }
+    let before = labels.clone();
+    if !rules.apply(&mut labels) {
+        return Ok(FieldEdit::Drop);
+    }
+    let gone = before.iter().filter(|(name, _)| labels.get(name).is_empty()).map(|(name, _)| (name, ""));
+    let written = labels.iter().filter(|(name, value)| before.get(name) != *value);
+    let mut now: Option<Vec<u8>> = None;
+    for (name, value) in written.chain(gone) {
+        if name == NAME && item.signal == StageSignal::Metrics {
+            continue;
+        }
+        let attribute = names.get(name).map_or(name.as_bytes(), Vec::as_slice);
+        let content = now.as_deref().unwrap_or(item.content);
+        let found = attributes::get(content, item.attributes, &String::from_utf8_lossy(attribute))?.is_some();
+        let is_shared = !before.get(name).is_empty();
+        now = if found {
+            attributes::change(content, item.attributes, &mut |found, _| {
+                Ok(match found == attribute {
+                    true if value.is_empty() => AttributeEdit::Drop,
+                    true => AttributeEdit::Value(value.as_bytes().to_vec()),
+                    false => AttributeEdit::Keep,
+                })
+            })?
+        } else if !value.is_empty() || is_shared {
+            let mut content = content.to_vec();
+            attributes::append(&mut content, item.attributes, &String::from_utf8_lossy(attribute), value);
+            Some(content)
+        } else {
+            now
+        };
+    }
+    let named = labels.get(NAME);
+    if item.signal == StageSignal::Metrics && named != before.get(NAME) {
+        return Ok(FieldEdit::Moved(named.to_owned(), now.unwrap_or_else(|| item.content.to_vec())));
+    }
+    Ok(now.into())
+}

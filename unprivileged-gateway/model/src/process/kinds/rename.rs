@@ -1,0 +1,79 @@
+//! `rename`: renames attributes or labels. One that already has the new name is replaced.
+
+use super::{Kind, Name};
+use crate::labels::LabelsBuilder;
+use crate::process::Pairs;
+use crate::process::attributes::{self, AttributeEdit};
+use crate::process::check::StageValidator;
+use crate::process::edit::EditError;
+use crate::process::field::Field;
+use crate::process::lines::{LineEdit, LineView, file_label};
+use crate::process::otlp::{AttributeRewrite, GroupPass, List};
+use crate::process::series::{SeriesEdit, edit_labels};
+
+#[derive(Debug)]
+pub(super) struct Rename(Vec<Name>);
+
+impl Rename {
+    pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Rename {
+        for (name, _) in pairs.iter().filter(|(_, to)| to.is_empty()) {
+            check.error(&format!("rename.{name}"), "has no new name", "write the new name behind the old one");
+        }
+        Rename(check.written_names(pairs))
+    }
+}
+
+impl Kind for Rename {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.rewrite(self)
+    }
+
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let moved = |name: &Name| {
+            let (old, value) =
+                file_label(labels, &Field::new(&name.attribute)).filter(|(_, value)| !value.is_empty())?;
+            Some([(old.to_owned(), String::new()), (name.value.clone(), value.to_owned())])
+        };
+        self.0.iter().filter_map(moved).flatten().collect()
+    }
+
+    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(LineEdit::Keep)
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        edit_labels(labels, |labels, _| {
+            for name in &self.0 {
+                let value = labels.get(&name.label).to_owned();
+                if !value.is_empty() {
+                    labels.remove(&name.label);
+                    labels.set(&name.value_label, &value);
+                }
+            }
+        })
+    }
+}
+
+impl AttributeRewrite for Rename {
+    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        let mut now: Option<Vec<u8>> = None;
+        for Name { attribute, value: to, .. } in &self.0 {
+            let message = now.as_deref().unwrap_or(message);
+            if attribute == to || attributes::get(message, list.number, attribute)?.is_none() {
+                continue;
+            }
+            now = attributes::change(message, list.number, &mut |name, _| {
+                Ok(match name {
+                    _ if name == attribute.as_bytes() => AttributeEdit::Name(to.clone()),
+                    _ if name == to.as_bytes() => AttributeEdit::Drop,
+                    _ => AttributeEdit::Keep,
+                })
+            })?;
+        }
+        Ok(now)
+    }
+}

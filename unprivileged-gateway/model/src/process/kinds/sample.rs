@@ -1,0 +1,56 @@
+//! `sample`: keeps a share of the records, chosen by a hash, so that every node and every retry decides alike.
+
+use super::Kind;
+use crate::labels::LabelsBuilder;
+use crate::process::Pairs;
+use crate::process::check::StageValidator;
+use crate::process::edit::{EditError, FieldEdit};
+use crate::process::lines::{LineEdit, LineView};
+use crate::process::otlp::GroupPass;
+use crate::process::series::SeriesEdit;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Keeps records whose hash is below this value.
+#[derive(Debug)]
+pub(super) struct Sample(u64);
+
+impl Sample {
+    pub(super) fn new(share: f64, check: &mut StageValidator<'_>) -> Sample {
+        if !(0.0..=1.0).contains(&share) {
+            check.error("sample", "is no share of a whole", "write a percentage from 0% to 100%");
+        }
+        Sample(if share >= 1.0 { u64::MAX } else { (share * u64::MAX as f64) as u64 })
+    }
+}
+
+impl Kind for Sample {
+    fn can_drop(&self) -> bool {
+        true
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.records(&mut |record| Ok(if record.hash() < self.0 { FieldEdit::Keep } else { FieldEdit::Drop }))
+    }
+
+    fn file_labels(&self, _: &[(String, String)]) -> Pairs {
+        Pairs::new()
+    }
+
+    fn line(&self, line: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(if xxh3_64_with_seed(line.text, line.offset) < self.0 { LineEdit::Keep } else { LineEdit::Drop })
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        if hash(labels) < self.0 { SeriesEdit::Keep } else { SeriesEdit::Drop }
+    }
+}
+
+fn hash(labels: &LabelsBuilder) -> u64 {
+    let text: Vec<u8> = labels
+        .iter()
+        .flat_map(|(name, value)| [name.as_bytes(), &[0xff], value.as_bytes(), &[0xff]])
+        .flatten()
+        .copied()
+        .collect();
+    xxh3_64(&text)
+}

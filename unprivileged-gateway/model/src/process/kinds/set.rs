@@ -1,0 +1,71 @@
+//! `set`: sets attributes on the resource, or labels. Attributes of the same name on scopes and records are removed.
+
+use super::{Kind, Name};
+use crate::labels::LabelsBuilder;
+use crate::process::Pairs;
+use crate::process::attributes::{self, AttributeEdit};
+use crate::process::check::StageValidator;
+use crate::process::edit::EditError;
+use crate::process::field::Field;
+use crate::process::lines::{LineEdit, LineView, file_label};
+use crate::process::otlp::{AttributeRewrite, GroupPass, List};
+use crate::process::series::{SeriesEdit, edit_labels};
+
+#[derive(Debug)]
+pub(super) struct Set(Vec<Name>);
+
+impl Set {
+    pub(super) fn new(pairs: &Pairs, check: &mut StageValidator<'_>) -> Set {
+        Set(check.written_names(pairs))
+    }
+}
+
+impl Kind for Set {
+    fn can_drop(&self) -> bool {
+        false
+    }
+
+    fn otlp(&self, pass: GroupPass<'_, '_>) -> Result<bool, EditError> {
+        pass.rewrite(self)
+    }
+
+    fn file_labels(&self, labels: &[(String, String)]) -> Pairs {
+        let set = |new: &Name| {
+            let name = file_label(labels, &Field::new(&new.attribute)).map_or(new.attribute.as_str(), |(name, _)| name);
+            (name.to_owned(), new.value.clone())
+        };
+        self.0.iter().map(set).collect()
+    }
+
+    fn line(&self, _: &LineView<'_>) -> Result<LineEdit, EditError> {
+        Ok(LineEdit::Keep)
+    }
+
+    fn series(&self, labels: &mut LabelsBuilder) -> SeriesEdit {
+        edit_labels(labels, |labels, _| self.0.iter().for_each(|name| labels.set(&name.label, &name.value)))
+    }
+}
+
+impl AttributeRewrite for Set {
+    fn list(&self, list: List, message: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        let is_set = |name: &[u8]| self.0.iter().any(|new| new.attribute.as_bytes() == name);
+        let is_same = |name: &[u8], value: &[u8]| -> Result<bool, EditError> {
+            let text = attributes::text_of(value)?;
+            Ok(self.0.iter().any(|new| new.attribute.as_bytes() == name && new.value.as_bytes() == &*text))
+        };
+        attributes::change(message, list.number, &mut |name, value| {
+            let stays = !is_set(name) || list.is_resource && is_same(name, value)?;
+            Ok(if stays { AttributeEdit::Keep } else { AttributeEdit::Drop })
+        })
+    }
+
+    fn resource(&self, resource: &[u8]) -> Result<Option<Vec<u8>>, EditError> {
+        let mut changed: Option<Vec<u8>> = None;
+        for Name { attribute, value, .. } in &self.0 {
+            if attributes::get(changed.as_deref().unwrap_or(resource), 1, attribute)?.is_none() {
+                attributes::append(changed.get_or_insert_with(|| resource.to_vec()), 1, attribute, value);
+            }
+        }
+        Ok(changed)
+    }
+}
