@@ -42,7 +42,7 @@ complete -c probe -n "__fish_probe_needs_command" -l no-tables -d 'No unwinding 
 complete -c probe -n "__fish_probe_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_needs_command" -s V -l version -d 'Print version'
 complete -c probe -n "__fish_probe_needs_command" -f -a "run" -d 'Run in the foreground (also without a verb)'
-complete -c probe -n "__fish_probe_needs_command" -f -a "doctor" -d 'Check what this machine and this user offer, and say how to get the rest; exit 1 if something is missing'
+complete -c probe -n "__fish_probe_needs_command" -f -a "doctor" -d 'Check what this machine and this user offer, and explain how to get the rest; exit 1 if something is missing'
 complete -c probe -n "__fish_probe_needs_command" -f -a "prepare" -d 'Once, as user 0, before the probe starts: give folders to their users, lower a kernel setting (Kubernetes\' init container)'
 complete -c probe -n "__fish_probe_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c probe -n "__fish_probe_using_subcommand run" -s c -l config -d 'Configuration file (YAML)' -r -F
@@ -82,6 +82,6 @@ complete -c probe -n "__fish_probe_using_subcommand prepare" -l folder -d 'Folde
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l at-most -d 'Kernel setting that may hold this number at most, such as kernel.perf_event_paranoid; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand prepare" -s h -l help -d 'Print help'
 complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "run" -d 'Run in the foreground (also without a verb)'
-complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "doctor" -d 'Check what this machine and this user offer, and say how to get the rest; exit 1 if something is missing'
+complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "doctor" -d 'Check what this machine and this user offer, and explain how to get the rest; exit 1 if something is missing'
 complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "prepare" -d 'Once, as user 0, before the probe starts: give folders to their users, lower a kernel setting (Kubernetes\' init container)'
 complete -c probe -n "__fish_probe_using_subcommand help; and not __fish_seen_subcommand_from run doctor prepare help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'

@@ -68,7 +68,7 @@ class Container:
         else:
             self.open_lines.pop(stream, None)
             self.counts[stream] = self.counts.get(stream, 0) + 1
-        if self.file.notify() >= self.rotate:
+        if self.file.tell() >= self.rotate:
             self.turn_over()
             if self.rng.random() < 0.3:
                 # Twice before the reader can have looked.

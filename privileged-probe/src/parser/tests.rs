@@ -220,7 +220,10 @@ impl Prng {
 
 /// A small system binary, so that ten thousand of its mutations take seconds.
 fn victim() -> Vec<u8> {
-    ["/usr/bin/true", "/bin/true"].iter().find_map(|p| std::fs::read(p).ok()).expect("true")
+    let path = std::env::var_os("PATH").expect("a PATH");
+    std::env::split_paths(&path)
+        .find_map(|folder| std::fs::read(folder.join("true")).ok())
+        .expect("`true` is on the PATH")
 }
 
 #[test]

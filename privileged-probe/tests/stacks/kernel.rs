@@ -9,7 +9,7 @@ use nix::poll::PollTimeout;
 use probe::outbox::Outbox;
 use probe::parser_sandbox::ParserSandbox;
 use probe::profiler::{Options, Profiler};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const MEASURED: Duration = Duration::from_secs(20);
 const WINDOW: Duration = Duration::from_secs(1);
 const HZ: u32 = 97;
 
-/// One program after its first second.
+/// One program after its tables were loaded.
 #[derive(Default)]
 pub(crate) struct Seen {
     samples: u64,
@@ -43,8 +43,8 @@ pub(crate) struct Observed {
     /// Of the profiler without tables: samples by end.
     plain: BTreeMap<&'static str, u64>,
     kernel_named: (u64, u64),
-    /// Programs of which a complete stack was seen, in whatever second.
-    complete_ever: BTreeSet<String>,
+    /// By program, the start of the window with its first complete stack.
+    first_complete: BTreeMap<String, u64>,
 }
 
 type Missing = (String, String);
@@ -74,7 +74,7 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
         rate: 0.0,
         plain: BTreeMap::new(),
         kernel_named: (0, 0),
-        complete_ever: BTreeSet::new(),
+        first_complete: BTreeMap::new(),
     };
     watch(&mut observed, &outbox, &mut waiting, &mut running);
     // Only now: it would request every file a second time while the programs wait for their tables.
@@ -122,7 +122,6 @@ fn without_tables(observed: &mut Observed, outbox: &Outbox) {
 
 fn watch(observed: &mut Observed, outbox: &Outbox, waiting: &mut Vec<Waiting>, running: &mut Vec<Running>) {
     let begun = Instant::now();
-    let mut first_seen: BTreeMap<String, u64> = BTreeMap::new();
     let mut mark: Option<(Instant, u64)> = None;
     let total = |outbox: &Outbox| outbox.snapshot().cpus.iter().map(|c| c.samples).sum::<u64>();
     let mut last = total(outbox);
@@ -140,10 +139,10 @@ fn watch(observed: &mut Observed, outbox: &Outbox, waiting: &mut Vec<Waiting>, r
         }
         for (stacks, bulk) in outbox.take_stacks() {
             let table = Table::decode(&bulk).expect("a table the gateway can read");
-            add(observed, &mut first_seen, running, &stacks, &table);
+            add(observed, running, &stacks, &table);
         }
-        // One after the other: each has its first second to itself.
-        let settled = |r: &Running| observed.complete_ever.contains(r.comm);
+        // One after the other: each has the parser to itself.
+        let settled = |r: &Running| observed.first_complete.contains_key(r.comm);
         if running.last().is_none_or(settled) && !waiting.is_empty() {
             running.extend(waiting.remove(0).start());
             observed.started = running.iter().map(|r| r.comm).collect();
@@ -155,13 +154,7 @@ fn watch(observed: &mut Observed, outbox: &Outbox, waiting: &mut Vec<Waiting>, r
     }
 }
 
-fn add(
-    observed: &mut Observed,
-    first_seen: &mut BTreeMap<String, u64>,
-    running: &[Running],
-    stacks: &Stacks,
-    table: &Table,
-) {
+fn add(observed: &mut Observed, running: &[Running], stacks: &Stacks, table: &Table) {
     let text = |n: u32| table.strings[n as usize].clone();
     for stack in &table.stacks {
         let process = &stacks.processes[stack.process as usize];
@@ -171,10 +164,10 @@ fn add(
         }
         let comm = &process.comm;
         if stack.end == UnwindEnd::Complete {
-            observed.complete_ever.insert(comm.clone());
+            observed.first_complete.entry(comm.clone()).or_insert(stacks.from_ns);
         }
-        let first = *first_seen.entry(comm.clone()).or_insert(stacks.from_ns);
-        if stack.end == UnwindEnd::KernelOnly || stacks.from_ns < first + 1_000_000_000 {
+        let has_tables = observed.first_complete.get(comm).is_some_and(|first| stacks.from_ns > *first);
+        if stack.end == UnwindEnd::KernelOnly || !has_tables {
             continue;
         }
         let seen = observed.programs.entry(comm.clone()).or_default();
@@ -263,13 +256,13 @@ fn plain(seen: &Observed) {
 }
 
 fn complete(seen: &Observed, comm: &str) {
-    let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its first second"));
+    let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its tables were loaded"));
     assert!(s.samples >= ENOUGH, "{comm}: {} samples", s.samples);
     assert!(s.complete * 100 >= s.samples * 99, "{comm}: {} of {} complete: {:?}", s.complete, s.samples, s.ends);
 }
 
 fn chain(seen: &Observed, comm: &str) {
-    let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its first second"));
+    let s = seen.programs.get(comm).unwrap_or_else(|| panic!("{comm} was never sampled after its tables were loaded"));
     let (stack, n) = s.stacks.iter().max_by_key(|(_, n)| **n).expect("a stack");
     assert!(n * 100 >= s.samples * 80, "{comm}: the commonest stack is {n} of {}", s.samples);
     let want: Vec<String> = std::iter::once("leaf".to_owned())

@@ -340,6 +340,7 @@ mod tests {
             let mut leaving = LeavePlan::new(successors(&["a"]), HandOverRecord::default(), ephemeral, 25 * SECOND);
             assert!(meets(&mut leaving, SECOND).is_some());
             leaving.connected(SECOND, true);
+            assert!(matches!(leaving.step(SECOND, true), LeaveStep::Note(_)));
             leaving.record_saved(SECOND, false);
             assert_eq!(leaving.step(SECOND, true), then);
         }

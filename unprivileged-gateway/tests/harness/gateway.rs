@@ -238,12 +238,21 @@ impl Gateway {
 
     /// Resident set and its peak, bytes.
     pub fn memory(&self) -> (u64, u64) {
+        self.memory_fields(["VmRSS:", "VmHWM:"]).into()
+    }
+
+    /// The same without the program's mapped code, whose size depends on the build profile and on the page cache.
+    pub fn data_memory(&self) -> (u64, u64) {
+        let [resident, peak, code] = self.memory_fields(["VmRSS:", "VmHWM:", "RssFile:"]);
+        (resident - code, peak - code)
+    }
+
+    fn memory_fields<const N: usize>(&self, names: [&str; N]) -> [u64; N] {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).expect("its /proc entry");
-        let field = |name: &str| {
+        names.map(|name| {
             let line = status.lines().find(|l| l.starts_with(name)).unwrap_or("");
             line.split_whitespace().nth(1).and_then(|v| v.parse::<u64>().ok()).unwrap_or(0) << 10
-        };
-        (field("VmRSS:"), field("VmHWM:"))
+        })
     }
 }
 

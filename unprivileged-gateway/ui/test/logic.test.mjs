@@ -13,7 +13,7 @@ const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-logic-'));
 after(() => rm(out, { recursive: true, force: true }));
 
 const modules = ['health', 'history', 'traces/tree', 'dom/format', 'config/paths', 'chart/axis', 'profiles/tree', 'probe/caps'];
-const source = modules.map((name) => `export * from './src/${name}';`).join('\n') + "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { growing, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
+const source = modules.map((name) => `export * from './src/${name}';`).join('\n') + "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
 globalThis.matchMedia = () => ({ matches: false, addEventListener() {} });
 globalThis.document = { createElement: () => ({ setAttribute() {}, append() {}, addEventListener() {}, style: {} }), documentElement: { dataset: {} } };
 globalThis.addEventListener = () => {};

@@ -278,7 +278,7 @@ enum ConfigCommand {
 
 #[derive(Args)]
 struct PrintArgs {
-    /// Beside each value print which layer it comes from, and where.
+    /// Print the source of each value beside it.
     #[arg(long, env = "BULKHEAD_EXPLAIN", hide_env_values = true, value_parser = FalseyValueParser::new())]
     explain: bool,
 }

@@ -254,7 +254,7 @@ mod tests {
         let result = compare(&scrape, &all).expect("no rules");
         assert_eq!(
             result.sum(),
-            "asked as before: 1, with other labels: 0, through monitors: 0, lost: 1, new: 0",
+            "scraped as before: 1, with other labels: 0, through monitors: 0, lost: 1, new: 0",
             "{}",
             result.markdown("x")
         );
@@ -286,7 +286,7 @@ mod tests {
         let mut all = SavedTargets::default();
         all.read(&saved.to_string()).expect("Prometheus' form");
         let result = compare(&scrape, &all).expect("no rules");
-        assert_eq!(result.sum(), "asked as before: 1, with other labels: 2, through monitors: 1, lost: 2, new: 1");
+        assert_eq!(result.sum(), "scraped as before: 1, with other labels: 2, through monitors: 1, lost: 2, new: 1");
         let report = result.markdown("saved.json");
         let wanted = [
             "- `node` (1): `http://gone:80/metrics`\n  *Do:* list them below `scrape.static`",

@@ -195,7 +195,7 @@ mod tests {
             (exit, err.as_str()),
             (
                 Exit::Success,
-                "targets: asked as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n"
+                "targets: scraped as before: 1, with other labels: 0, through monitors: 0, lost: 0, new: 0\n"
             )
         );
         assert!(report.contains("## Targets"), "{report}");
