@@ -211,3 +211,39 @@ async fn an_otlp_backend_behind_certificates_gets_its_spans_over_grpc_and_over_h
         assert_eq!(end, LAST_SECOND, "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_starts_without_dns_scrapes_and_delivers_once_it_is_there() {
+    let _guard = shared().await;
+    let (mut setup, backend) = (Setup::default(), Setup { extra: "local_view: {}\n".into(), ..Setup::default() });
+    let dns = match e2e::dns::Dns::open(setup.scratch.path()).await {
+        Ok(dns) => dns,
+        Err(why) => return e2e::skip("late DNS", &why),
+    };
+    dns.addresses("late.example", &[backend.http.ip()]);
+    let resolv_conf = setup.scratch.path().join("resolv.conf");
+    let working = std::fs::read(&resolv_conf).unwrap();
+    // An address of the test server's range on which it does not listen.
+    std::fs::write(&resolv_conf, "nameserver 127.53.255.1\noptions timeout:1 attempts:1\n").unwrap();
+    let (target, grpc) = (backend.http.port(), backend.grpc.port());
+    setup.extra = format!(
+        "local_view: {{}}\nscrape: {{ static: {{ late: {{ targets: [ 'late.example:{target}' ], interval: 1s }} }} }}\n"
+    );
+    setup.send = format!("otlp: {{ late: {{ endpoint: 'late.example:{grpc}', tls: off, signals: [ logs ] }} }}");
+    let mut backend = backend.spawn(&[backend.command(), vec!["--set=http.hosts=[late.example]".into()]].concat());
+    let mut gateway = setup.spawn(&dns.inside(&setup.command()));
+    let limit = Duration::from_secs(60);
+    backend.wait_ready(limit);
+    gateway.wait_ready(limit);
+    let line = br#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}"#;
+    e2e::http::request(setup.otlp_http, "POST", "/v1/logs", &[("Content-Type", "application/json")], line).unwrap();
+    let health =
+        || e2e::http::get(setup.http, "/api/v1/targets").unwrap().json()["data"]["activeTargets"][0]["health"].take();
+    wait_for("both fail", limit, || {
+        (health() == "down" && !gateway.destination("otlp", "late").last_error.is_empty()).then_some(())
+    });
+    std::fs::write(&resolv_conf, working).unwrap();
+    wait_for("both recover", limit, || {
+        (health() == "up" && gateway.destination("otlp", "late").sent == 1).then_some(())
+    });
+}
