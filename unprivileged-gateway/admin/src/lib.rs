@@ -10,6 +10,7 @@ mod authorization;
 mod cluster;
 mod events;
 mod explore;
+mod fleet;
 mod health;
 mod history;
 mod query_string;
@@ -222,6 +223,8 @@ fn router(app: Arc<App>) -> Router {
         .route("/cluster", get(cluster::cluster))
         .route("/cluster/owner", get(cluster::owner))
         .route("/cluster/compare", get(cluster::compare))
+        .route("/fleet", get(fleet::list))
+        .route("/fleet/{id}", post(fleet::record))
         .route("/wal/stats", get(wal::stats))
         .route("/leave", post(leave))
         .route("/wal/verify", post(wal::verify))
@@ -280,6 +283,7 @@ async fn beat_for_ever(app: Arc<App>) {
         if let Some(view) = &app.parts.view {
             view.expire(now_ms.saturating_mul(1_000_000));
         }
+        app.parts.telemetry.fleet().set_own(fleet::own_report(&app.parts, &snapshot, now_ms));
         app.beat.send_replace(status::status(&app.parts, &snapshot).to_string().into());
     }
 }

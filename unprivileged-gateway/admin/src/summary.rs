@@ -174,6 +174,19 @@ mod tests {
     }
 
     #[test]
+    fn the_backlog_leaves_out_backends_that_are_down_or_limiting() {
+        let backlog = |change: fn(&mut DestinationStatus)| {
+            let mut backend = status();
+            backend.ledgers[0].waiting.oldest_age_s = 42.0;
+            change(&mut backend);
+            telemetry::StatusSnapshot { destinations: vec![backend], ..Default::default() }.backlog_seconds()
+        };
+        assert_eq!(backlog(|_| {}), 42.0);
+        assert_eq!(backlog(|backend| backend.state = DestinationState::Retrying), 0.0);
+        assert_eq!(backlog(|backend| backend.condition.limited.push("{}".into())), 0.0);
+    }
+
+    #[test]
     fn the_bottleneck_is_named() {
         assert_eq!(of(|_| {}), "takes 106,000 lines/s, p99 435 ms");
         assert_eq!(

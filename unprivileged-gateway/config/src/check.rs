@@ -53,6 +53,9 @@ pub(super) fn check(mut config: Config, tree: &Node, tainted: &BTreeSet<String>,
     crate::process::check(&config, &mut checker);
     check_send::send(&config.send, &mut checker);
     check_send::at_most(&config, &mut checker);
+    if let Some(fleet) = &config.fleet {
+        check_send::url(&mut checker, "fleet.url", &fleet.url);
+    }
     forwarding_loops(&config, &mut checker);
     has_input_and_output(&config, &mut checker);
     in_the_store(tree, "", &mut checker);

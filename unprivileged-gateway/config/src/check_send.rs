@@ -345,7 +345,7 @@ fn tls_agrees(checker: &mut Checker<'_>, path: &str, key: &str, https: bool, tls
 }
 
 /// Parses a URL; what is wrong with it is reported without repeating it, since it may hold a password.
-fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
+pub(super) fn url(checker: &mut Checker<'_>, at: &str, text: &str) -> Option<Uri> {
     let wrong = |what: &str| format!("`{at}` {what}");
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();

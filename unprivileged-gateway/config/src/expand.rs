@@ -28,7 +28,7 @@ pub(super) fn expand(node: &mut Node, lookup: Lookup<'_>, findings: &mut Vec<Fin
             let help = "remove the quotes to have it expanded; inside { } write the part in block style";
             findings.push(Finding::warning("", Some(node.place), message).help(help));
         }
-        Value::Scalar(_) | Value::Null | Value::Unusable => {}
+        Value::Scalar(_) | Value::Null | Value::Removed | Value::Unusable => {}
     }
 }
 

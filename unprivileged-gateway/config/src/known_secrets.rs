@@ -34,6 +34,7 @@ impl Config {
             held.basic(basic.as_ref());
             held.oauth2(requested.oauth2.as_ref());
         }
+        held.file(self.fleet.as_ref().and_then(|fleet| fleet.bearer_file.as_deref()));
         held.file(self.cluster.as_ref().and_then(|cluster| cluster.key_file.as_deref()));
         held.0
     }

@@ -122,6 +122,9 @@ pub struct Config {
     /// Gateways that share their targets out among each other; absent: this one owns every target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Cluster>,
+    /// Gateways that this node reports its state to; absent: only those of `send.edge`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fleet: Option<Fleet>,
     /// The last minutes in memory for the page; absent with a configuration file: off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_view: Option<LocalView>,
@@ -179,6 +182,22 @@ impl Default for Storage {
             ephemeral: false,
         }
     }
+}
+
+/// Gateways that this node reports its state to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Fleet {
+    /// Their `http.listen`, such as `http://gateways:12345`. Every address of the name gets each report.
+    #[schemars(extend("format" = "url"))]
+    pub url: String,
+    /// File with the token of their `http.auth`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<PathText>")]
+    pub bearer_file: Option<PathBuf>,
+    /// Certificates for `https://`; absent: the system's authorities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<ClientTls>,
 }
 
 /// How much memory records in flight may use.

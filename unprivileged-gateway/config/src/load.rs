@@ -93,6 +93,7 @@ pub fn load(request: &Request, environment: &dyn Environment) -> Result<Loaded, 
     let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
     let empty = Node { place: start, value: Value::Map(Vec::new()) };
     let mut tree = trees.into_iter().fold(empty, yaml_tree::merge);
+    tree.prune();
     load.fill_defaults(&mut tree);
     load.checker(tree)
 }

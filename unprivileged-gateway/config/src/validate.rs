@@ -272,7 +272,7 @@ fn quote(scalar: &Scalar, shape: &Schema) -> String {
 
 fn wrong_kind(node: &Node, shape: &Schema, path: &str) -> Finding {
     let name = if path.is_empty() { "the configuration".to_owned() } else { format!("`{path}`") };
-    if matches!(node.value, Value::Null) {
+    if matches!(node.value, Value::Null | Value::Removed) {
         let key = path.rsplit('.').next().unwrap_or_default();
         let help = match shape {
             Schema::Struct { .. } | Schema::Map(_) => {
@@ -286,7 +286,7 @@ fn wrong_kind(node: &Node, shape: &Schema, path: &str) -> Finding {
         Value::Map(_) => "a map",
         Value::List(_) => "a list",
         Value::Scalar(_) => "a text",
-        Value::Null | Value::Unusable => "nothing",
+        Value::Null | Value::Removed | Value::Unusable => "nothing",
     };
     Finding::error(path, Some(node.place), format!("{name} must be {}, not {found}", shape.describe()))
 }
@@ -364,7 +364,7 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, path: &str, sour
         }
         (Value::List(items), _) => items.iter().for_each(|item| hide_secrets(item, None, "", sources)),
         (Value::Scalar(_), _) => sources.hide(node.place),
-        (Value::Null | Value::Unusable, _) => {}
+        (Value::Null | Value::Removed | Value::Unusable, _) => {}
     }
 }
 

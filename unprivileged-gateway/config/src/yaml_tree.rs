@@ -24,8 +24,10 @@ pub(super) struct Node {
 /// What is there. Scalars are text; what they mean is the schema's business.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
-    /// Nothing, `~` or `null`, unquoted.
+    /// `~`, or no text at all, which is usually a mistake of indentation.
     Null,
+    /// `null`, unquoted: removes its key.
+    Removed,
     /// A finding was already given; report no more.
     Unusable,
     Scalar(Scalar),
@@ -80,7 +82,7 @@ impl Node {
                 let item = items.get(index.parse::<usize>().ok()?)?;
                 Some((item, item.place, rest_after(index)?))
             }
-            Value::Scalar(_) | Value::Null | Value::Unusable => None,
+            Value::Scalar(_) | Value::Null | Value::Removed | Value::Unusable => None,
         }
     }
 
@@ -95,6 +97,18 @@ impl Node {
         }
         let of_value = !matches!(node.value, Value::Map(_));
         place.map(|place| (if of_value { node.place } else { place }, true))
+    }
+
+    /// Applies `key: null`, after all layers are merged.
+    pub(super) fn prune(&mut self) {
+        match &mut self.value {
+            Value::Map(entries) => {
+                entries.retain(|entry| !matches!(entry.node.value, Value::Removed));
+                entries.iter_mut().for_each(|entry| entry.node.prune());
+            }
+            Value::List(items) => items.iter_mut().for_each(Node::prune),
+            Value::Scalar(_) | Value::Null | Value::Removed | Value::Unusable => {}
+        }
     }
 
     /// True if a variable went into the text at a path.
@@ -137,7 +151,7 @@ pub(super) fn parse(text: &str, source: usize, findings: &mut Vec<Finding>) -> O
         return None;
     }
     let node = parse_value(text, source, findings)?;
-    let value = if matches!(node.value, Value::Null) { Value::Map(Vec::new()) } else { node.value };
+    let value = if matches!(node.value, Value::Null | Value::Removed) { Value::Map(Vec::new()) } else { node.value };
     Some(Node { place: node.place, value })
 }
 
@@ -226,7 +240,8 @@ impl Builder<'_> {
                 }
                 let plain = style == ScalarStyle::Plain;
                 let value = if plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL") {
-                    Value::Null
+                    // The parser spells an absent value `~`.
+                    if text.is_empty() || text == "~" { Value::Null } else { Value::Removed }
                 } else {
                     Value::Scalar(Scalar { text: text.into_owned(), plain, expanded: false })
                 };
@@ -313,7 +328,7 @@ impl Builder<'_> {
                 }
                 None => match node.value {
                     Value::Scalar(scalar) => *key = Some((scalar.text, node.place)),
-                    Value::Null => *key = Some(("null".to_owned(), node.place)),
+                    Value::Null | Value::Removed => *key = Some(("null".to_owned(), node.place)),
                     _ => {
                         let finding = Finding::error("", Some(node.place), "a key must be a plain word");
                         self.findings.push(finding.help("write `key: value`"));

@@ -201,6 +201,7 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     systemd.ready(&format!("serving; the page is at {page_at}"));
     // Beats on while calls drain: nothing but the end of the process ends it.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
+    tokio::spawn(peers::fleet::report(in_force.clone(), store.folder().node(), telemetry.clone()));
     let force = in_force.clone();
     let reloader = Reloader { request, config: force, supervisor, admin, telemetry, systemd: systemd.clone(), reloads };
     let supervisor = tokio::spawn(reloader.run(reload_requests, hang_up, stopped));

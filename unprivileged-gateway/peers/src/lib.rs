@@ -5,4 +5,5 @@
 
 pub mod cluster;
 pub mod edge;
+pub mod fleet;
 pub mod leave;

@@ -135,7 +135,12 @@ fn waiting(snapshot: &StatusSnapshot) -> Vec<Family> {
             oldest.real(ledger_labels(ledger.signal, &name), ledger.waiting.oldest_age_s);
         }
     }
-    vec![records, bytes, oldest, suspects, limited, unconfigured]
+    let mut backlog = Family::gauge(
+        "bulkhead_backlog_seconds",
+        "Age of the oldest record that waits for a backend which is neither down nor limiting; for autoscalers.",
+    );
+    backlog.real(vec![], snapshot.backlog_seconds());
+    vec![records, bytes, oldest, backlog, suspects, limited, unconfigured]
 }
 
 fn host(telemetry: &Telemetry) -> Family {

@@ -10,6 +10,7 @@ pub mod destination;
 mod edge;
 mod exposition;
 mod families;
+pub mod fleet;
 pub mod kubernetes;
 mod listeners;
 pub mod logging;
@@ -105,6 +106,7 @@ struct Inner {
     listeners: Listeners,
     scrapes: Scrapes,
     edges: Edges,
+    fleet: fleet::Fleet,
     /// When metrics were last accepted, unix milliseconds.
     newest_metrics: AtomicU64,
 }
@@ -182,6 +184,7 @@ impl Telemetry {
             listeners: Listeners::default(),
             scrapes: Scrapes::default(),
             edges: Edges::default(),
+            fleet: fleet::Fleet::default(),
             newest_metrics: AtomicU64::default(),
         }))
     }
@@ -323,6 +326,10 @@ impl Telemetry {
     /// The counters of the edge protocol between gateways.
     pub fn edges(&self) -> &Edges {
         &self.0.edges
+    }
+
+    pub fn fleet(&self) -> &fleet::Fleet {
+        &self.0.fleet
     }
 
     /// Unix milliseconds.

@@ -103,6 +103,17 @@ impl Probe {
         *self.state().gaps.entry(gap).or_default() += amount;
     }
 
+    /// Bytes of log files that were lost. The probe's count and the gaps that the gateway saw can be the same bytes, so the larger one counts.
+    pub fn lost_log_bytes(&self) -> u64 {
+        let state = self.state();
+        let dropped = state
+            .counters
+            .iter()
+            .filter(|((kind, reason), _)| *kind == Kind::LogDropped && reason != "watches_refused");
+        let gaps = state.gaps.get(&ProbeGap::LogBytes).copied().unwrap_or_default();
+        gaps.max(dropped.map(|(_, counter)| counter.total).sum())
+    }
+
     /// Counts a fault of a log file, and logs its first one.
     pub fn file_fault(&self, path: &str, fault: FileFault) {
         let faults = &mut self.state().file_faults;

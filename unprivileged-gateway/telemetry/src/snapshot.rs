@@ -31,6 +31,24 @@ pub struct StatusSnapshot {
     pub cluster: Option<crate::cluster::ClusterSnapshot>,
 }
 
+impl StatusSnapshot {
+    /// The destinations without the local view.
+    pub fn backends(&self) -> impl Iterator<Item = &DestinationStatus> {
+        self.destinations.iter().filter(|destination| destination.info.kind != "view")
+    }
+
+    /// The part of the lag that more replicas could reduce.
+    pub fn backlog_seconds(&self) -> f64 {
+        let accepts = |backend: &&DestinationStatus| {
+            let Condition { limited, suspects, .. } = &backend.condition;
+            matches!(backend.state, DestinationState::Ok | DestinationState::Idle)
+                && limited.is_empty()
+                && suspects.is_none()
+        };
+        self.backends().filter(accepts).map(|backend| backend.totals().waiting.oldest_age_s).fold(0.0, f64::max)
+    }
+}
+
 /// `/-/ready`: 200 only while `why` is empty. Each entry is a sentence.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {

@@ -384,7 +384,10 @@ fn docs_metrics_md_lists_exactly_what_is_exported() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
     let page = std::fs::read_to_string(path).unwrap();
     let written: String = page.lines().filter(|line| line.starts_with("| `")).map(|line| format!("{line}\n")).collect();
-    assert!(written == live, "docs/metrics.md differs from the registry; its table should be:\n{live}");
+    if std::env::var_os("BULKHEAD_REGENERATE").is_some() {
+        return std::fs::write(path, page.replace(&written, &live)).unwrap();
+    }
+    assert!(written == live, "docs/metrics.md differs from the registry (BULKHEAD_REGENERATE=1 writes it):\n{live}");
 }
 
 fn doc_row(family: &exposition::Family) -> String {

@@ -251,3 +251,28 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     assert_eq!(edge.metric("bulkhead_core_moves_total", "edge/core"), Some(1.0));
     println!("moved to the other core {} ms after SIGTERM", moved.as_millis());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_core_lists_its_edge_and_a_node_that_reports_over_http() {
+    let _guard = shared().await;
+    let (sink, at) = (sink().await, local(free_port()));
+    let (core, certificates) = core(&sink, None, "core", at);
+    let edge = Setup { name: "edge".into(), ..edge(&certificates.unwrap(), &at.to_string()) };
+    let extra = format!("fleet: {{ url: \"http://localhost:{}\" }}\nscrape: null\n", core.http.port());
+    let failing =
+        Setup { name: "failing".into(), extra, ..Setup::default() }.loki("down", Some(local(free_port())), "");
+    let _gateways = [&core, &edge, &failing].map(Setup::start);
+    let post = |at, path: &str, body: &str| {
+        e2e::http::request(at, "POST", path, &[("Content-Type", "application/json")], body.as_bytes()).unwrap().status
+    };
+    let line = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}"#;
+    assert_eq!(post(failing.otlp_http, "/v1/logs", line), 200);
+    let nodes = wait_for("both nodes are listed, the failing one first", TIMEOUT, || {
+        let nodes = e2e::http::get(core.http, "/api/v1/fleet").ok()?.json()["nodes"].take();
+        (nodes[0]["last_error"].as_str()?.starts_with("loki/down: ") && nodes[1]["state"] == "ok").then_some(nodes)
+    });
+    assert!(nodes[0]["state"] == "failing" && nodes[0]["lag_ms"] != 0 && nodes[0]["waiting_bytes"] != 0, "{nodes}");
+    assert!(nodes[1]["name"] == "edge" && nodes[1]["version"] == env!("CARGO_PKG_VERSION"), "{nodes}");
+    assert_eq!(post(core.http, "/api/v1/fleet/n1", "{}"), 400);
+    assert_eq!(post(core.http, &format!("/api/v1/fleet/{}", "0".repeat(32)), r#"{"lag_ms":-1}"#), 400);
+}

@@ -44,3 +44,13 @@ export class Cluster {
     ];
   }
 }
+
+const node = (name, state, more) => ({ id: name, name, state, version: '0.1.0', report_age_ms: 2000, lag_ms: 0, waiting_bytes: 0, lost_bytes: 0, lost_records: 0, last_error: '', error_age_ms: 0, ...more });
+export const FLEET = {
+  total: 3,
+  nodes: [
+    node('pool-2', 'failing', { lag_ms: 240_000, waiting_bytes: 5 << 20, lost_bytes: 4096, last_error: 'loki/logs: 502 <h1>Bad Gateway</h1>' }),
+    node('pool-3', 'silent', { report_age_ms: 50_000 }),
+    node('pool-1', 'ok'),
+  ],
+};

@@ -6,7 +6,7 @@ import { createServer } from 'node:http';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { Cluster } from './cluster.mjs';
+import { Cluster, FLEET } from './cluster.mjs';
 import { Four } from './four.mjs';
 import { Scenario, SCENARIOS, matcher } from './scenario.mjs';
 import { Targets } from './targets.mjs';
@@ -59,7 +59,7 @@ export class Mock {
   }
 
   /** Lines to every tail that requests them. */
-  say(count) {
+  emitLines(count) {
     const now = Date.now();
     const last = this.scenario.lastLine(now);
     const lines = Array.from({ length: count }, (_, i) => ({ ...this.scenario.line(last - count + 1 + i), id: `x${now}${String(i).padStart(6, '0')}`, ts_ns: `${now}${String(i).padStart(6, '0')}` }));
@@ -73,7 +73,7 @@ export class Mock {
       send(s.response, 'status', this.scenario.status(now));
       if (!this.scenario.silent) send(s.response, 'traces', { new: 1 });
     }
-    if (this.auto && !this.scenario.silent) this.say(this.scenario.sample);
+    if (this.auto && !this.scenario.silent) this.emitLines(this.scenario.sample);
   }
 
   async answer(request, response) {
@@ -93,6 +93,7 @@ export class Mock {
     if (route === 'wal/quarantine/replay' && request.method === 'POST') return json(response, 200, this.scenario.replay());
     if (route === 'targets') return json(response, 200, this.targets.answer(url.searchParams));
     if (route === 'cluster') return json(response, 200, this.cluster.answer(now));
+    if (route === 'fleet') return json(response, 200, FLEET);
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
     if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is off' });

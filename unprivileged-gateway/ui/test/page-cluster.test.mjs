@@ -34,3 +34,12 @@ test('a standalone gateway shows how to form a cluster, and foreign names stay t
     assert.equal(await page.locator('main img').count(), 0);
   });
 });
+
+test('each reporting node has a row with version, lag, losses and its last error as text', () =>
+  on('well', 'cluster', {}, async (page) => {
+    const rows = page.locator(id('node-row'));
+    await rows.nth(2).waitFor();
+    const [failing, silent] = await rows.allTextContents();
+    assert.match(failing, /pool-2.*failing0\.1\.04.*MiB4.*KiB.*502 <h1>Bad Gateway/);
+    assert.match(silent, /silent for 50/);
+  }));

@@ -268,7 +268,7 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     await rows.first().waitFor();
     await tailing(mock);
     const before = await rows.count();
-    mock.showMessage(3);
+    mock.emitLines(3);
     await until('three more lines', async () => (await rows.count()) === before + 3);
     const list = page.locator('.loglist');
     assert.ok(await list.evaluate((el) => el.scrollHeight - el.scrollTop - el.clientHeight < 3), 'the newest line is in view');
@@ -276,10 +276,10 @@ test('the tail follows, pauses on scroll, counts what is new, and continues', ()
     await page.mouse.wheel(0, -400);
     await state.getByText('Paused, still receiving').waitFor();
     const held = await rows.count();
-    mock.showMessage(5);
+    mock.emitLines(5);
     await page.locator(id('resume')).getByText('5 new, continue').waitFor();
     assert.equal(await rows.count(), held, 'nothing moves while paused');
-    mock.showMessage(300);
+    mock.emitLines(300);
     await page.locator(id('resume')).getByText('305 new, continue').waitFor();
     await page.locator(id('resume')).click();
     await state.getByText('Live', { exact: true }).waitFor();
@@ -304,7 +304,7 @@ test('at most 400 lines are in the document, and lines that came too fast are co
     const rows = page.locator(id('log-line'));
     await rows.first().waitFor();
     await tailing(mock);
-    for (let i = 0; i < 4; i++) mock.showMessage(250);
+    for (let i = 0; i < 4; i++) mock.emitLines(250);
     await page.locator('.skipped').first().getByText(/^\d+ lines came faster/).waitFor();
     await until('the list is cut', async () => (await page.locator('.loglist > *').count()) === 400);
   }));

@@ -52,6 +52,7 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     let loaded = load(&Request::default(), &environment())?;
     assert!(loaded.built_in() && loaded.findings.is_empty());
     let Config {
+        fleet: _,
         node,
         storage,
         memory,

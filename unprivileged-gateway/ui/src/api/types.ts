@@ -426,3 +426,24 @@ export interface Opinion {
   /** Name, its word, ours. */
   differs: [string, string, string][];
 }
+
+export interface FleetNode {
+  id: string;
+  name: string;
+  version: string;
+  state: 'ok' | 'behind' | 'silent' | 'failing';
+  report_age_ms: number;
+  lag_ms: number;
+  waiting_bytes: number;
+  lost_bytes: number;
+  lost_records: number;
+  /** Empty: none. */
+  last_error: string;
+  /** At the time of the report. */
+  error_age_ms: number;
+}
+
+export interface FleetAnswer {
+  total: number;
+  nodes: FleetNode[];
+}

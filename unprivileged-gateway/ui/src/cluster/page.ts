@@ -7,9 +7,10 @@ import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { button, head, copyableBlock, stateMark, type State } from '../dom/parts';
 import { dimmed, skeleton, errorNotice } from '../placeholders';
+import { fleet } from './fleet';
 
-const ASK_MS = 2_000;
-const ASK_ALONE_EACH = 5;
+const POLL_MS = 2_000;
+const POLL_ALONE_EACH = 5;
 const EVENTS_SHOWN = 12;
 const COLOURS = 8;
 /** Who went less than this ago still has a row. */
@@ -24,10 +25,10 @@ export const cluster: Page = {
   timeless: true,
   mount(context) {
     const body = h('div', { 'data-testid': 'cluster' }, skeleton([40, 220]));
-    context.main.append(body);
+    context.main.append(body, fleet(context));
     const view = new ClusterView(context, body);
     let turns = 0;
-    context.scope.every(ASK_MS, () => (isUserActive() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
+    context.scope.every(POLL_MS, () => (isUserActive() || turns++ % POLL_ALONE_EACH === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };

@@ -12,8 +12,8 @@ import { capabilities, endTitle, mask, seccompMode, whole } from './caps';
 import { cpuStrips, savePreference } from './cpus';
 import { disconnected } from './state';
 
-const ASK_MS = 2_000;
-const ASK_ALONE_EACH = 5;
+const POLL_MS = 2_000;
+const POLL_ALONE_EACH = 5;
 const GROUPS_SHOWN = 8;
 
 export const probe: Page = {
@@ -27,7 +27,7 @@ export const probe: Page = {
     body.append(skeleton([60, 220, 220]));
     const view = new ProbeView(context, body);
     let turns = 0;
-    context.scope.every(ASK_MS, () => (isUserActive() || turns++ % ASK_ALONE_EACH === 0) && void view.load());
+    context.scope.every(POLL_MS, () => (isUserActive() || turns++ % POLL_ALONE_EACH === 0) && void view.load());
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && void view.load()));
   },
 };

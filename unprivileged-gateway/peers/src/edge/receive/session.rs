@@ -14,7 +14,7 @@ use model::signal::Signal;
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use telemetry::{Peer, unix_ms};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
@@ -140,6 +140,7 @@ async fn serve(
         node: context.node,
         name: context.name.clone(),
         bundles: context.bundles(),
+        takes_reports: matches!(context.listener, PeerAuth::Edges(_)),
     });
     if let Err(e) = control.out.write_all(&welcome.bytes(0)).await {
         return e.to_string();
@@ -167,22 +168,27 @@ async fn serve(
                     return e.to_string();
                 }
             },
-            reported = control.inbox.next() => {
-                if let (PeerAuth::Members { orphans, .. }, Ok(Some(ReceivedMessage { message: Message::Remains(remains), .. }))) =
-                    (&context.listener, &reported)
-                {
-                    orphans.note(&hello.name, *remains);
-                    continue;
+            received = control.inbox.next() => match (&context.listener, received.ok().flatten().map(|received| received.message)) {
+                (PeerAuth::Members { orphans, .. }, Some(Message::Remains(remains))) => orphans.note(&hello.name, remains),
+                (PeerAuth::Edges(_), Some(Message::Report(report))) => {
+                    context.telemetry.fleet().record(hello.node.to_string(), report, Instant::now());
                 }
-                // The edge has nothing more to send here: it ends, or breaks the protocol.
-                lanes.shutdown().await;
-                connection.close(CLOSED, b"");
-                return "it closed the connection".to_owned();
-            }
+                // The edge has ended, or breaks the protocol.
+                _ => {
+                    lanes.shutdown().await;
+                    connection.close(CLOSED, b"");
+                    return "it closed the connection".to_owned();
+                }
+            },
         }
     };
     let _ = timeout(SETTLE_MAX, control.out.write_all(&Message::Leaving(go_away).bytes(0))).await;
     let _ = leave.send(true);
+    close(connection, control, lanes, go_away).await
+}
+
+/// Lets the streams send their last acknowledgements, and closes. Returns the reason.
+async fn close(connection: &Connection, control: &mut Control, mut lanes: JoinSet<()>, go_away: GoAway) -> String {
     let _ = timeout(SETTLE_MAX, async { while lanes.join_next().await.is_some() {} }).await;
     lanes.shutdown().await;
     let _ = timeout(REFUSAL_MAX, async {

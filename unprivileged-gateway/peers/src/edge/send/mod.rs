@@ -113,8 +113,8 @@ struct CoreConnection {
     endpoint: Endpoint,
     connection: Connection,
     address: SocketAddr,
-    /// Held open: its end is our goodbye.
-    _out: SendStream,
+    /// Carries node reports; the core takes its end for the end of the connection.
+    out: SendStream,
     inbox: MessageReader<RecvStream>,
     core: Welcome,
 }
@@ -199,7 +199,7 @@ impl EdgeSender {
         };
         match timeout(WELCOME_MAX, handshake).await {
             Ok(Ok((connection, out, inbox, core))) => {
-                Ok(CoreConnection { endpoint, connection, address, _out: out, inbox, core })
+                Ok(CoreConnection { endpoint, connection, address, out, inbox, core })
             }
             Ok(Err(ConnectFailure(why, after))) => Err(ConnectFailure(why, after)),
             Err(_) => Err(at(&format!("no answer within {} s", WELCOME_MAX.as_secs()))),
@@ -231,7 +231,7 @@ impl EdgeSender {
 
     /// Until the connection ends. True: the core drains.
     async fn serve(&mut self, joined: CoreConnection, lanes: &mut [SignalSender]) -> bool {
-        let CoreConnection { endpoint, connection, mut inbox, core, .. } = joined;
+        let CoreConnection { endpoint, connection, mut out, mut inbox, core, .. } = joined;
         let mut drains = false;
         let work = join_all(lanes.iter_mut().map(|lane| lane.run(&connection)));
         let go_away = async {
@@ -251,7 +251,13 @@ impl EdgeSender {
             connection.close(CLOSED, b"");
             ends
         };
-        let (ends, ()) = tokio::join!(work, go_away);
+        let reports = async {
+            tokio::select! {
+                _ = connection.closed() => {}
+                () = send_reports(&self.telemetry, &mut out), if core.takes_reports => {}
+            }
+        };
+        let (ends, (), ()) = tokio::join!(work, go_away, reports);
         if ends.contains(&signal_sender::End::InvalidAck) {
             self.telemetry.edges().distrusted(self.id.as_str());
         }
@@ -259,6 +265,19 @@ impl EdgeSender {
         tracing::info!(destination = %self.id, core = core.name, why, "the connection to the core is over");
         let _ = timeout(GOODBYE, endpoint.wait_idle()).await;
         drains
+    }
+}
+
+/// Until the stream fails.
+async fn send_reports(telemetry: &Telemetry, out: &mut SendStream) {
+    tokio::time::sleep(crate::fleet::FIRST_REPORT_AFTER).await;
+    loop {
+        if let Some(report) = telemetry.fleet().own()
+            && out.write_all(&Message::Report(report).bytes(0)).await.is_err()
+        {
+            return;
+        }
+        tokio::time::sleep(model::node_report::REPORT_INTERVAL).await;
     }
 }
 

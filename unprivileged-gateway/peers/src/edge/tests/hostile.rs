@@ -90,7 +90,7 @@ fn frame(seq: u64, hops: u8) -> Vec<u8> {
 /// Lets an edge in that a fake core has accepted. The stream is to be kept.
 pub(super) async fn welcome(edge: &Connection, bundles: u32) -> SendStream {
     let (mut control, _hello) = edge.accept_bi().await.expect("it says Hello");
-    let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles };
+    let welcome = Welcome { version: wire::VERSION, node: NODE, name: "played".into(), bundles, takes_reports: false };
     control.write_all(&Message::Welcome(welcome).bytes(0)).await.expect("room");
     control
 }

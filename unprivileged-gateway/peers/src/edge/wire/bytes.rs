@@ -8,6 +8,7 @@ use super::message::{
     Reason, Refused, StoredUpTo, UndeliveredRest, Welcome,
 };
 use model::Malformed;
+use model::node_report::NodeReport;
 use wal::{Codec, Epoch, NodeId, PAYLOAD_BYTES_MAX};
 
 /// Bytes in front of every message.
@@ -29,6 +30,7 @@ pub struct MessageHeader {
 
 const FRAME: u8 = 6;
 const BUNDLE: u8 = 13;
+const REPORT: u8 = 14;
 
 fn bad<T>(what: &'static str, at: usize) -> Result<T, Malformed> {
     Err(Malformed { part: "message of the edge protocol", what, at })
@@ -43,7 +45,7 @@ impl MessageHeader {
             body: u16::from_le_bytes([low, high]).into(),
             bulk: u32::from_le_bytes(bulk) as usize,
         };
-        if !(1..=BUNDLE).contains(&kind) || zero != 0 {
+        if !(1..=REPORT).contains(&kind) || zero != 0 {
             return bad("of a kind that this version does not know", 0);
         }
         if head.body > BODY_BYTES_MAX {
@@ -87,6 +89,7 @@ impl Message {
                 node(&mut out, welcome.node);
                 text(&mut out, &welcome.name);
                 out.extend(welcome.bundles.to_le_bytes());
+                out.push(welcome.takes_reports.into());
                 2
             }
             Message::Leaving(leaving) => {
@@ -146,6 +149,23 @@ impl Message {
             Message::Bundle(bundle) => {
                 out.extend(bundle.content.to_le_bytes());
                 BUNDLE
+            }
+            Message::Report(report) => {
+                let NodeReport {
+                    name,
+                    version,
+                    lag_ms,
+                    waiting_bytes,
+                    lost_bytes,
+                    lost_records,
+                    last_error,
+                    error_age_ms,
+                } = report;
+                [lag_ms, waiting_bytes, lost_bytes, lost_records, error_age_ms]
+                    .iter()
+                    .for_each(|v| out.extend(v.to_le_bytes()));
+                [name, version, last_error].iter().for_each(|value| text(&mut out, value));
+                REPORT
             }
         };
         let body = (out.len() - HEAD_BYTES) as u16;
@@ -221,8 +241,9 @@ impl Fields<'_> {
                 version: self.version()?,
                 node: NodeId(self.take()?),
                 name: self.text()?,
-                // Cores without bundle support omit this field.
+                // Earlier versions end before one of these fields.
                 bundles: if self.0.is_empty() { 0 } else { self.u32()? },
+                takes_reports: self.u8() == Some(1),
             }),
             3 => Message::Leaving(match self.u8()? {
                 0 => GoAway::Aged,
@@ -271,6 +292,16 @@ impl Fields<'_> {
             11 => Message::Held(StoredUpTo { signal: self.u8()?, upto: self.u64()? }),
             12 => Message::Remains(UndeliveredRest { records: self.u64()?, bytes: self.u64()?, life: self.u64()? }),
             BUNDLE => Message::Bundle(Some(Bundle { content: self.u32()? }).filter(|b| b.is_likely(head.bulk))?),
+            REPORT => Message::Report(NodeReport {
+                lag_ms: self.u64()?,
+                waiting_bytes: self.u64()?,
+                lost_bytes: self.u64()?,
+                lost_records: self.u64()?,
+                error_age_ms: self.u64()?,
+                name: self.text()?,
+                version: self.text()?,
+                last_error: self.text()?,
+            }),
             _ => return None,
         })
     }
@@ -285,7 +316,7 @@ mod tests {
         let (node, epoch) = (NodeId([7; 16]), Epoch { counter: 3, random: 0x0102_0304_0506_0708 });
         vec![
             Message::Hello(Hello { version: VERSION, node, epoch, name: "édge-1".into() }),
-            Message::Welcome(Welcome { version: VERSION, node, name: String::new(), bundles: 9 }),
+            Message::Welcome(Welcome { version: VERSION, node, name: String::new(), bundles: 9, takes_reports: true }),
             Message::Leaving(GoAway::Aged),
             Message::Leaving(GoAway::Draining),
             Message::Refused(Refused { reason: Reason::Full, after_ms: 1_000, at: 9, why: "no room".into() }),
@@ -298,6 +329,16 @@ mod tests {
             Message::Held(StoredUpTo { signal: 3, upto: 78 }),
             Message::Remains(UndeliveredRest { records: 5, bytes: 6, life: 7 }),
             Message::Bundle(Bundle { content: 4 << 20 }),
+            Message::Report(NodeReport {
+                name: "n1".into(),
+                version: "1.2.3".into(),
+                lag_ms: 1,
+                waiting_bytes: 2,
+                lost_bytes: 3,
+                lost_records: 4,
+                last_error: "503".into(),
+                error_age_ms: 5,
+            }),
         ]
     }
 
@@ -317,8 +358,8 @@ mod tests {
             for cut in HEAD_BYTES..bytes.len() {
                 let mut short = bytes[..cut].to_vec();
                 short[2..4].copy_from_slice(&((cut - HEAD_BYTES) as u16).to_le_bytes());
-                // An older core's Welcome ends behind its name.
-                let is_older = matches!(message, Message::Welcome(_)) && cut + 4 == bytes.len();
+                // An older core's Welcome ends behind its name, or behind `bundles`.
+                let is_older = matches!(message, Message::Welcome(_)) && [1, 5].contains(&(bytes.len() - cut));
                 assert_eq!(read(&short).is_ok(), is_older, "{message:?} cut at {cut}");
             }
             // A later version may append more.
@@ -358,13 +399,14 @@ mod tests {
         assert!(bundle(4 << 20, 4 << 20) && !bundle((4 << 20) + 1, 4 << 20));
         assert!(bundle(2_550, 10) && !bundle(2_551, 10), "out of all proportion");
         assert!(head(1, BODY_BYTES_MAX as u16 + 1, 0).is_err());
-        assert!(head(0, 0, 0).is_err() && head(14, 0, 0).is_err());
+        assert!(head(0, 0, 0).is_err() && head(15, 0, 0).is_err());
     }
 
     #[test]
     fn text_is_cut_to_its_limit_and_cannot_steer_a_terminal() {
         let name = format!("\u{1b}[2J\n{}", "é".repeat(TEXT_BYTES_MAX));
-        let message = Message::Welcome(Welcome { version: 1, node: NodeId([0; 16]), name, bundles: 0 });
+        let message =
+            Message::Welcome(Welcome { version: 1, node: NodeId([0; 16]), name, bundles: 0, takes_reports: false });
         let Ok((Message::Welcome(read), 0)) = read(&message.bytes(0)) else { panic!("it reads back") };
         assert!(read.name.len() <= TEXT_BYTES_MAX && read.name.starts_with(" [2J é"), "{}", read.name);
     }

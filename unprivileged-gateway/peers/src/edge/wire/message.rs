@@ -2,6 +2,7 @@
 //!
 //! Discriminants are written by [`super::bytes`] and never reused.
 
+use model::node_report::NodeReport;
 use wal::{Codec, Epoch, NodeId};
 
 /// Version of everything below; both sides send theirs first.
@@ -17,7 +18,7 @@ pub const WAITING_MAX: usize = wal::DESTINATIONS_MAX;
 /// Stands for the quarantine where a signal is named: of a member whose disk ends with it.
 pub const QUARANTINE: u8 = 4;
 
-/// Everything that is reported.
+/// A message of either side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     Hello(Hello),
@@ -36,6 +37,8 @@ pub enum Message {
     Remains(UndeliveredRest),
     /// Frames that travel compressed together follow (`bundle.rs`).
     Bundle(Bundle),
+    /// From the edge, on the first stream, if [`Welcome::takes_reports`].
+    Report(NodeReport),
 }
 
 /// The edge, once, on the first stream.
@@ -57,6 +60,7 @@ pub struct Welcome {
     pub name: String,
     /// The most that a bundle for this core may hold; 0: it takes none. Unit: bytes.
     pub bundles: u32,
+    pub takes_reports: bool,
 }
 
 /// The core is about to close: it reads no more, and acknowledges what it has.
@@ -78,7 +82,7 @@ pub struct Refused {
     pub why: String,
 }
 
-/// What kind of no.
+/// The reason of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Reason {

@@ -1,0 +1,74 @@
+//! `/api/v1/fleet`: takes and lists the reports of other nodes, and makes this node's own.
+
+use crate::api_error::{ApiError, json};
+use crate::query_string::Query;
+use crate::summary::given_up;
+use crate::{AdminContext, App, blocking};
+use axum::body::{Body, to_bytes};
+use axum::extract::{Path, State};
+use axum::response::Response;
+use http::{StatusCode, Uri};
+use model::node_report::NodeReport;
+use std::sync::Arc;
+use std::time::Instant;
+use telemetry::{DestinationStatus, StatusSnapshot};
+
+const REPORT_BYTES_MAX: usize = 16 << 10;
+
+pub(super) async fn list(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let limit: Option<u64> = Query::parse(uri.query()).number("limit")?;
+    blocking(move || {
+        let mut nodes = app.parts.telemetry.fleet().nodes(Instant::now());
+        let total = nodes.len();
+        nodes.truncate(limit.map_or(total, |limit| limit as usize));
+        json(StatusCode::OK, &serde_json::json!({ "total": total, "nodes": nodes }))
+    })
+    .await
+}
+
+pub(super) async fn record(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    body: Body,
+) -> Result<StatusCode, ApiError> {
+    if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(ApiError::bad("the path must end with a node id of 32 hexadecimal digits"));
+    }
+    let too_long =
+        |_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("a node report has at most {REPORT_BYTES_MAX} bytes"));
+    let bytes = to_bytes(body, REPORT_BYTES_MAX).await.map_err(too_long)?;
+    let report = serde_json::from_slice(&bytes)
+        .map_err(|e| ApiError::bad(format!("the report of node {id} is invalid: {e}")))?;
+    app.parts.telemetry.fleet().record(id, report, Instant::now());
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) fn own_report(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> NodeReport {
+    let waiting = || snapshot.backends().map(|backend| backend.totals().waiting);
+    let (error_age_ms, last_error) = last_error(parts, snapshot, now_ms).unwrap_or_default();
+    NodeReport {
+        name: parts.node.name.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        lag_ms: waiting().map(|waiting| (waiting.oldest_age_s * 1e3) as u64).max().unwrap_or(0),
+        waiting_bytes: waiting().map(|waiting| waiting.bytes).max().unwrap_or(0),
+        lost_bytes: parts.telemetry.probe().lost_log_bytes(),
+        lost_records: snapshot.backends().map(|backend| given_up(backend) + backend.totals().damaged).sum(),
+        last_error,
+        error_age_ms,
+    }
+}
+
+/// Its age and text. A condition that lasts comes before the newest error of a backend.
+fn last_error(parts: &AdminContext, snapshot: &StatusSnapshot, now_ms: u64) -> Option<(u64, String)> {
+    if let Some(why) = snapshot.ready.why.first() {
+        return Some((0, format!("not ready: {why}")));
+    }
+    if parts.probe.as_ref().is_some_and(|probe| !probe.is_connected()) {
+        return Some((0, "the probe is not connected".to_owned()));
+    }
+    let of = |backend: &DestinationStatus| {
+        let error = backend.last_error.as_ref()?;
+        Some((now_ms.saturating_sub(error.at_ms), format!("{}: {}", backend.info.label(), error.text)))
+    };
+    snapshot.backends().filter_map(of).min()
+}

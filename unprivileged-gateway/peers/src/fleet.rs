@@ -1,0 +1,68 @@
+//! Posts this node's report to every address of `fleet.url`.
+//!
+//! A report is not retried, since the next one replaces it. No proxy is used.
+
+use arc_swap::ArcSwap;
+use config::{Config, Fleet};
+use futures_util::future::join_all;
+use model::node_report::{NodeReport, REPORT_INTERVAL};
+use net::dns::DnsResolver;
+use net::http::{builder, chain};
+use reqwest::Url;
+use std::sync::Arc;
+use std::time::Duration;
+use telemetry::Telemetry;
+use wal::NodeId;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// By then the node has a status to report.
+pub(crate) const FIRST_REPORT_AFTER: Duration = Duration::from_secs(2);
+/// As many as a cluster has members by default.
+const ADDRESSES_MAX: usize = 128;
+
+/// Runs until it is dropped, and follows reloads of `config`.
+pub async fn report(config: Arc<ArcSwap<Config>>, node: NodeId, telemetry: Telemetry) {
+    let (resolver, mut is_failing) = (DnsResolver::uncached(), false);
+    tokio::time::sleep(FIRST_REPORT_AFTER).await;
+    loop {
+        if let (Some(fleet), Some(report)) = (&config.load_full().fleet, telemetry.fleet().own()) {
+            let result = post(fleet, &resolver, node, &report).await;
+            match &result {
+                Err(error) if !is_failing => {
+                    tracing::warn!(error, "node report failed, will retry: check the section `fleet`")
+                }
+                Ok(()) if is_failing => tracing::info!("node reports succeed again"),
+                _ => {}
+            }
+            is_failing = result.is_err();
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+/// Tries all addresses, and returns the first error.
+async fn post(fleet: &Fleet, resolver: &DnsResolver, node: NodeId, report: &NodeReport) -> Result<(), String> {
+    let url = Url::parse(&fleet.url)
+        .and_then(|url| url.join(&format!("/api/v1/fleet/{node}")))
+        .map_err(|e| format!("fleet.url: {e}"))?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    // Requests name an address, which a gateway accepts as Host without `http.hosts`; its certificate still has to have the name.
+    let mut tls = fleet.tls.clone().unwrap_or_default();
+    tls.server_name.get_or_insert_with(|| host.to_owned());
+    let client =
+        builder(&fleet.url, &tls).map_err(|e| e.to_string())?.no_proxy().redirect(reqwest::redirect::Policy::none());
+    let client = client.timeout(TIMEOUT).build().map_err(|e| chain(&e))?;
+    let token = fleet.bearer_file.as_deref().map(config::secret::read_file).transpose().map_err(|e| e.to_string())?;
+    let body = serde_json::to_vec(report).map_err(|e| e.to_string())?;
+    let (url, client, token, body) = (&url, &client, &token, &body);
+    let post_to = |address| async move {
+        let mut url = url.clone();
+        url.set_ip_host(address).map_err(|()| "fleet.url has no host".to_owned())?;
+        let mut request = client.post(url).body(body.clone());
+        if let Some(token) = token {
+            request = request.bearer_auth(token.expose());
+        }
+        request.send().await.and_then(reqwest::Response::error_for_status).map(drop).map_err(|e| chain(&e))
+    };
+    join_all(resolver.addresses(host).await?.into_iter().take(ADDRESSES_MAX).map(post_to)).await.into_iter().collect()
+}

@@ -1,0 +1,140 @@
+//! The last report of each node that reports to this gateway, and this node's own.
+//!
+//! Memory is bounded: [`NODES_MAX`] nodes with three texts of [`TEXT_BYTES_MAX`] each.
+
+use crate::destination::lock;
+use model::node_report::NodeReport;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+const NODES_MAX: usize = 10_000;
+const TEXT_BYTES_MAX: usize = 512;
+/// Three reports are missing.
+const SILENT_AFTER: Duration = Duration::from_secs(35);
+const REMOVE_AFTER: Duration = Duration::from_secs(3_600);
+/// A smaller lag is ordinary batching; an older error is over.
+const NOTABLE_MS: u64 = 30_000;
+
+/// Ordered by urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    Ok,
+    Behind,
+    Silent,
+    Failing,
+}
+
+/// A row of `/api/v1/fleet`.
+#[derive(Clone, Debug, Serialize)]
+pub struct FleetNode {
+    pub id: String,
+    pub state: NodeState,
+    pub report_age_ms: u64,
+    #[serde(flatten)]
+    pub report: NodeReport,
+}
+
+#[derive(Default)]
+pub struct Fleet {
+    own: Mutex<Option<NodeReport>>,
+    /// By node id.
+    nodes: Mutex<BTreeMap<String, (Instant, NodeReport)>>,
+}
+
+impl Fleet {
+    pub fn set_own(&self, report: NodeReport) {
+        *lock(&self.own) = Some(bounded(report));
+    }
+
+    /// `None` until the first status was taken.
+    pub fn own(&self) -> Option<NodeReport> {
+        lock(&self.own).clone()
+    }
+
+    /// In a full list, a new node replaces the one whose report is the oldest.
+    pub fn record(&self, id: String, report: NodeReport, now: Instant) {
+        let mut nodes = lock(&self.nodes);
+        nodes.insert(id, (now, bounded(report)));
+        if nodes.len() > NODES_MAX
+            && let Some(oldest) = nodes.iter().min_by_key(|(_, (at, _))| *at).map(|(id, _)| id.clone())
+        {
+            nodes.remove(&oldest);
+        }
+    }
+
+    /// The most urgent first, then those with losses, then by name.
+    pub fn nodes(&self, now: Instant) -> Vec<FleetNode> {
+        let mut nodes = lock(&self.nodes);
+        nodes.retain(|_, (at, _)| now.duration_since(*at) < REMOVE_AFTER);
+        let row = |(id, (at, report)): (&String, &(Instant, NodeReport))| {
+            let age = now.duration_since(*at);
+            FleetNode {
+                id: id.clone(),
+                state: state(report, age),
+                report_age_ms: age.as_millis() as u64,
+                report: report.clone(),
+            }
+        };
+        let mut rows: Vec<FleetNode> = nodes.iter().map(row).collect();
+        rows.sort_by_cached_key(|FleetNode { state, report, .. }| {
+            (Reverse((*state, report.lost_records, report.lost_bytes)), report.name.clone())
+        });
+        rows
+    }
+}
+
+fn state(report: &NodeReport, age: Duration) -> NodeState {
+    if age > SILENT_AFTER {
+        NodeState::Silent
+    } else if !report.last_error.is_empty() && report.error_age_ms < NOTABLE_MS {
+        NodeState::Failing
+    } else if report.lag_ms > NOTABLE_MS {
+        NodeState::Behind
+    } else {
+        NodeState::Ok
+    }
+}
+
+fn bounded(mut report: NodeReport) -> NodeReport {
+    for text in [&mut report.name, &mut report.version, &mut report.last_error] {
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        text.shrink_to_fit();
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_are_listed_by_urgency_and_removed_after_an_hour() {
+        let (fleet, start) = (Fleet::default(), Instant::now());
+        let now = start + Duration::from_secs(40);
+        let error = |error_age_ms| NodeReport { last_error: "503".into(), error_age_ms, ..NodeReport::default() };
+        fleet.record("a".into(), error(60_000), now);
+        fleet.record("b".into(), NodeReport { lag_ms: 31_000, ..NodeReport::default() }, now);
+        fleet.record("c".into(), NodeReport::default(), start);
+        fleet.record("d".into(), error(0), now);
+        let listed =
+            |at| fleet.nodes(at).iter().map(|node| format!("{} {:?}", node.id, node.state)).collect::<Vec<_>>();
+        assert_eq!(listed(now), ["d Failing", "c Silent", "b Behind", "a Ok"]);
+        assert_eq!(listed(start + REMOVE_AFTER), ["a Silent", "b Silent", "d Silent"]);
+    }
+
+    #[test]
+    fn a_full_list_evicts_the_oldest_report_and_texts_are_cut() {
+        let (fleet, start) = (Fleet::default(), Instant::now());
+        for node in 0..=NODES_MAX as u64 {
+            let report = NodeReport { name: "é".repeat(TEXT_BYTES_MAX), ..NodeReport::default() };
+            fleet.record(node.to_string(), report, start + Duration::from_millis(node));
+        }
+        let nodes = fleet.nodes(start);
+        assert_eq!(nodes.len(), NODES_MAX);
+        assert!(nodes.iter().all(|node| node.id != "0" && node.report.name.len() == TEXT_BYTES_MAX));
+    }
+}

@@ -1,0 +1,48 @@
+// The nodes that report to this gateway, the most urgent first. Hidden while there are none.
+import type { PageContext } from '../app';
+import { getJson } from '../api/client';
+import type { FleetAnswer, FleetNode } from '../api/types';
+import { fill, h } from '../dom/element';
+import * as format from '../dom/format';
+import { stateMark, type State } from '../dom/parts';
+
+const POLL_MS = 5_000;
+const ROWS_MAX = 500;
+const STATES: Record<FleetNode['state'], State> = { ok: 'ok', behind: 'wait', silent: 'wait', failing: 'risk' };
+const duration = (ms: number) => format.dur(ms / 1000);
+
+export function fleet({ scope }: PageContext): HTMLElement {
+  const [rows, note] = [h('tbody'), h('span.note')];
+  const heads = h('tr', null, ['Node', 'State', 'Version'].map((title) => h('th', null, title)), ['Lag', 'Waiting', 'Lost'].map((title) => h('th.r', null, title)), h('th', null, 'Last error'));
+  const table = h('div.tw', { tabindex: '0', role: 'region', 'aria-label': 'Nodes that report to this gateway' }, h('table', null, h('thead', null, heads), rows));
+  const section = h('section.sec', { 'data-testid': 'fleet' }, h('div.head', null, h('h2', null, 'Nodes'), note), table);
+  section.hidden = true;
+  const load = async () => {
+    try {
+      const { total, nodes } = await getJson<FleetAnswer>('fleet', { limit: ROWS_MAX }, scope.signal);
+      section.hidden = total === 0;
+      fill(note, `${format.int(total)} reporting to this gateway${total > nodes.length ? `; the ${nodes.length} most urgent are shown` : ''}`);
+      fill(rows, nodes.map(row));
+    } catch {
+      fill(note, 'outdated: the gateway does not answer');
+    }
+  };
+  scope.every(POLL_MS, () => void load());
+  void load();
+  return section;
+}
+
+function row(node: FleetNode): HTMLElement {
+  const lost = [node.lost_bytes && format.bytes(node.lost_bytes), node.lost_records && `${format.int(node.lost_records)} records`].filter(Boolean).join(', ');
+  return h(
+    'tr',
+    { 'data-testid': 'node-row' },
+    h('td', null, h('b', null, format.shown(node.name))),
+    h('td', null, stateMark(STATES[node.state]), node.state === 'silent' ? ` silent for ${duration(node.report_age_ms)}` : ` ${node.state}`),
+    h('td.mono', null, format.shown(node.version)),
+    h('td.r', null, node.lag_ms ? duration(node.lag_ms) : 'none'),
+    h('td.r', null, format.bytes(node.waiting_bytes)),
+    h(lost ? 'td.r.bad' : 'td.r', null, lost || 'nothing'),
+    h('td', { style: { 'white-space': 'normal', 'min-width': '20em' } }, node.last_error && `${duration(node.error_age_ms + node.report_age_ms)} ago: ${format.shown(node.last_error)}`),
+  );
+}
