@@ -15,9 +15,15 @@ tools=$(target_dir)/tools/lint
 if python_tools "$tools" scripts/lint-requirements.txt; then
     "$tools/bin/ruff" check --no-cache .
     # OpenTelemetry's SDK is installed in another environment.
-    for folder in real contract; do
-        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "unprivileged-gateway/tests/$folder"
+    for folder in unprivileged-gateway/tests/{real,contract} helm/tests/upgrade; do
+        "$tools/bin/mypy" --strict --ignore-missing-imports --cache-dir "$tools/cache" "$folder"
     done
 else
     echo "SKIP lint of Python: ruff and mypy cannot be installed"
+fi
+
+if need_conda actionlint actionlint; then
+    actionlint .github/workflows/*.yml
+else
+    echo "SKIP lint of workflows: actionlint is missing"
 fi

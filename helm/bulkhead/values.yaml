@@ -70,6 +70,15 @@ gateway:
     # -- Aim at this share of the requested memory, in percent; 0: not looked at.
     # @schema { minimum: 0 }
     memory: 80
+    backlog:
+      # -- Also scale on `bulkhead_backlog_seconds`. `keda`: by a ScaledObject. `hpa`: by the custom metrics API, which needs an adapter.
+      # @schema { enum: [ none, keda, hpa ] }
+      source: none
+      # -- Aim at this backlog, averaged over the replicas.
+      # @schema { minimum: 2 }
+      seconds: 10
+      # -- With `keda`: a Prometheus that scrapes the replicas. Empty: KEDA (2.20 or later) reads their `/metrics` itself.
+      prometheusUrl: ""
   # -- The gateway's configuration (docs/configuration.md). The chart adds `node.name`, `storage`, `cluster`, `http.hosts` and `http.auth`.
   # @schema { $ref: "#/definitions/Config" }
   config:
@@ -105,9 +114,17 @@ gateway:
     # -- Name of the Service, such as `alloy` where producers know that one; empty: that of the release.
     # @schema { maxLength: 63, pattern: "^([a-z]([-a-z0-9]*[a-z0-9])?)?$" }
     name: ""
-    # -- Its type.
+    # -- Its type. With another than `ClusterIP`, the web UI and the API move to the Service `NAME-ui`, inside the cluster.
     # @schema { enum: [ ClusterIP, NodePort, LoadBalancer ] }
     type: ClusterIP
+    # -- With `LoadBalancer`: use Azure's internal load balancer.
+    internal: false
+    # -- With `LoadBalancer`: the networks that may send.
+    # @schema { items: { type: string, pattern: "^[0-9a-fA-F:.]+/[0-9]+$" } }
+    loadBalancerSourceRanges: []
+    # -- Empty: `Local`, which keeps the sender's address, if the NetworkPolicy selects producers by address; otherwise `Cluster`.
+    # @schema { enum: [ "", Cluster, Local ] }
+    externalTrafficPolicy: ""
     # -- Its annotations.
     annotations: {}
   ingress:
@@ -121,6 +138,14 @@ gateway:
     tlsSecret: ""
     # -- Annotations of the Ingress.
     annotations: {}
+  httpRoute:
+    # -- Show the web UI through the Gateway API.
+    enabled: false
+    # -- The Gateways that the route attaches to.
+    # @schema { items: { type: object, required: [ name ] } }
+    parentRefs: []
+    # -- Host name.
+    host: ""
   networkPolicy:
     # -- Let only replicas reach the cluster's ports.
     enabled: true
@@ -131,6 +156,12 @@ gateway:
   podDisruptionBudget:
     # -- Let a drain of nodes take one replica at a time.
     enabled: true
+    # -- Replicas that a drain must leave, as a number or a percentage.
+    # @schema { type: [ integer, string, "null" ] }
+    minAvailable: null
+    # -- Replicas that a drain may take, instead of one.
+    # @schema { type: [ integer, string, "null" ] }
+    maxUnavailable: null
   # -- Requests and limits.
   # @schema { $ref: "#/definitions/Resources" }
   resources:
@@ -149,6 +180,9 @@ gateway:
     # -- Secrets and ConfigMaps with the credentials of monitors: a list of names for each namespace.
     # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string } } }
     credentials: {}
+    # -- Further rules of its ClusterRole.
+    # @schema { items: { type: object, required: [ verbs ] } }
+    extraRules: []
   # -- Annotations of the pods.
   podAnnotations: {}
   # -- Further labels of the pods, such as `azure.workload.identity/use`.
@@ -159,6 +193,16 @@ gateway:
   # -- Further variables, for `${NAME}` in the configuration.
   # @schema { items: { type: object, required: [ name ] } }
   extraEnv: []
+  # -- ConfigMaps and Secrets whose keys become variables of the gateway, as `envFrom` of a container.
+  # @schema { items: { type: object } }
+  envFrom: []
+  # -- Further ports of the gateway's container, its Service and its NetworkPolicy, for listeners that `existingConfigMap` adds.
+  # @schema { $ref: "#/definitions/Ports" }
+  extraPorts: []
+  # -- Keys of the pod's `securityContext`; each replaces the chart's.
+  podSecurityContext: {}
+  # -- The same for the gateway's container.
+  securityContext: {}
   # -- Further volumes.
   # @schema { items: { type: object, required: [ name ] } }
   extraVolumes: []
@@ -173,6 +217,9 @@ gateway:
   affinity: {}
   # -- Spread replicas over zones and nodes, as far as there are any.
   topologySpread: true
+  # -- Constraints in place of those. One without a `labelSelector` selects the replicas.
+  # @schema { items: { type: object, required: [ maxSkew, topologyKey, whenUnsatisfiable ] } }
+  topologySpreadConstraints: []
   # -- Priority class.
   priorityClassName: ""
 
@@ -193,6 +240,15 @@ collector:
   # -- Secrets whose keys are files below `/etc/bulkhead/secrets/NAME/`.
   # @schema { items: { type: string, minLength: 1 } }
   secrets: []
+  # -- Report each node's state to the gateway replicas, for their page Cluster.
+  reportToGateway: false
+  journal:
+    # -- With `config.logs.journal`: the journal's folder on the node.
+    # @schema { pattern: "^/" }
+    path: /var/log/journal
+    # -- Groups that may read it; `stat -c %g /var/log/journal` on a node prints one. 4 is `adm`.
+    # @schema { items: { type: integer } }
+    groups: [ 4 ]
   # -- Write this into the node's `kernel.perf_event_paranoid` if it is higher; above 2 there are no profiles. Null: leave it alone.
   # @schema { type: [ integer, "null" ], minimum: -1, maximum: 2 }
   perfEventParanoid: null
@@ -207,8 +263,16 @@ collector:
     # -- Samples a second and processor; 0: no profiles.
     # @schema { minimum: 0, maximum: 1000 }
     hz: 97
-    # -- Unwind by `.eh_frame` tables (see the project's README for a patent); false: by frame pointers only.
+    # -- Unwind by `.eh_frame` tables (see docs/probe.md for a patent); false: by frame pointers only.
     tables: true
+    # -- Plain log files: for each name below `config.logs.files`, patterns within the probe's mounts.
+    # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string, pattern: "^/" } } }
+    files: {}
+    # -- Mounts of `extraVolumes` in the probe's container.
+    # @schema { items: { type: object, required: [ name, mountPath ] } }
+    extraVolumeMounts: []
+    # -- Keys of its `securityContext`; each replaces the chart's.
+    securityContext: {}
     # -- Requests and limits.
     # @schema { $ref: "#/definitions/Resources" }
     resources:
@@ -229,10 +293,15 @@ collector:
   rbac:
     # -- Make the right to list pods, which gives logs and profiles their names.
     create: true
+    # -- Further rules of its ClusterRole.
+    # @schema { items: { type: object, required: [ verbs ] } }
+    extraRules: []
   networkPolicy:
-    # -- Let others reach the page and `/metrics` only.
+    # -- Let others reach the gateway's listeners only.
     enabled: true
-    # -- Who may; empty: all clients.
+    # -- Who may send OTLP, if `config.receive.otlp` is set; empty: all clients.
+    producers: []
+    # -- Who may reach the page and `/metrics`; empty: all clients.
     viewers: []
   # -- Annotations of the pods.
   podAnnotations: {}
@@ -241,6 +310,22 @@ collector:
   # -- Further variables of the gateway, for `${NAME}` in its configuration.
   # @schema { items: { type: object, required: [ name ] } }
   extraEnv: []
+  # -- ConfigMaps and Secrets whose keys become variables of the gateway, as `envFrom` of a container.
+  # @schema { items: { type: object } }
+  envFrom: []
+  # -- Further ports of the gateway's container, its Service and its NetworkPolicy, for listeners that `existingConfigMap` adds.
+  # @schema { $ref: "#/definitions/Ports" }
+  extraPorts: []
+  # -- Keys of the pod's `securityContext`; each replaces the chart's.
+  podSecurityContext: {}
+  # -- The same for the gateway's container.
+  securityContext: {}
+  # -- Further volumes.
+  # @schema { items: { type: object, required: [ name ] } }
+  extraVolumes: []
+  # -- Their mounts in the gateway's container.
+  # @schema { items: { type: object, required: [ name, mountPath ] } }
+  extraVolumeMounts: []
   # -- How many nodes an upgrade takes at a time.
   # @schema { type: [ integer, string ] }
   maxUnavailable: 10%
@@ -268,6 +353,11 @@ monitoring:
   # -- Time between two scrapes.
   # @schema { pattern: "^[0-9]+(ms|s|m|h)$" }
   interval: 30s
+  # -- API group of the monitors; Azure's managed Prometheus reads `azmonitoring.coreos.com`.
+  # @schema { enum: [ monitoring.coreos.com, azmonitoring.coreos.com ] }
+  apiGroup: monitoring.coreos.com
+  # -- With `http.tls`: the monitors' `tlsConfig`. Empty: `ca.crt` of the certificate's Secret, and the name `SERVICE.NAMESPACE.svc`.
+  tlsConfig: {}
 
 rules:
   # -- Make a PrometheusRule with the alerts.

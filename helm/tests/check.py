@@ -30,6 +30,8 @@ CHART = HERE.parent / "bulkhead"
 CONVERTED = HERE.parents[1] / "unprivileged-gateway/convert/tests/alloy"
 RELEASE, NAMESPACE = "bulkhead", "telemetry"
 KUBERNETES = ("1.30", "1.36")
+# rules.py checks these; upgrade.py validates them against their definitions.
+CUSTOM = ("ServiceMonitor", "PodMonitor", "PrometheusRule", "ScaledObject", "HTTPRoute")
 # What the kubelet would put into the pod's environment.
 POD = {"POD_NAME": "bulkhead-0", "POD_NAMESPACE": NAMESPACE, "POD_IP": "10.0.0.5", "K8S_NODE_NAME": "n1", "SITE": "north", "PATH": "/usr/bin:/bin"}
 
@@ -55,7 +57,7 @@ class Score:
     def __init__(self):
         self.passed, self.failed = 0, []
 
-    def requested(self):
+    def total(self):
         return self.passed + len(self.failed)
 
     def report(self, what, complaints):
@@ -76,8 +78,8 @@ def render(chart, values):
 
 def invalid(objects):
     for o in objects:
-        if o["apiVersion"].startswith("monitoring.coreos.com/"):
-            continue  # rules.py looks at these
+        if o["kind"] in CUSTOM:
+            continue
         for version in KUBERNETES:
             try:
                 kubernetes_validate.validate(o, version, strict=True)
@@ -172,11 +174,11 @@ def main():
             score.report(f"{case}: gateway check", verified(gateway, objects))
         for what, check, _ in rules.RULES:
             score.report(f"{case}: {what}", check(objects))
-        print(f"{case:18}{len(objects):9}{score.requested() - before:12}")
+        print(f"{case:18}{len(objects):9}{score.total() - before:12}")
 
     with helm.Chart.load(str(CHART)) as chart:
         for case, values in cases.items():
-            before = score.requested()
+            before = score.total()
             lint = helm.lint(str(CHART), values, strict=True, namespace=NAMESPACE)
             score.report(f"{case}: lint", lint.get("errors") or [m for m in lint["messages"] if m["severity"] > 1])
             try:
@@ -187,7 +189,7 @@ def main():
             if case not in converted:
                 score.report(f"{case}: golden file (after a wanted change: make chart)", against_golden(case, files, update))
             verify(case, objects, before)
-        verify("helm install", cluster.install(chart, RELEASE, NAMESPACE), score.requested())
+        verify("helm install", cluster.install(chart, RELEASE, NAMESPACE), score.total())
         wrongs = yaml.safe_load((HERE / "refused.yaml").read_text())
         for wrong in wrongs:
             score.report(f"refused: {wrong['says']}", refused(chart, wrong))
@@ -200,7 +202,7 @@ def main():
     if why := pod.missing(programs):
         print(f"SKIP helm: rendered pods are not started here: {why}")
     else:
-        for case, kind, scenario in (("alloy-gateway", "StatefulSet", "gateway"), ("collector", "DaemonSet", "collector")):
+        for case, kind, scenario in (("alloy-gateway", "StatefulSet", "gateway"), ("collector", "DaemonSet", "collector"), ("extras", "DaemonSet", "extras")):
             score.report(f"{case}: its pod runs on this machine", pod.complaints(rendered[case], kind, scenario, programs))
             print(f"{case:18}{'its pod was started here':>34}")
     print(f"{score.passed} passed, {len(score.failed)} failed")

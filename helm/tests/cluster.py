@@ -1,4 +1,4 @@
-"""A cluster of three objects, for the chart's `lookup`.
+"""A minimal API server, for the chart's `lookup`.
 
 Implements enough of the API to answer what Helm requests when a template looks something up. The first rendering finds no
 Secret and must make one, the second finds it and must not touch it. Limitation: it authorizes every request.
@@ -15,6 +15,9 @@ KINDS = {"kind": "APIResourceList", "groupVersion": "v1", "resources": [
     {"name": "namespaces", "singularName": "", "namespaced": False, "kind": "Namespace", "verbs": ["get"]},
     {"name": "secrets", "singularName": "", "namespaced": True, "kind": "Secret", "verbs": ["get"]},
 ]}
+APPS = {"kind": "APIResourceList", "groupVersion": "apps/v1", "resources": [
+    {"name": "statefulsets", "singularName": "", "namespaced": True, "kind": "StatefulSet", "verbs": ["get"]},
+]}
 
 
 class Cluster(http.server.ThreadingHTTPServer):
@@ -23,7 +26,7 @@ class Cluster(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Answer)
         system = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-system"}}
-        self.objects = {"/api/v1": KINDS, "/api/v1/namespaces/kube-system": system}
+        self.objects = {"/api/v1": KINDS, "/apis/apps/v1": APPS, "/api/v1/namespaces/kube-system": system}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def kubeconfig(self):

@@ -27,6 +27,8 @@ FORMS = {
 }
 QUANTITIES = {"type": "object", "additionalProperties": {"type": ["string", "number"]}}
 RESOURCES = {"type": "object", "additionalProperties": False, "properties": {"requests": QUANTITIES, "limits": QUANTITIES}}
+PORT = {"name": {"type": "string", "maxLength": 15}, "port": {"type": "integer", "minimum": 1, "maximum": 65535}, "protocol": {"enum": ["TCP", "UDP"]}}
+PORTS = {"type": "array", "items": {"type": "object", "additionalProperties": False, "required": ["name", "port"], "properties": PORT}}
 
 
 def comments(text):
@@ -82,6 +84,9 @@ def of_gateway(node):
             out |= {"type": ["string", "boolean"], "enum": ["off", False]}
         elif node["type"] == "string" and "enum" not in node and "`off`" in node.get("description", ""):
             out |= {"type": ["string", "boolean"], "not": {"const": True}}
+    if node.get("type") == "object":
+        # Helm removes a null only where the chart has a default; the templates remove the others.
+        out["type"] = ["object", "null"]
     return out
 
 
@@ -99,7 +104,7 @@ def schema(values, documented):
         return out
 
     config = of_gateway(json.loads((ROOT / "docs/config.schema.json").read_text()))
-    definitions = {**config.pop("$defs"), "Resources": RESOURCES}
+    definitions = {**config.pop("$defs"), "Resources": RESOURCES, "Ports": PORTS}
     config = {key: config[key] for key in ("type", "additionalProperties", "properties")}
     top = section(values, "")
     # Helm puts `global` of a parent chart in here too, whatever it holds.

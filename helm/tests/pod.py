@@ -102,7 +102,8 @@ class Pod:
             run("mount", "-o", "remount,bind,ro", root)
         added = ",".join(f"+{c.lower()}" for c in own["capabilities"].get("add", []))
         env = {e["name"]: e.get("value") or FIELDS[e["valueFrom"]["fieldRef"]["fieldPath"]] for e in container.get("env", [])}
-        words = [shutil.which("chroot"), root, "/usr/bin/setpriv", f"--reuid={own['runAsUser']}", f"--regid={own['runAsGroup']}", f"--groups={self.group}",
+        groups = ",".join(map(str, [self.group, *own.get("supplementalGroups", [])]))
+        words = [shutil.which("chroot"), root, "/usr/bin/setpriv", f"--reuid={own['runAsUser']}", f"--regid={own['runAsGroup']}", f"--groups={groups}",
                  f"--bounding-set=-all{',' + added if added else ''}", "--inh-caps=-all", "--no-new-privs", "/program", *container["args"]]
         log = open(self.folder / f"{name}.log", "w")
         self.alive[name] = subprocess.Popen([str(w) for w in words], env=env, stdout=log, stderr=log)
@@ -179,6 +180,28 @@ def collector(pod):
     assert held == ["62474", f"{1 << 19:016x}"], f"the probe is an ordinary user with SYS_PTRACE alone: {held}"
 
 
+def extras(pod):
+    """The collector under another user, with a journal that only its group may read, a plain file and OTLP."""
+    journal, writer = pod.volumes["journal"], os.environ.get("BULKHEAD_JOURNAL_REMOTE")
+    journal.mkdir(parents=True)
+    wanted = ["from a file", "from a sender"]
+    if writer and shutil.which("journalctl"):
+        entry = f"__REALTIME_TIMESTAMP={time.time_ns() // 1000}\n__MONOTONIC_TIMESTAMP=1\n_BOOT_ID={'1' * 32}\nMESSAGE=from the journal\n\n"
+        libraries = {"LD_LIBRARY_PATH": os.environ.get("BULKHEAD_JOURNAL_REMOTE_LIBS", "")}
+        subprocess.run([writer, "-o", journal / "system.journal", "-"], input=entry, text=True, env=libraries, check=True)
+        os.chown(journal / "system.journal", 0, 4)
+        (journal / "system.journal").chmod(0o640)
+        wanted.append("from the journal")
+    else:
+        print("SKIP helm: the collector's journal: journalctl or BULKHEAD_JOURNAL_REMOTE is missing")
+    collector(pod)
+    (pod.volumes["azure"] / "agent.log").write_text("from a file\n")
+    logs = {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"body": {"stringValue": "from a sender"}}]}]}]}
+    assert query("/v1/logs", port=4318, body=json.dumps(logs).encode())[0] == 200
+    for line in wanted:
+        pod.until(f"the line {line} arrives", lambda line=line: line in query("/api/v1/logs", TOKEN)[1])
+
+
 def inside(folder, programs):
     """In the namespaces: the pod, its scenario, its end."""
     run("ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
@@ -186,7 +209,7 @@ def inside(folder, programs):
     case = json.loads((folder / "case.json").read_text())
     pod = Pod(folder, case["objects"], case["template"], programs)
     try:
-        {"gateway": gateway, "collector": collector}[case["scenario"]](pod)
+        {"gateway": gateway, "collector": collector, "extras": extras}[case["scenario"]](pod)
         codes = pod.end()
         assert set(codes.values()) == {0}, f"at SIGTERM, they answered {codes}"
     finally:

@@ -24,3 +24,16 @@
 - { says: "needs gateway.ingress.host", values: { gateway: { ingress: { enabled: true } } } }
 - { says: "would show the page to every client", values: { gateway: { ingress: { enabled: true, host: a.example.org }, config: { http: { auth: none } } } } }
 - { says: "nothing is enabled", values: { gateway: { enabled: false }, collector: { enabled: false } } }
+- { says: "add loki to gateway.secrets", values: { send: { loki: { logs: { url: "http://loki", bearer_file: /etc/bulkhead/secrets/loki/token } } } } }
+- { says: "apply to a load balancer", values: { gateway: { service: { internal: true } } } }
+- { says: "needs the type LoadBalancer or NodePort", values: { gateway: { service: { externalTrafficPolicy: Local } } } }
+- { says: "the gateway receives nothing", values: { gateway: { service: { type: NodePort }, config: { receive: null } } } }
+- { says: "an ipBlock of the NetworkPolicy cannot match",
+    values: { gateway: { service: { type: LoadBalancer, externalTrafficPolicy: Cluster }, networkPolicy: { producers: [ { ipBlock: { cidr: 10.0.0.0/8 } } ] } } } }
+- { says: "needs gateway.httpRoute.parentRefs", values: { gateway: { httpRoute: { enabled: true, host: a.example.org } } } }
+- { says: "has minAvailable and maxUnavailable", values: { gateway: { podDisruptionBudget: { minAvailable: 1, maxUnavailable: 0 } } } }
+- { says: "set gateway.autoscaling.backlog.prometheusUrl",
+    values: { gateway: { autoscaling: { backlog: { source: keda } }, config: { http: { tls: { cert_file: a, key_file: b } } } } } }
+- { says: "listens on loopback", values: { collector: { config: { receive: { otlp: {} } } } } }
+- { says: "list their patterns in collector.probe.files.app", values: { collector: { config: { logs: { files: { app: {} } } } } } }
+- { says: "needs the gateway of this release", values: { collector: { reportToGateway: true } } }

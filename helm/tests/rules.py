@@ -11,7 +11,7 @@ import yaml
 GRAPHS = ("Deployment", "StatefulSet", "DaemonSet", "Job")
 # The probe's six, and the one of the container that prepares its folders (docs/adr/0005).
 CAPABILITIES = {"probe": {"BPF", "PERFMON", "SYS_PTRACE", "SETUID", "SETGID", "SETPCAP"}, "prepare": {"CHOWN"}}
-NODE_PATHS = re.compile(r"/var/log/pods|/var/lib/bulkhead/[^/]+|/proc/sys/kernel/perf_event_paranoid")
+NODE_PATHS = re.compile(r"/var/log/(pods|journal|azure)|/var/lib/bulkhead/[^/]+|/proc/sys/kernel/perf_event_paranoid")
 RULES = []
 
 
@@ -118,11 +118,11 @@ def gateway(workload):
     return next(c for c in workload["spec"]["template"]["spec"]["containers"] if c["name"] == "gateway")
 
 
-@rule(lambda all: gateway(first(all, "StatefulSet", "DaemonSet"))["ports"].pop())
+@rule(lambda all: gateway(first(all, "StatefulSet", "DaemonSet"))["ports"].pop(0))
 def the_pod_opens_what_the_gateway_listens_on(objects):
     for o, text in configurations(objects):
         wanted = {(int(address.rsplit(":", 1)[1]), protocol) for address, protocol in listeners(yaml.safe_load(text))}
-        there = {(p["containerPort"], p["protocol"]) for p in gateway(o)["ports"]}
+        there = {(p["containerPort"], p["protocol"]) for p in gateway(o)["ports"] if not p["name"].startswith("extra-")}
         if wanted != there:
             yield f"{name(o)} opens {sorted(there)}, its gateway listens on {sorted(wanted)}"
 
@@ -139,7 +139,7 @@ def autoscaling_finds_its_workload_and_something_to_measure(objects):
             yield f"{name(found[0])} has a number of replicas, against which {name(o)} would work"
         if spec["minReplicas"] > spec["maxReplicas"]:
             yield f"{name(o)}: {spec['minReplicas']} > {spec['maxReplicas']}"
-        for metric in spec["metrics"]:
+        for metric in (m for m in spec["metrics"] if m["type"] == "Resource"):
             for c in containers(found[0]["spec"]["template"]):
                 if metric["resource"]["name"] not in c["resources"].get("requests", {}):
                     yield f"{name(o)} measures {metric['resource']['name']}, of which {c['name']} requests nothing"
@@ -229,6 +229,7 @@ def rights_are_few_and_bound_to_an_account(objects):
     accounts = {o["metadata"]["name"] for o in of(objects, "ServiceAccount")}
     for o in of(objects, "ClusterRole", "Role"):
         for right in o["rules"]:
+            right = {"apiGroups": [], "resources": [], **right}
             if "*" in right["apiGroups"] + right["resources"] + right["verbs"] or set(right["verbs"]) - {"get", "list", "watch"}:
                 yield f"{name(o)} allows more than looking: {right}"
             if {"secrets", "configmaps"} & set(right["resources"]) and (right["verbs"] != ["get"] or not right.get("resourceNames")):
@@ -287,3 +288,57 @@ def objects_of_the_prometheus_operator_hold_together(objects):
         rules = [r for g in o["spec"].get("groups", []) for r in g["rules"]]
         if not rules or any("expr" not in r or not {"alert", "record"} & r.keys() for r in rules):
             yield f"{name(o)} holds no rules, or incomplete ones"
+
+
+def external(objects):
+    return [o for o in of(objects, "Service") if o["spec"].get("type", "ClusterIP") != "ClusterIP"]
+
+
+@rule(lambda all: external(all)[0]["spec"]["ports"].append({"name": "http-metrics"}))
+def no_external_service_exposes_the_api(objects):
+    yield from (f"{name(o)} exposes the API" for o in external(objects) for p in o["spec"]["ports"] if p["name"] == "http-metrics")
+
+
+@rule(lambda all: external(all)[0]["spec"]["ports"][0].update(appProtocol="http"))
+def azure_probes_no_port_with_a_get_request(objects):
+    for o in external(objects):
+        for p in o["spec"]["ports"]:
+            annotation = f"service.beta.kubernetes.io/port_{p['port']}_health-probe_protocol"
+            if o["metadata"].get("annotations", {}).get(annotation, p.get("appProtocol", "tcp")).lower() in ("http", "https"):
+                yield f"{name(o)}: port {p['port']} would be probed with GET /"
+
+
+@rule(lambda all: external(all)[0]["spec"].pop("externalTrafficPolicy"))
+def a_policy_by_address_sees_the_sender(objects):
+    blocks = {p["ipBlock"]["cidr"] for o in of(objects, "NetworkPolicy") for i in o["spec"]["ingress"] for p in i.get("from", []) if "ipBlock" in p}
+    for o in external(objects):
+        if blocks and o["spec"].get("externalTrafficPolicy") != "Local":
+            yield f"{name(o)} replaces the sender's address"
+        yield from (f"the policy blocks {cidr}" for cidr in set(o["spec"].get("loadBalancerSourceRanges", [])) - blocks)
+
+
+@rule(lambda all: template(all, "Job").update(tolerations=[{"key": "other"}]))
+def the_check_runs_where_the_workload_does(objects):
+    workload = (of(objects, "StatefulSet", "Deployment") or of(objects, "DaemonSet"))[0]["spec"]["template"]["spec"]
+    yield from (f"the check has another {key}" for key in ("nodeSelector", "tolerations") if template(objects, "Job").get(key) != workload.get(key))
+
+
+@rule(lambda all: gateway(first(all, "DaemonSet", "StatefulSet"))["volumeMounts"].clear())
+def every_file_of_the_configuration_is_mounted(objects):
+    for o, text in configurations(objects):
+        mounts = tuple(m["mountPath"] + "/" for m in gateway(o)["volumeMounts"])
+        yield from (f"{name(o)} lacks {path}" for path in re.findall(r"(?:_file|directory): (/\S+)", text) if not f"{path}/".startswith(mounts))
+
+
+@rule(lambda all: first(all, "ServiceMonitor")["spec"]["endpoints"][0].pop("scheme"))
+def the_monitor_uses_tls_where_the_gateway_does(objects):
+    for o in of(objects, "ServiceMonitor"):
+        endpoint = o["spec"]["endpoints"][0]
+        scheme = gateway(first(objects, "StatefulSet", "Deployment"))["readinessProbe"]["httpGet"]["scheme"].lower()
+        if endpoint.get("scheme", "http") != scheme or (scheme == "https") != ("ca" in endpoint.get("tlsConfig", {})):
+            yield f"{name(o)} cannot scrape {scheme}"
+
+
+@rule(lambda all: first(all, "PodDisruptionBudget")["spec"].pop("unhealthyPodEvictionPolicy"))
+def a_broken_pod_blocks_no_drain(objects):
+    yield from (name(o) for o in of(objects, "PodDisruptionBudget") if o["spec"].get("unhealthyPodEvictionPolicy") != "AlwaysAllow")

@@ -8,6 +8,7 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- $root := .root -}}
 {{- $gateway := eq .component "gateway" -}}
 {{- $config := deepCopy (index $root.Values .component "config" | default dict) -}}
+{{- include "bulkhead.removeNulls" $config -}}
 {{- $http := $config.http | default dict -}}
 {{- if not (hasKey $http "auth") -}}
 {{- /* Without a Secret the page stays shut: this token never leaves the volume. */ -}}
@@ -15,7 +16,9 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- $_ := set $http "auth" (dict "bearer_file" $token) -}}
 {{- end -}}
 {{- $send := $config.send | default dict -}}
-{{- range $kind, $entries := $root.Values.send -}}
+{{- $shared := deepCopy ($root.Values.send | default dict) -}}
+{{- include "bulkhead.removeNulls" $shared -}}
+{{- range $kind, $entries := $shared -}}
 {{- $own := get $send $kind | default dict -}}
 {{- range $name, $entry := $entries -}}
 {{- if not (hasKey $own $name) }}{{ $_ := set $own $name $entry }}{{ end -}}
@@ -31,10 +34,11 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- $size := $root.Values.gateway.storage.size -}}
 {{- if not (hasKey $storage "max") }}{{ $_ := set $storage "max" (printf "%dMiB" (div (mul 9 (include "bulkhead.mebibytes" $size | int64)) 10)) }}{{ end -}}
 {{- if ne $root.Values.gateway.storage.type "claim" }}{{ $_ := set $storage "ephemeral" true }}{{ end -}}
-{{- $service := include "bulkhead.service" $root -}}
+{{- $service := include "bulkhead.uiService" $root -}}
 {{- $namespace := $root.Release.Namespace -}}
 {{- $hosts := list $service (printf "%s.%s" $service $namespace) (printf "%s.%s.svc" $service $namespace) (printf "%s.%s.svc.cluster.local" $service $namespace) -}}
 {{- if $root.Values.gateway.ingress.enabled }}{{ $hosts = append $hosts $root.Values.gateway.ingress.host }}{{ end -}}
+{{- if ($root.Values.gateway.httpRoute).enabled }}{{ $hosts = append $hosts $root.Values.gateway.httpRoute.host }}{{ end -}}
 {{- $_ := set $http "hosts" (concat $hosts ($http.hosts | default list) | uniq) -}}
 {{- if include "bulkhead.clustered" $root -}}
 {{- $cluster := $config.cluster | default dict -}}
@@ -48,6 +52,15 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- if not (hasKey $node "name") }}{{ $_ := set $node "name" "${K8S_NODE_NAME}" }}{{ end -}}
 {{- if not (hasKey $storage "max") }}{{ $_ := set $storage "max" $root.Values.collector.storage.max }}{{ end -}}
 {{- $_ := set $config "probe" (dict "socket" "/run/bulkhead/probe.sock") -}}
+{{- if hasKey ($config.logs | default dict) "journal" -}}
+{{- if not (hasKey $config.logs.journal "directory") }}{{ $_ := set $config.logs.journal "directory" "/var/log/journal" }}{{ end -}}
+{{- end -}}
+{{- if $root.Values.collector.reportToGateway -}}
+{{- $theirs := $root.Values.gateway.config.http -}}
+{{- $scheme := ternary "http" "https" (empty $theirs.tls) -}}
+{{- $url := printf "%s://%s-cluster.%s.svc:%s" $scheme (include "bulkhead.fullname" $root) $root.Release.Namespace (include "bulkhead.port" $theirs.listen) -}}
+{{- $_ := set $config "fleet" (merge ($config.fleet | default dict) (dict "url" $url "bearer_file" "/etc/bulkhead/secret/page-token")) -}}
+{{- end -}}
 {{- if hasKey $config "kubernetes" -}}
 {{- $kubernetes := $config.kubernetes | default dict -}}
 {{- if not (hasKey $kubernetes "node") }}{{ $_ := set $kubernetes "node" "${K8S_NODE_NAME}" }}{{ end -}}
@@ -59,6 +72,23 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- $_ := set $config "node" $node -}}
 {{- /* Helm reads `off` as false; these keys mean the word. */ -}}
 {{- regexReplaceAll "(?m)^((?: |- )*(?:tls|grpc|http|api)): false$" (toYaml $config) "${1}: \"off\"" -}}
+{{- end -}}
+
+{{/* Removes the keys of a dict whose value is null, at every depth. */}}
+{{- define "bulkhead.removeNulls" -}}
+{{- range $key, $value := . -}}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $ $key }}{{ else if kindIs "map" $value }}{{ include "bulkhead.removeNulls" $value }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The Secrets that a workload mounts, as YAML: its own, and those of the other one that its configuration names, as a shared `send` does. */}}
+{{- define "bulkhead.secrets" -}}
+{{- $config := include "bulkhead.config" . -}}
+{{- $names := (index .root.Values .component).secrets | default list -}}
+{{- range concat (.root.Values.gateway.secrets | default list) (.root.Values.collector.secrets | default list) -}}
+{{- if contains (printf "/etc/bulkhead/secrets/%s/" .) $config }}{{ $names = append $names . }}{{ end -}}
+{{- end -}}
+{{- toYaml (uniq $names) -}}
 {{- end -}}
 
 {{/* `10Gi` as a number of mebibytes. */}}
@@ -73,11 +103,11 @@ tested by `hasKey`, because the merge functions take `false` for absent.
 {{- end -}}
 
 {{/*
-The gateway's listeners as YAML, a list of name, port and protocol. Which are open follows from its configuration, so that Service, NetworkPolicy and
+A workload's listeners as YAML, a list of name, port and protocol. Which are open follows from its configuration, so that Service, NetworkPolicy and
 pod cannot disagree with it.
 */}}
-{{- define "bulkhead.gateway.ports" -}}
-{{- $config := include "bulkhead.config" (dict "root" . "component" "gateway") | fromYaml -}}
+{{- define "bulkhead.ports" -}}
+{{- $config := include "bulkhead.config" . | fromYaml -}}
 {{- $otlp := dig "receive" "otlp" dict $config | default dict -}}
 - { name: http-metrics, port: {{ include "bulkhead.port" $config.http.listen }}, protocol: TCP, for: viewers }
 {{- with include "bulkhead.port" (get $otlp "grpc") }}
@@ -89,7 +119,10 @@ pod cannot disagree with it.
 {{- with dig "receive" "edge" nil $config }}
 - { name: edge, port: {{ include "bulkhead.port" (get . "listen" | default "0.0.0.0:4319") }}, protocol: UDP, for: producers }
 {{- end }}
-{{- if include "bulkhead.clustered" . }}
+{{- range (index .root.Values .component).extraPorts }}
+- { name: {{ .name }}, port: {{ .port }}, protocol: {{ .protocol | default "TCP" }}, for: producers }
+{{- end }}
+{{- if and (eq .component "gateway") (include "bulkhead.clustered" .root) }}
 {{- if ne (dig "cluster" "transport" "udp-tcp" $config) "http" }}
 {{- $gossip := include "bulkhead.port" (dig "cluster" "listen" "0.0.0.0:7946" $config) }}
 - { name: gossip-tcp, port: {{ $gossip }}, protocol: TCP, for: members }

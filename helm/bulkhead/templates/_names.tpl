@@ -25,6 +25,11 @@
 {{- .Values.gateway.service.name | default (include "bulkhead.fullname" .) -}}
 {{- end -}}
 
+{{/* The Service of the web UI, the API and `/metrics`, which is never reachable from outside the cluster. */}}
+{{- define "bulkhead.uiService" -}}
+{{- if eq .Values.gateway.service.type "ClusterIP" }}{{ include "bulkhead.service" . }}{{ else }}{{ include "bulkhead.fullname" . }}-ui{{ end -}}
+{{- end -}}
+
 {{/* Called with a dict of `root` and `component`. Selectors never change, so nothing here may depend on a version. */}}
 {{- define "bulkhead.selector" -}}
 app.kubernetes.io/name: {{ include "bulkhead.name" .root }}

@@ -11,6 +11,51 @@ capabilities: { drop: [ ALL ] }
 seccompProfile: { type: RuntimeDefault }
 {{- end -}}
 
+{{/* Called with a list of YAML text and a dict, whose keys replace those of the text; null removes one. `merge` would ignore `false`. */}}
+{{- define "bulkhead.override" -}}
+{{- $result := fromYaml (first .) -}}
+{{- range $key, $value := last . }}{{ $_ := set $result $key $value }}{{ end -}}
+{{- include "bulkhead.removeNulls" $result -}}
+{{- toYaml $result -}}
+{{- end -}}
+
+{{- define "bulkhead.securityContext" -}}
+{{- include "bulkhead.override" (list (include "bulkhead.unprivileged" .) (index .root.Values .component).securityContext) -}}
+{{- end -}}
+
+{{/*
+Kubernetes has no ambient capabilities, so the probe starts as user 0 and changes to 62474 first. From then on it holds the first three, and
+SYS_PTRACE alone once its programs run. The runtime's AppArmor profile would deny access to processes of other containers.
+*/}}
+{{- define "bulkhead.probe.privileges" -}}
+runAsUser: 0
+runAsGroup: 0
+privileged: false
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ ALL ], add: [ BPF, PERFMON, SYS_PTRACE, SETUID, SETGID, SETPCAP ] }
+appArmorProfile: { type: Unconfined }
+{{- end -}}
+
+{{/* The gateway's container of either workload, without its mounts. */}}
+{{- define "bulkhead.container" -}}
+{{- $own := index .root.Values .component -}}
+image: {{ include "bulkhead.image" (dict "root" .root "image" "gateway") }}
+imagePullPolicy: {{ .root.Values.images.gateway.pullPolicy }}
+args: [ run, -c, /etc/bulkhead/config ]
+env:  {{- include "bulkhead.env" . | nindent 2 }}
+{{- with $own.envFrom }}
+envFrom:  {{- toYaml . | nindent 2 }}
+{{- end }}
+ports:
+  {{- range include "bulkhead.ports" . | fromYamlArray }}
+  - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
+  {{- end }}
+{{ include "bulkhead.probes" . }}
+resources:  {{- toYaml $own.resources | nindent 2 }}
+securityContext:  {{- include "bulkhead.securityContext" . | nindent 2 }}
+{{- end -}}
+
 {{- define "bulkhead.env" -}}
 - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
@@ -21,7 +66,6 @@ seccompProfile: { type: RuntimeDefault }
 {{- end }}
 {{- end -}}
 
-{{/* The kubelet's three questions: has it started, may traffic come, does it live. */}}
 {{- define "bulkhead.probes" -}}
 {{- $http := (include "bulkhead.config" . | fromYaml).http -}}
 {{- $scheme := ternary "HTTPS" "HTTP" (hasKey $http "tls") -}}
@@ -46,8 +90,11 @@ livenessProbe:
 {{- if include "bulkhead.secret" .root }}
 - { name: keys, mountPath: /etc/bulkhead/secret, readOnly: true }
 {{- end }}
-{{- range $own.secrets }}
-- { name: secret-{{ . }}, mountPath: /etc/bulkhead/secrets/{{ . }}, readOnly: true }
+{{- range include "bulkhead.secrets" . | fromYamlArray }}
+- { name: secret-{{ replace "." "-" . }}, mountPath: /etc/bulkhead/secrets/{{ . }}, readOnly: true }
+{{- end }}
+{{- with $own.extraVolumeMounts }}
+{{ toYaml . }}
 {{- end }}
 {{- end -}}
 
@@ -70,17 +117,17 @@ livenessProbe:
     secretName: {{ . }}
     defaultMode: 0440
     {{- if ne $.component "gateway" }}
-    # The cluster's key is none of its business.
+    # The collector does not get the cluster's key.
     items: [ { key: page-token, path: page-token } ]
     {{- end }}
 {{- end }}
-{{- range (index .root.Values .component).secrets }}
-- name: secret-{{ . }}
+{{- range include "bulkhead.secrets" . | fromYamlArray }}
+- name: secret-{{ replace "." "-" . }}
   secret: { secretName: {{ . }}, defaultMode: 0440 }
 {{- end }}
 {{- end -}}
 
-{{/* Where a pod may run and how it is started: the same for every workload. */}}
+{{/* Where a pod may run and how it is started. `nodesOnly` is for the check: anti-affinity to the replicas could leave it no node. */}}
 {{- define "bulkhead.placement" -}}
 {{- $own := index .root.Values .component -}}
 {{- with .root.Values.global.imagePullSecrets }}
@@ -95,7 +142,8 @@ nodeSelector:  {{- toYaml . | nindent 2 }}
 {{- with $own.tolerations }}
 tolerations:  {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- with $own.affinity }}
+{{- $affinity := $own.affinity | default dict }}
+{{- with ternary (pick $affinity "nodeAffinity") $affinity (hasKey . "nodesOnly") }}
 affinity:  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}

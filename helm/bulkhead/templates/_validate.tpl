@@ -6,13 +6,15 @@
 {{- end -}}
 {{- range $name, $image := .Values.images -}}
 {{- if and (eq $image.tag "latest") (not $image.digest) -}}
-{{- fail (printf "images.%s.tag is latest, which is another program tomorrow: name a version, or a digest" $name) -}}
+{{- fail (printf "images.%s.tag is latest, which changes without notice: name a version, or a digest" $name) -}}
 {{- end -}}
 {{- end -}}
 {{- range $component := list "gateway" "collector" -}}
 {{- $own := index $.Values $component -}}
 {{- if $own.enabled -}}
-{{- $config := $own.config | default dict -}}
+{{- $config := deepCopy ($own.config | default dict) -}}
+{{- include "bulkhead.removeNulls" $config -}}
+{{- include "bulkhead.validate.secrets" (dict "root" $ "component" $component) -}}
 {{- $http := $config.http | default dict -}}
 {{- $listen := toString ($http.listen | default "127.0.0.1:12345") -}}
 {{- if or (hasPrefix "127." $listen) (hasPrefix "localhost" $listen) (hasPrefix "[::1]" $listen) -}}
@@ -25,18 +27,29 @@
 {{- fail (printf "%s.config.http.tls.client_ca_file would shut out the kubelet, which shows no certificate: use http.auth instead" $component) -}}
 {{- end -}}
 {{- if dig "storage" "path" "" $config -}}
-{{- fail (printf "%s.config.storage.path is the chart's business: it mounts the volume at /var/lib/bulkhead; remove the key" $component) -}}
+{{- fail (printf "%s.config.storage.path is set by the chart: it mounts the volume at /var/lib/bulkhead; remove the key" $component) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- if .Values.collector.enabled }}{{ include "bulkhead.validate.collector" . }}{{ end -}}
 {{- if $gateway.enabled -}}
-{{- $config := $gateway.config | default dict -}}
+{{- include "bulkhead.validate.exposure" . -}}
+{{- include "bulkhead.validate.claims" . -}}
+{{- $config := deepCopy ($gateway.config | default dict) -}}
+{{- include "bulkhead.removeNulls" $config -}}
+{{- if not (or (kindIs "invalid" $gateway.podDisruptionBudget.minAvailable) (kindIs "invalid" $gateway.podDisruptionBudget.maxUnavailable)) -}}
+{{- fail "gateway.podDisruptionBudget has minAvailable and maxUnavailable: set one of them" -}}
+{{- end -}}
 {{- $scaling := $gateway.autoscaling -}}
 {{- if and $scaling.enabled (gt (int $scaling.min) (int $scaling.max)) -}}
 {{- fail (printf "gateway.autoscaling.min is %d and max is %d: min must not be more than max" (int $scaling.min) (int $scaling.max)) -}}
 {{- end -}}
-{{- if and $scaling.enabled (not $scaling.cpu) (not $scaling.memory) -}}
-{{- fail "gateway.autoscaling looks at neither cpu nor memory: set a percentage for one of them, or gateway.autoscaling.enabled=false" -}}
+{{- $backlog := ($scaling.backlog).source | default "none" -}}
+{{- if and $scaling.enabled (eq $backlog "keda") (not $scaling.backlog.prometheusUrl) $config.http.tls -}}
+{{- fail "KEDA would read each replica by its address, which the certificate of gateway.config.http.tls does not name: set gateway.autoscaling.backlog.prometheusUrl" -}}
+{{- end -}}
+{{- if and $scaling.enabled (not $scaling.cpu) (not $scaling.memory) (eq $backlog "none") -}}
+{{- fail "gateway.autoscaling looks at neither cpu nor memory: set a percentage for one of them, backlog.source, or gateway.autoscaling.enabled=false" -}}
 {{- end -}}
 {{- range $name := list "cpu" "memory" -}}
 {{- if and $scaling.enabled (get $scaling $name) (not (dig "requests" $name "" ($gateway.resources | default dict))) -}}
@@ -77,14 +90,80 @@
 {{- fail (printf "up to %d replicas without a cluster would all scrape the same targets (%s): set existingSecret, so that there is a key for gateway.cluster; or run one replica" $most (join ", " $shared)) -}}
 {{- end -}}
 {{- end -}}
-{{- if and (ne $gateway.service.type "ClusterIP") (eq (toString (dig "receive" "otlp" "auth" "" $config)) "none") (not $gateway.networkPolicy.producers) -}}
-{{- fail (printf "gateway.service.type is %s, and receive.otlp.auth is none: every client outside of the cluster could send. Set auth, or say in gateway.networkPolicy.producers who may" $gateway.service.type) -}}
-{{- end -}}
-{{- if $gateway.ingress.enabled -}}
-{{- if not $gateway.ingress.host }}{{ fail "gateway.ingress.enabled needs gateway.ingress.host" }}{{ end -}}
-{{- if eq (toString (dig "http" "auth" "" $config)) "none" -}}
-{{- fail "gateway.ingress would show the page to every client: gateway.config.http.auth is none; remove it, and the page requires the token of the Secret" -}}
 {{- end -}}
 {{- end -}}
+
+{{- define "bulkhead.validate.secrets" -}}
+{{- $mounts := include "bulkhead.configMounts" . | fromYamlArray -}}
+{{- range $path := regexFindAll "/etc/bulkhead/secrets/[^/ \n]+/[-._a-zA-Z0-9]+" (include "bulkhead.config" .) -1 -}}
+{{- $mounted := false -}}
+{{- range $mounts }}{{ if hasPrefix (printf "%s/" (trimSuffix "/" .mountPath)) (printf "%s/" $path) }}{{ $mounted = true }}{{ end }}{{ end -}}
+{{- if not $mounted -}}
+{{- fail (printf "the %s's configuration names %s, which is not mounted: add %s to %s.secrets" $.component $path (dir $path | base) $.component) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "bulkhead.validate.exposure" -}}
+{{- $gateway := .Values.gateway -}}
+{{- $service := $gateway.service -}}
+{{- $part := dict "root" . "component" "gateway" -}}
+{{- $config := include "bulkhead.config" $part | fromYaml -}}
+{{- if and (ne $service.type "LoadBalancer") (or $service.internal $service.loadBalancerSourceRanges) -}}
+{{- fail "gateway.service.internal and loadBalancerSourceRanges apply to a load balancer: set gateway.service.type=LoadBalancer" -}}
+{{- end -}}
+{{- if eq $service.type "ClusterIP" -}}
+{{- if $service.externalTrafficPolicy }}{{ fail "gateway.service.externalTrafficPolicy needs the type LoadBalancer or NodePort" }}{{ end -}}
+{{- else if not (contains "for: producers" (include "bulkhead.ports" $part)) -}}
+{{- fail (printf "gateway.service.type is %s, and the gateway receives nothing: for the web UI use gateway.ingress or gateway.httpRoute" $service.type) -}}
+{{- else if and (eq (toString (dig "receive" "otlp" "auth" "" $config)) "none") (not $gateway.networkPolicy.producers) (not $service.loadBalancerSourceRanges) -}}
+{{- fail (printf "gateway.service.type is %s, and receive.otlp.auth is none: every client outside of the cluster could send. Set auth, gateway.service.loadBalancerSourceRanges or gateway.networkPolicy.producers" $service.type) -}}
+{{- end -}}
+{{- if and (include "bulkhead.needsSourceAddress" .) (eq (toString $service.externalTrafficPolicy) "Cluster") -}}
+{{- fail "gateway.service.externalTrafficPolicy is Cluster, which replaces the sender's address, so an ipBlock of the NetworkPolicy cannot match: set Local" -}}
+{{- end -}}
+{{- range $kind := list "ingress" "httpRoute" -}}
+{{- $route := get $gateway $kind | default dict -}}
+{{- if $route.enabled -}}
+{{- if not $route.host }}{{ fail (printf "gateway.%s.enabled needs gateway.%s.host" $kind $kind) }}{{ end -}}
+{{- if and (eq $kind "httpRoute") (not $route.parentRefs) }}{{ fail "gateway.httpRoute.enabled needs gateway.httpRoute.parentRefs" }}{{ end -}}
+{{- if eq (toString $config.http.auth) "none" -}}
+{{- fail (printf "gateway.%s would show the page to every client: gateway.config.http.auth is none; remove it, and the page requires the token of the Secret" $kind) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The API server would refuse this too, but only after Helm has changed the other objects. */}}
+{{- define "bulkhead.validate.claims" -}}
+{{- $name := include "bulkhead.fullname" . -}}
+{{- $storage := .Values.gateway.storage -}}
+{{- with and (eq .Values.gateway.kind "StatefulSet") (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- $live := "no claims" -}}
+{{- range .spec.volumeClaimTemplates -}}
+{{- $live = printf "claims of %sMi and class %q" (include "bulkhead.mebibytes" .spec.resources.requests.storage) (.spec.storageClassName | default "") -}}
+{{- end -}}
+{{- $wanted := ternary (printf "claims of %sMi and class %q" (include "bulkhead.mebibytes" $storage.size) ($storage.className | default "")) "no claims" (eq $storage.type "claim") -}}
+{{- if ne $live $wanted -}}
+{{- fail (printf "gateway.storage has %s, the StatefulSet has %s and cannot be changed: run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps pods and volumes, and upgrade again (docs/upgrading.md)" $wanted $live $.Release.Namespace $name) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "bulkhead.validate.collector" -}}
+{{- $own := .Values.collector -}}
+{{- $config := include "bulkhead.config" (dict "root" . "component" "collector") | fromYaml -}}
+{{- if hasKey ($config.receive | default dict) "otlp" -}}
+{{- if not (regexMatch "(0\\.0\\.0\\.0|\\[::\\]|\\}):[0-9]" (printf "%v %v" $config.receive.otlp.grpc $config.receive.otlp.http)) -}}
+{{- fail "collector.config.receive.otlp listens on loopback, where no other pod reaches it: write grpc: 0.0.0.0:4317 or http: 0.0.0.0:4318, and auth" -}}
+{{- end -}}
+{{- end -}}
+{{- range $source, $_ := ($config.logs).files -}}
+{{- if not (hasKey ($own.probe.files | default dict) $source) -}}
+{{- fail (printf "collector.config.logs.files.%s has no files: list their patterns in collector.probe.files.%s" $source $source) -}}
+{{- end -}}
+{{- end -}}
+{{- if and $own.reportToGateway (not (and .Values.gateway.enabled (include "bulkhead.secret" .))) -}}
+{{- fail "collector.reportToGateway needs the gateway of this release and its token: set gateway.enabled and existingSecret, or name another gateway in collector.config.fleet" -}}
 {{- end -}}
 {{- end -}}

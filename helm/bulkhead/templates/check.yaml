@@ -8,6 +8,7 @@ the job stays, so that its log shows which line to fix.
 {{- range $component := list "gateway" "collector" }}
 {{- if (index $.Values $component).enabled }}{{ $parts = append $parts $component }}{{ end }}
 {{- end }}
+{{- $first := dict "root" . "component" (first $parts | default "gateway") "nodesOnly" true }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -43,10 +44,7 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      {{- with .Values.global.imagePullSecrets }}
-      imagePullSecrets:  {{- toYaml . | nindent 8 }}
-      {{- end }}
-      nodeSelector: { kubernetes.io/os: linux }
+      {{- with include "bulkhead.placement" $first | trim }}{{ . | nindent 6 }}{{ end }}
       containers:
         {{- range $parts }}
         - name: {{ . }}
@@ -54,10 +52,13 @@ spec:
           imagePullPolicy: {{ $.Values.images.gateway.pullPolicy }}
           args: [ check, --offline, -c, /etc/bulkhead/config ]
           env:  {{- include "bulkhead.env" (dict "root" $ "component" .) | nindent 12 }}
+          {{- with (index $.Values .).envFrom }}
+          envFrom:  {{- toYaml . | nindent 12 }}
+          {{- end }}
           # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
-          securityContext:  {{- include "bulkhead.unprivileged" $ | nindent 12 }}
+          securityContext:  {{- include "bulkhead.securityContext" (dict "root" $ "component" .) | nindent 12 }}
           volumeMounts:
             - { name: {{ . }}, mountPath: /etc/bulkhead/config, readOnly: true }
         {{- end }}

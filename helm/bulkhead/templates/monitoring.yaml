@@ -1,7 +1,7 @@
 {{- $labels := include "bulkhead.labels" (dict "root" . "component" "monitoring") }}
 {{- $name := include "bulkhead.fullname" . }}
 {{- if and .Values.monitoring.enabled .Values.gateway.enabled }}
-apiVersion: monitoring.coreos.com/v1
+apiVersion: {{ .Values.monitoring.apiGroup | default "monitoring.coreos.com" }}/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name }}
@@ -11,12 +11,12 @@ spec:
   selector:
     matchLabels:  {{- include "bulkhead.selector" (dict "root" . "component" "gateway") | nindent 6 }}
   endpoints:
-    # The headless Service has no port of this name, so no replica is scraped twice.
-    - { port: http-metrics, interval: {{ .Values.monitoring.interval }}, honorLabels: true }
+    # Only one Service has a port of this name, so no replica is scraped twice.
+    {{- include "bulkhead.monitorEndpoint" (dict "root" . "component" "gateway") | nindent 4 }}
 {{- end }}
 {{- if and .Values.monitoring.enabled .Values.collector.enabled }}
 ---
-apiVersion: monitoring.coreos.com/v1
+apiVersion: {{ .Values.monitoring.apiGroup | default "monitoring.coreos.com" }}/v1
 kind: PodMonitor
 metadata:
   name: {{ include "bulkhead.collector.fullname" . }}
@@ -26,7 +26,7 @@ spec:
   selector:
     matchLabels:  {{- include "bulkhead.selector" (dict "root" . "component" "collector") | nindent 6 }}
   podMetricsEndpoints:
-    - { port: http-metrics, interval: {{ .Values.monitoring.interval }}, honorLabels: true }
+    {{- include "bulkhead.monitorEndpoint" (dict "root" . "component" "collector") | nindent 4 }}
 {{- end }}
 {{- if .Values.rules.enabled }}
 {{- range $path, $bytes := .Files.Glob "files/rules/*.yaml" }}

@@ -125,7 +125,8 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: gateway
           image: example.azurecr.io/bulkhead-gateway:0.1.0
@@ -136,17 +137,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -181,7 +185,7 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
-  # A monitor may ask for labels of nodes (attachMetadata.node).
+  # A monitor may request labels of nodes (attachMetadata.node).
   - { apiGroups: [ "" ], resources: [ services, nodes ], verbs: [ list, watch ] }
   - { apiGroups: [ discovery.k8s.io ], resources: [ endpointslices ], verbs: [ list, watch ] }
   - { apiGroups: [ monitoring.coreos.com ], resources: [ servicemonitors, podmonitors ], verbs: [ list, watch ] }
@@ -200,7 +204,7 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
-# A replica that is asked to end looks whether it is one too many: then it hands over what it holds.
+# A terminating replica checks whether this is a scale-down; if so, it hands over its undelivered data.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -418,6 +422,8 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 spec:
   maxUnavailable: 1
+  # A replica that is not ready must not block the upgrade of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: bulkhead
@@ -447,7 +453,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:
@@ -517,10 +523,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
         fsGroup: 473
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       topologySpreadConstraints:
@@ -578,13 +585,16 @@ spec:
               cpu: 500m
               memory: 1Gi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }
@@ -619,5 +629,7 @@ spec:
       app.kubernetes.io/instance: bulkhead
       app.kubernetes.io/component: gateway
   endpoints:
-    # The headless Service has no port of this name, so no replica is asked twice.
-    - { port: http-metrics, interval: 30s, honorLabels: true }
+    # Only one Service has a port of this name, so no replica is scraped twice.
+    - port: http-metrics
+      interval: 30s
+      honorLabels: true

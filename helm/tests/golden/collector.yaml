@@ -81,7 +81,19 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - operator: Exists
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - key: type
+                operator: NotIn
+                values:
+                - virtual-kubelet
       containers:
         - name: collector
           image: bulkhead-gateway:0.1.0
@@ -92,17 +104,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: collector, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -158,7 +173,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: bulkhead-0.1.0
 ---
-# It asks for the pods of its own node only; rights cannot be narrowed that far.
+# It requests the pods of its own node only; rights cannot be narrowed that far.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -250,7 +265,8 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         fsGroup: 473
-        seccompProfile: { type: RuntimeDefault }
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -299,17 +315,24 @@ spec:
             requests:
               cpu: 50m
               memory: 128Mi
-          # Kubernetes has no ambient capabilities, so the probe starts as user 0 and becomes 62474 by its first act. From then on it holds the
-          # first three, and SYS_PTRACE alone once its programs run.
           securityContext:
-            runAsUser: 0
-            runAsGroup: 0
-            privileged: false
             allowPrivilegeEscalation: false
+            appArmorProfile:
+              type: Unconfined
+            capabilities:
+              add:
+              - BPF
+              - PERFMON
+              - SYS_PTRACE
+              - SETUID
+              - SETGID
+              - SETPCAP
+              drop:
+              - ALL
+            privileged: false
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ], add: [ BPF, PERFMON, SYS_PTRACE, SETUID, SETGID, SETPCAP ] }
-            # The runtime's profile refuses to look into processes of other containers.
-            appArmorProfile: { type: Unconfined }
+            runAsGroup: 0
+            runAsUser: 0
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
@@ -345,13 +368,16 @@ spec:
               cpu: 100m
               memory: 128Mi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead, subPath: gateway }
@@ -384,5 +410,5 @@ spec:
           secret:
             secretName: bulkhead-keys
             defaultMode: 0440
-            # The cluster's key is none of its business.
+            # The collector does not get the cluster's key.
             items: [ { key: page-token, path: page-token } ]

@@ -6,9 +6,9 @@ Applications send OTLP to
 
 The page:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-It is shut: nobody knows its token. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
+It cannot be opened: its token is on the volume only. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
 
-No cluster: each replica asks its scrape targets by itself, and one that leaves hands nothing over.
+No cluster: each replica scrapes all targets, and one that leaves hands nothing over.
 
 The collectors read the nodes' logs and processes, which takes the Pod Security level `privileged`:
     kubectl label namespace telemetry pod-security.kubernetes.io/enforce=privileged
@@ -115,7 +115,8 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: gateway
           image: bulkhead-gateway:0.1.0
@@ -126,17 +127,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
         - name: collector
@@ -148,17 +152,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: collector, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -218,7 +225,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: bulkhead-0.1.0
 ---
-# It asks for the pods of its own node only; rights cannot be narrowed that far.
+# It requests the pods of its own node only; rights cannot be narrowed that far.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -310,7 +317,8 @@ spec:
       terminationGracePeriodSeconds: 30
       securityContext:
         fsGroup: 473
-        seccompProfile: { type: RuntimeDefault }
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -356,17 +364,24 @@ spec:
             requests:
               cpu: 50m
               memory: 128Mi
-          # Kubernetes has no ambient capabilities, so the probe starts as user 0 and becomes 62474 by its first act. From then on it holds the
-          # first three, and SYS_PTRACE alone once its programs run.
           securityContext:
-            runAsUser: 0
-            runAsGroup: 0
-            privileged: false
             allowPrivilegeEscalation: false
+            appArmorProfile:
+              type: Unconfined
+            capabilities:
+              add:
+              - BPF
+              - PERFMON
+              - SYS_PTRACE
+              - SETUID
+              - SETGID
+              - SETPCAP
+              drop:
+              - ALL
+            privileged: false
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ], add: [ BPF, PERFMON, SYS_PTRACE, SETUID, SETGID, SETPCAP ] }
-            # The runtime's profile refuses to look into processes of other containers.
-            appArmorProfile: { type: Unconfined }
+            runAsGroup: 0
+            runAsUser: 0
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
@@ -402,13 +417,16 @@ spec:
               cpu: 100m
               memory: 128Mi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead, subPath: gateway }
@@ -583,6 +601,8 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 spec:
   maxUnavailable: 1
+  # A replica that is not ready must not block the upgrade of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: bulkhead
@@ -612,7 +632,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:
@@ -677,10 +697,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
         fsGroup: 473
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       topologySpreadConstraints:
@@ -735,13 +756,16 @@ spec:
               cpu: 500m
               memory: 1Gi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }

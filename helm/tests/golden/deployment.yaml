@@ -99,7 +99,8 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       imagePullSecrets:
         - name: registry
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: gateway
           image: bulkhead-gateway:0.1.0
@@ -110,17 +111,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -337,6 +341,8 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 spec:
   maxUnavailable: 1
+  # A replica that is not ready must not block the upgrade of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: bulkhead
@@ -366,7 +372,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:
@@ -428,10 +434,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
         fsGroup: 473
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       imagePullSecrets:
         - name: registry
       nodeSelector:
@@ -493,13 +500,16 @@ spec:
               cpu: 500m
               memory: 1Gi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }

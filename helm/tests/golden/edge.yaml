@@ -4,7 +4,7 @@ Applications send OTLP to
     bulkhead.telemetry.svc:4317  (otlp-grpc)
 
 The page:
-    kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
+    kubectl -n telemetry port-forward svc/bulkhead-ui 12345:http-metrics
     echo "http://localhost:12345/?token=$(kubectl -n telemetry get secret bulkhead-keys -o jsonpath='{.data.page-token}' | base64 -d)"
 
 Who belongs to the cluster, over the same port-forward:
@@ -41,10 +41,10 @@ data:
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
       hosts:
-      - bulkhead
-      - bulkhead.telemetry
-      - bulkhead.telemetry.svc
-      - bulkhead.telemetry.svc.cluster.local
+      - bulkhead-ui
+      - bulkhead-ui.telemetry
+      - bulkhead-ui.telemetry.svc
+      - bulkhead-ui.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
     kubernetes: {}
     local_view: {}
@@ -112,7 +112,8 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: gateway
           image: bulkhead-gateway@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
@@ -125,17 +126,20 @@ spec:
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
             - name: SITE
               value: north
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -185,7 +189,7 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "telemetry:bulkhead" }
 subjects: [ { kind: ServiceAccount, name: bulkhead, namespace: telemetry } ]
 ---
-# A replica that is asked to end looks whether it is one too many: then it hands over what it holds.
+# A terminating replica checks whether this is a scale-down; if so, it hands over its undelivered data.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -239,10 +243,10 @@ data:
       auth:
         bearer_file: /etc/bulkhead/secret/page-token
       hosts:
-      - bulkhead
-      - bulkhead.telemetry
-      - bulkhead.telemetry.svc
-      - bulkhead.telemetry.svc.cluster.local
+      - bulkhead-ui
+      - bulkhead-ui.telemetry
+      - bulkhead-ui.telemetry.svc
+      - bulkhead-ui.telemetry.svc.cluster.local
       listen: 0.0.0.0:12345
     kubernetes: {}
     local_view: {}
@@ -338,6 +342,8 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 spec:
   maxUnavailable: 1
+  # A replica that is not ready must not block the upgrade of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: bulkhead
@@ -360,16 +366,35 @@ metadata:
     service.beta.kubernetes.io/azure-load-balancer-internal: "true"
 spec:
   type: LoadBalancer
+  externalTrafficPolicy: Local
+  selector:
+    app.kubernetes.io/name: bulkhead
+    app.kubernetes.io/instance: bulkhead
+    app.kubernetes.io/component: gateway
+  ports:
+    - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
+    - { name: edge, port: 4319, targetPort: edge, protocol: UDP }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bulkhead-ui
+  labels:
+    app.kubernetes.io/name: bulkhead
+    app.kubernetes.io/instance: bulkhead
+    app.kubernetes.io/component: gateway
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: bulkhead-0.1.0
+spec:
   selector:
     app.kubernetes.io/name: bulkhead
     app.kubernetes.io/instance: bulkhead
     app.kubernetes.io/component: gateway
   ports:
     - { name: http-metrics, port: 12345, targetPort: http-metrics, protocol: TCP }
-    - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
-    - { name: edge, port: 4319, targetPort: edge, protocol: UDP }
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:
@@ -431,17 +456,18 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: bulkhead-0.1.0
       annotations:
-        checksum/config: a7bf07e0a4f0b325533190d09e33327d3dedfe4b5f66145fd0aed3bd3ce9bbbc
+        checksum/config: 3056bf0b6a33b642518a38b46db7a889301599277e10a51347646020db472b58
     spec:
       serviceAccountName: bulkhead
       # Variables of a Service called bulkhead would look like settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
         fsGroup: 473
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       topologySpreadConstraints:
@@ -499,13 +525,16 @@ spec:
               cpu: 500m
               memory: 1Gi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }

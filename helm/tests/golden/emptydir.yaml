@@ -6,9 +6,9 @@ Applications send OTLP to
 
 The page:
     kubectl -n telemetry port-forward svc/bulkhead 12345:http-metrics
-It is shut: nobody knows its token. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
+It cannot be opened: its token is on the volume only. Make a Secret with the keys cluster-key and page-token, and set existingSecret to its name.
 
-No cluster: each replica asks its scrape targets by itself, and one that leaves hands nothing over.
+No cluster: each replica scrapes all targets, and one that leaves hands nothing over.
 
 No backend is set (send): what comes in is shown on the page for some minutes, and goes nowhere else.
 
@@ -93,7 +93,8 @@ spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
-      nodeSelector: { kubernetes.io/os: linux }
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: gateway
           image: bulkhead-gateway:0.1.0
@@ -104,17 +105,20 @@ spec:
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
             - { name: K8S_NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-          # What it says is shown by `kubectl describe pod` too.
+          # Its output is shown by `kubectl describe pod` too.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 256Mi } }
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: gateway, mountPath: /etc/bulkhead/config, readOnly: true }
       volumes:
@@ -160,7 +164,7 @@ metadata:
     helm.sh/chart: bulkhead-0.1.0
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
-  # A monitor may ask for labels of nodes (attachMetadata.node).
+  # A monitor may request labels of nodes (attachMetadata.node).
   - { apiGroups: [ "" ], resources: [ services, nodes ], verbs: [ list, watch ] }
   - { apiGroups: [ discovery.k8s.io ], resources: [ endpointslices ], verbs: [ list, watch ] }
   - { apiGroups: [ monitoring.coreos.com ], resources: [ servicemonitors, podmonitors ], verbs: [ list, watch ] }
@@ -244,7 +248,7 @@ spec:
     - { name: otlp-grpc, port: 4317, targetPort: otlp-grpc, protocol: TCP, appProtocol: grpc }
     - { name: otlp-http, port: 4318, targetPort: otlp-http, protocol: TCP, appProtocol: http }
 ---
-# How replicas find each other, before they are ready: each address by itself.
+# How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
 kind: Service
 metadata:
@@ -303,10 +307,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       securityContext:
-        runAsNonRoot: true
         fsGroup: 473
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       containers:
@@ -344,13 +349,16 @@ spec:
               cpu: 500m
               memory: 1Gi
           securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsGroup: 473
             runAsNonRoot: true
             runAsUser: 473
-            runAsGroup: 473
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ] }
-            seccompProfile: { type: RuntimeDefault }
+            seccompProfile:
+              type: RuntimeDefault
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             - { name: config, mountPath: /etc/bulkhead/config, readOnly: true }

@@ -29,6 +29,7 @@ metadata:
   labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
 rules:
   - { apiGroups: [ "" ], resources: [ pods ], verbs: [ list, watch ] }
+  {{- with .Values.collector.rbac.extraRules }}{{ toYaml . | nindent 2 }}{{ end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -38,6 +39,23 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ printf "%s:%s" .Release.Namespace $name | quote }} }
 subjects:
   - { kind: ServiceAccount, name: {{ include "bulkhead.collector.serviceAccount" . }}, namespace: {{ .Release.Namespace }} }
+{{- end }}
+{{- $intake := include "bulkhead.ports" $part | fromYamlArray | rest }}
+{{- if $intake }}
+---
+# Each sender reaches the collector of its own node.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+spec:
+  internalTrafficPolicy: Local
+  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
+  ports:
+    {{- range $intake }}
+    {{ include "bulkhead.servicePort" . }}
+    {{- end }}
 {{- end }}
 {{- if .Values.collector.networkPolicy.enabled }}
 ---
@@ -55,5 +73,14 @@ spec:
       {{- with .Values.collector.networkPolicy.viewers }}
       from:  {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if $intake }}
+    - ports:
+        {{- range $intake }}
+        - { port: {{ .name }}, protocol: {{ .protocol }} }
+        {{- end }}
+      {{- with .Values.collector.networkPolicy.producers }}
+      from:  {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
 {{- end }}
 {{- end }}

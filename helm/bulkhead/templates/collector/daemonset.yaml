@@ -3,9 +3,11 @@
 {{- $name := include "bulkhead.collector.fullname" . }}
 {{- $part := dict "root" . "component" "collector" "map" $name }}
 {{- $config := include "bulkhead.config" $part | fromYaml }}
+{{- $user := (include "bulkhead.securityContext" $part | fromYaml).runAsUser | default 473 | int }}
 {{- $other := ne $own.existingConfigMap "" }}
 {{- $logs := or $other (hasKey ($config.logs | default dict) "pods") }}
 {{- $cpu := and (gt (int $own.probe.hz) 0) (or $other (hasKey ($config.profiles | default dict) "cpu")) }}
+{{- $journal := hasKey ($config.logs | default dict) "journal" }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -22,6 +24,11 @@ spec:
         {{- with $own.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ include "bulkhead.config" $part | sha256sum }}
+        {{- if hasKey ($own.podLabels | default dict) "azure.workload.identity/use" }}
+        {{- if not (hasKey ($own.podAnnotations | default dict) "azure.workload.identity/skip-containers") }}
+        azure.workload.identity/skip-containers: prepare;probe
+        {{- end }}
+        {{- end }}
         {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ include "bulkhead.collector.serviceAccount" . }}
@@ -31,9 +38,9 @@ spec:
       # Whose stack a sample is: the probe reads /proc of every process.
       hostPID: true
       terminationGracePeriodSeconds: 30
-      securityContext:
-        fsGroup: 473
-        seccompProfile: { type: RuntimeDefault }
+      {{- $context := dict "fsGroup" 473 "seccompProfile" (dict "type" "RuntimeDefault") }}
+      {{- if $journal }}{{ $_ := set $context "supplementalGroups" (($own.journal).groups | default (list 4)) }}{{ end }}
+      securityContext:  {{- include "bulkhead.override" (list (toYaml $context) $own.podSecurityContext) | nindent 8 }}
       {{- with include "bulkhead.placement" $part | trim }}{{ . | nindent 6 }}{{ end }}
       initContainers:
         # Folders on the node belong to user 0; each process gets one of its own. It has one capability and ends before the others start.
@@ -43,7 +50,7 @@ spec:
           args:
             - prepare
             - --folder=/state/probe=62474
-            - --folder=/state/gateway=473
+            - --folder=/state/gateway={{ $user }}
             {{- if ne (toString $own.perfEventParanoid) "<nil>" }}
             - --at-most=/node/perf_event_paranoid={{ $own.perfEventParanoid }}
             {{- end }}
@@ -66,7 +73,7 @@ spec:
           imagePullPolicy: {{ .Values.images.probe.pullPolicy }}
           args:
             - run
-            - --peer-uid=473
+            - --peer-uid={{ $user }}
             {{- if $cpu }}
             - --hz={{ $own.probe.hz }}
             {{- if not $own.probe.tables }}
@@ -75,41 +82,32 @@ spec:
             {{- else }}
             - --no-cpu
             {{- end }}
-            {{- if not $logs }}
+            {{- if not (or $logs $own.probe.files) }}
             - --no-logs
             {{- end }}
+            {{- range $source, $patterns := $own.probe.files }}
+            {{- range $patterns }}
+            - {{ printf "--files=%s=%s" $source . | quote }}
+            {{- end }}
+            {{- end }}
           resources:  {{- toYaml $own.probe.resources | nindent 12 }}
-          # Kubernetes has no ambient capabilities, so the probe starts as user 0 and becomes 62474 by its first act. From then on it holds the
-          # first three, and SYS_PTRACE alone once its programs run.
-          securityContext:
-            runAsUser: 0
-            runAsGroup: 0
-            privileged: false
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ ALL ], add: [ BPF, PERFMON, SYS_PTRACE, SETUID, SETGID, SETPCAP ] }
-            # The runtime's profile refuses to look into processes of other containers.
-            appArmorProfile: { type: Unconfined }
+          securityContext:  {{- include "bulkhead.override" (list (include "bulkhead.probe.privileges" .) $own.probe.securityContext) | nindent 12 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead-probe, subPath: probe }
             {{- if $logs }}
             - { name: pod-logs, mountPath: /var/log/pods, readOnly: true }
             {{- end }}
+            {{- with $own.probe.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         - name: gateway
-          image: {{ include "bulkhead.image" (dict "root" . "image" "gateway") }}
-          imagePullPolicy: {{ .Values.images.gateway.pullPolicy }}
-          args: [ run, -c, /etc/bulkhead/config ]
-          env:  {{- include "bulkhead.env" $part | nindent 12 }}
-          ports:
-            - { name: http-metrics, containerPort: {{ include "bulkhead.port" $config.http.listen }}, protocol: TCP }
-          {{- include "bulkhead.probes" $part | nindent 10 }}
-          resources:  {{- toYaml $own.resources | nindent 12 }}
-          securityContext:  {{- include "bulkhead.unprivileged" . | nindent 12 }}
+          {{- include "bulkhead.container" $part | nindent 10 }}
           volumeMounts:
             - { name: socket, mountPath: /run/bulkhead }
             - { name: state, mountPath: /var/lib/bulkhead, subPath: gateway }
             - { name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            {{- if $journal }}
+            - { name: journal, mountPath: {{ $config.logs.journal.directory }}, readOnly: true }
+            {{- end }}
             {{- include "bulkhead.configMounts" $part | nindent 12 }}
       volumes:
         - name: socket
@@ -126,6 +124,10 @@ spec:
         - name: perf-event-paranoid
           hostPath: { path: /proc/sys/kernel/perf_event_paranoid, type: File }
         {{- end }}
+        {{- if $journal }}
+        - name: journal
+          hostPath: { path: {{ ($own.journal).path | default "/var/log/journal" }}, type: Directory }
+        {{- end }}
         - name: token
           projected:
             defaultMode: 0440
@@ -134,4 +136,5 @@ spec:
               - configMap: { name: kube-root-ca.crt, items: [ { key: ca.crt, path: ca.crt } ] }
               - downwardAPI: { items: [ { path: namespace, fieldRef: { fieldPath: metadata.namespace } } ] }
         {{- include "bulkhead.configVolumes" $part | nindent 8 }}
+        {{- with $own.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}

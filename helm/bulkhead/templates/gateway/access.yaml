@@ -18,7 +18,7 @@ metadata:
   {{- end }}
 {{- end }}
 {{- if .Values.gateway.rbac.create }}
-{{- if or $ours $all }}
+{{- if or $ours $all .Values.gateway.rbac.extraRules }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -33,6 +33,7 @@ rules:
   - { apiGroups: [ discovery.k8s.io ], resources: [ endpointslices ], verbs: [ list, watch ] }
   - { apiGroups: [ monitoring.coreos.com ], resources: [ servicemonitors, podmonitors ], verbs: [ list, watch ] }
   {{- end }}
+  {{- with .Values.gateway.rbac.extraRules }}{{ toYaml . | nindent 2 }}{{ end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,6 +1,11 @@
 {{- if .Values.gateway.enabled }}
 {{- $part := dict "root" . "component" "gateway" }}
 {{- $policy := .Values.gateway.networkPolicy }}
+{{- $from := dict "producers" (include "bulkhead.producers" . | fromYamlArray) "viewers" $policy.viewers }}
+{{- if and $policy.viewers .Values.collector.reportToGateway }}
+{{- $collectors := include "bulkhead.selector" (dict "root" . "component" "collector") | fromYaml }}
+{{- $_ := set $from "viewers" (append $policy.viewers (dict "podSelector" (dict "matchLabels" $collectors))) }}
+{{- end }}
 {{- if $policy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -13,7 +18,7 @@ spec:
   policyTypes: [ Ingress ]
   ingress:
     {{- $listeners := dict }}
-    {{- range include "bulkhead.gateway.ports" . | fromYamlArray }}
+    {{- range include "bulkhead.ports" $part | fromYamlArray }}
     {{- $_ := set $listeners .for (append (get $listeners .for | default list) (dict "port" .name "protocol" .protocol)) }}
     {{- end }}
     {{- range $for, $ports := $listeners }}
@@ -23,7 +28,7 @@ spec:
         - podSelector:
             matchLabels:  {{- include "bulkhead.selector" $part | nindent 14 }}
       {{- else }}
-      {{- with get $policy $for }}
+      {{- with get $from $for }}
       from:
         - podSelector:
             matchLabels:  {{- include "bulkhead.selector" $part | nindent 14 }}
@@ -55,6 +60,19 @@ spec:
         paths:
           - path: /
             pathType: Prefix
-            backend: { service: { name: {{ include "bulkhead.service" . }}, port: { name: http-metrics } } }
+            backend: { service: { name: {{ include "bulkhead.uiService" . }}, port: { name: http-metrics } } }
+{{- end }}
+{{- if (.Values.gateway.httpRoute).enabled }}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata:
+  name: {{ include "bulkhead.fullname" . }}
+  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+spec:
+  parentRefs:  {{- toYaml .Values.gateway.httpRoute.parentRefs | nindent 4 }}
+  hostnames: [ {{ .Values.gateway.httpRoute.host | quote }} ]
+  rules:
+    - backendRefs: [ { name: {{ include "bulkhead.uiService" . }}, port: {{ include "bulkhead.port" .Values.gateway.config.http.listen }} } ]
 {{- end }}
 {{- end }}

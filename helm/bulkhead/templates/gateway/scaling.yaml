@@ -1,7 +1,55 @@
+{{- define "bulkhead.scalingBehavior" -}}
+# One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
+scaleDown:
+  stabilizationWindowSeconds: 300
+  policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
+{{- end }}
 {{- if .Values.gateway.enabled }}
 {{- $part := dict "root" . "component" "gateway" }}
 {{- $scaling := .Values.gateway.autoscaling }}
-{{- if $scaling.enabled }}
+{{- $source := ($scaling.backlog).source | default "none" }}
+{{- $seconds := ($scaling.backlog).seconds | default 10 | quote }}
+{{- if and $scaling.enabled (eq $source "keda") }}
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: {{ include "bulkhead.fullname" . }}
+  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  annotations:
+    # An upgrade creates this object before it deletes the chart's own autoscaler, which KEDA's webhook would refuse.
+    validations.keda.sh/hpa-ownership: "false"
+spec:
+  scaleTargetRef: { apiVersion: apps/v1, kind: {{ .Values.gateway.kind }}, name: {{ include "bulkhead.fullname" . }} }
+  minReplicaCount: {{ $scaling.min }}
+  maxReplicaCount: {{ $scaling.max }}
+  advanced:
+    horizontalPodAutoscalerConfig:
+      behavior:  {{- include "bulkhead.scalingBehavior" . | nindent 8 }}
+  triggers:
+    # KEDA divides the sum by the number of replicas.
+    {{- if $scaling.backlog.prometheusUrl }}
+    - type: prometheus
+      metadata:
+        serverAddress: {{ $scaling.backlog.prometheusUrl | quote }}
+        query: 'sum(bulkhead_backlog_seconds{namespace="{{ .Release.Namespace }}", service="{{ include "bulkhead.uiService" . }}"})'
+        threshold: {{ $seconds }}
+        ignoreNullValues: "false"
+    {{- else }}
+    - type: metrics-api
+      metadata:
+        url: http://{{ include "bulkhead.uiService" . }}.{{ .Release.Namespace }}.svc:{{ include "bulkhead.port" .Values.gateway.config.http.listen }}/metrics
+        format: prometheus
+        valueLocation: bulkhead_backlog_seconds
+        aggregateFromKubeServiceEndpoints: "true"
+        aggregationType: sum
+        targetValue: {{ $seconds }}
+    {{- end }}
+    {{- range $name := list "cpu" "memory" }}
+    {{- with get $scaling $name }}
+    - { type: {{ $name }}, metricType: Utilization, metadata: { value: {{ quote . }} } }
+    {{- end }}
+    {{- end }}
+{{- else if $scaling.enabled }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
@@ -12,17 +60,17 @@ spec:
   minReplicas: {{ $scaling.min }}
   maxReplicas: {{ $scaling.max }}
   metrics:
+    {{- if eq $source "hpa" }}
+    - type: Pods
+      pods: { metric: { name: bulkhead_backlog_seconds }, target: { type: AverageValue, averageValue: {{ $seconds }} } }
+    {{- end }}
     {{- range $name := list "cpu" "memory" }}
     {{- with get $scaling $name }}
     - type: Resource
       resource: { name: {{ $name }}, target: { type: Utilization, averageUtilization: {{ . }} } }
     {{- end }}
     {{- end }}
-  behavior:
-    # One at a time: a replica that leaves hands over what it holds, and the next one should not be the one that took it.
-    scaleDown:
-      stabilizationWindowSeconds: 300
-      policies: [ { type: Pods, value: 1, periodSeconds: 60 } ]
+  behavior:  {{- include "bulkhead.scalingBehavior" . | nindent 4 }}
 {{- end }}
 {{- if .Values.gateway.podDisruptionBudget.enabled }}
 ---
@@ -32,7 +80,11 @@ metadata:
   name: {{ include "bulkhead.fullname" . }}
   labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  {{- $budget := pick .Values.gateway.podDisruptionBudget "minAvailable" "maxUnavailable" }}
+  {{- include "bulkhead.removeNulls" $budget }}
+  {{- $budget | default (dict "maxUnavailable" 1) | toYaml | nindent 2 }}
+  # A replica that is not ready must not block the upgrade of its node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:  {{- include "bulkhead.selector" $part | nindent 6 }}
 {{- end }}

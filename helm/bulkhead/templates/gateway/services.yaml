@@ -1,23 +1,51 @@
 {{- if .Values.gateway.enabled }}
 {{- $part := dict "root" . "component" "gateway" }}
-{{- $ports := include "bulkhead.gateway.ports" . | fromYamlArray }}
+{{- $ports := include "bulkhead.ports" $part | fromYamlArray }}
+{{- $service := .Values.gateway.service }}
+{{- $external := ne $service.type "ClusterIP" }}
+{{- $annotations := dict }}
+{{- if eq $service.type "LoadBalancer" }}
+{{- /* For `appProtocol: http` Azure's balancer would probe with `GET /`, get 404, and take the node out. */}}
+{{- range $ports }}
+{{- if eq (toString .app) "http" }}{{ $_ := set $annotations (printf "service.beta.kubernetes.io/port_%v_health-probe_protocol" .port) "Tcp" }}{{ end }}
+{{- end }}
+{{- if $service.internal }}{{ $_ := set $annotations "service.beta.kubernetes.io/azure-load-balancer-internal" "true" }}{{ end }}
+{{- end }}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "bulkhead.service" . }}
   labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
-  {{- with .Values.gateway.service.annotations }}
+  {{- with mergeOverwrite $annotations ($service.annotations | default dict) }}
   annotations:  {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.gateway.service.type }}
+  type: {{ $service.type }}
+  {{- with $service.externalTrafficPolicy | default (and (include "bulkhead.needsSourceAddress" .) "Local") }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
+  {{- with $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
   ports:
     {{- range $ports }}
-    {{- if ne .for "members" }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}, protocol: {{ .protocol }}{{ with .app }}, appProtocol: {{ . }}{{ end }} }
+    {{- if or (eq .for "producers") (and (eq .for "viewers") (not $external)) }}
+    {{ include "bulkhead.servicePort" . }}
     {{- end }}
     {{- end }}
+{{- if $external }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "bulkhead.uiService" . }}
+  labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+spec:
+  selector:  {{- include "bulkhead.selector" $part | nindent 4 }}
+  ports:
+    {{ include "bulkhead.servicePort" (first $ports) }}
+{{- end }}
 ---
 # How replicas find each other, before they are ready: each address separately.
 apiVersion: v1
@@ -37,7 +65,7 @@ spec:
   {{- with $direct }}
   ports:
     {{- range . }}
-    - { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}, protocol: {{ .protocol }} }
+    {{ include "bulkhead.servicePort" . }}
     {{- end }}
   {{- end }}
 {{- end }}

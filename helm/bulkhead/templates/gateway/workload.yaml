@@ -2,13 +2,32 @@
 {{- $own := .Values.gateway }}
 {{- $part := dict "root" . "component" "gateway" "map" (include "bulkhead.fullname" .) }}
 {{- $stateful := eq $own.kind "StatefulSet" }}
+{{- /*
+Removing `replicas` from an object resets it to 1. So a workload that once had a fixed number keeps the field under autoscaling, with its live
+value; the annotation records that for later upgrades.
+*/}}
+{{- $name := include "bulkhead.fullname" . }}
+{{- $live := and $own.autoscaling.enabled (lookup "apps/v1" $own.kind .Release.Namespace $name) }}
+{{- $keep := false }}
+{{- if $live }}
+{{- $scaled := false }}
+{{- range (lookup "autoscaling/v2" "HorizontalPodAutoscaler" .Release.Namespace "").items }}
+{{- if eq .spec.scaleTargetRef.name $name }}{{ $scaled = true }}{{ end }}
+{{- end }}
+{{- $keep = or (not $scaled) (hasKey ($live.metadata.annotations | default dict) "bulkhead/keeps-replicas") }}
+{{- end }}
 apiVersion: apps/v1
 kind: {{ $own.kind }}
 metadata:
   name: {{ include "bulkhead.fullname" . }}
   labels:  {{- include "bulkhead.labels" $part | nindent 4 }}
+  {{- if $keep }}
+  annotations: { bulkhead/keeps-replicas: "true" }
+  {{- end }}
 spec:
-  {{- if not $own.autoscaling.enabled }}
+  {{- if $keep }}
+  replicas: {{ $live.spec.replicas | default $own.autoscaling.min }}
+  {{- else if not $own.autoscaling.enabled }}
   replicas: {{ $own.replicas }}
   {{- end }}
   selector:
@@ -40,13 +59,16 @@ spec:
       # Variables of a Service called bulkhead would look like settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ $own.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        fsGroup: 473
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
+      {{- $context := "{ runAsNonRoot: true, fsGroup: 473, fsGroupChangePolicy: OnRootMismatch, seccompProfile: { type: RuntimeDefault } }" }}
+      securityContext:  {{- include "bulkhead.override" (list $context $own.podSecurityContext) | nindent 8 }}
       {{- with include "bulkhead.placement" $part | trim }}{{ . | nindent 6 }}{{ end }}
-      {{- if $own.topologySpread }}
+      {{- if $own.topologySpreadConstraints }}
+      {{- $selector := dict "labelSelector" (dict "matchLabels" (include "bulkhead.selector" $part | fromYaml)) | toYaml }}
+      topologySpreadConstraints:
+        {{- range $own.topologySpreadConstraints }}
+        - {{ include "bulkhead.override" (list $selector .) | indent 10 | trim }}
+        {{- end }}
+      {{- else if $own.topologySpread }}
       topologySpreadConstraints:
         {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
         - maxSkew: 1
@@ -61,21 +83,10 @@ spec:
       {{- end }}
       containers:
         - name: gateway
-          image: {{ include "bulkhead.image" (dict "root" . "image" "gateway") }}
-          imagePullPolicy: {{ .Values.images.gateway.pullPolicy }}
-          args: [ run, -c, /etc/bulkhead/config ]
-          env:  {{- include "bulkhead.env" $part | nindent 12 }}
-          ports:
-            {{- range include "bulkhead.gateway.ports" . | fromYamlArray }}
-            - { name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }} }
-            {{- end }}
-          {{- include "bulkhead.probes" $part | nindent 10 }}
-          resources:  {{- toYaml $own.resources | nindent 12 }}
-          securityContext:  {{- include "bulkhead.unprivileged" . | nindent 12 }}
+          {{- include "bulkhead.container" $part | nindent 10 }}
           volumeMounts:
             - { name: storage, mountPath: /var/lib/bulkhead }
             {{- include "bulkhead.configMounts" $part | nindent 12 }}
-            {{- with $own.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         {{- include "bulkhead.configVolumes" $part | nindent 8 }}
         {{- if eq $own.storage.type "ephemeral" }}

@@ -1,0 +1,24 @@
+# A gateway with TLS and additions to its pod; a collector under another user that also takes OTLP, the journal and plain files.
+existingSecret: bulkhead-keys
+gateway:
+  secrets: [ ui-tls ]
+  config:
+    http: { tls: { cert_file: /etc/bulkhead/secrets/ui-tls/tls.crt, key_file: /etc/bulkhead/secrets/ui-tls/tls.key } }
+    profiles: null
+  autoscaling: { cpu: 0, memory: 0, backlog: { source: hpa, seconds: 20 } }
+  envFrom: [ { secretRef: { name: site } } ]
+  extraPorts: [ { name: extra-edge, port: 4319, protocol: UDP } ]
+  podSecurityContext: { fsGroup: 2000 }
+  rbac: { extraRules: [ { nonResourceURLs: [ /metrics ], verbs: [ get ] } ] }
+collector:
+  perfEventParanoid: 2
+  securityContext: { runAsUser: 2000 }
+  config:
+    receive: { otlp: { http: "0.0.0.0:4318", auth: none } }
+    logs: { journal: {}, files: { azure: {} } }
+  extraVolumes: [ { name: azure, hostPath: { path: /var/log/azure, type: DirectoryOrCreate } } ]
+  probe:
+    files: { azure: [ "/var/log/azure/*.log" ] }
+    extraVolumeMounts: [ { name: azure, mountPath: /var/log/azure, readOnly: true } ]
+  rbac: { extraRules: [ { apiGroups: [ "" ], resources: [ nodes/metrics ], verbs: [ get ] } ] }
+monitoring: { enabled: true }

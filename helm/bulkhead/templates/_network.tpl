@@ -1,0 +1,40 @@
+{{/* Parts of Services and NetworkPolicies. */}}
+
+{{/* Called with an element of `bulkhead.ports`. */}}
+{{- define "bulkhead.servicePort" -}}
+- { name: {{ .name }}, port: {{ .port }}, targetPort: {{ .name }}, protocol: {{ .protocol }}{{ with .app }}, appProtocol: {{ . }}{{ end }} }
+{{- end -}}
+
+{{/* The gateway's producers as `from` of a NetworkPolicy, in YAML. Where they are restricted, the balancer's source ranges are among them. */}}
+{{- define "bulkhead.producers" -}}
+{{- $producers := .Values.gateway.networkPolicy.producers | default list -}}
+{{- if $producers -}}
+{{- range .Values.gateway.service.loadBalancerSourceRanges }}{{ $producers = append $producers (dict "ipBlock" (dict "cidr" .)) }}{{ end -}}
+{{- end -}}
+{{- toYaml (uniq $producers) -}}
+{{- end -}}
+
+{{/* "true" if the NetworkPolicy has to see the address of a sender outside the cluster. */}}
+{{- define "bulkhead.needsSourceAddress" -}}
+{{- if and (ne .Values.gateway.service.type "ClusterIP") .Values.gateway.networkPolicy.enabled (contains "ipBlock:" (include "bulkhead.producers" .)) }}true{{ end -}}
+{{- end -}}
+
+{{/* The endpoint of a ServiceMonitor or PodMonitor. Called with a dict of `root` and `component`. */}}
+{{- define "bulkhead.monitorEndpoint" -}}
+{{- $monitoring := .root.Values.monitoring -}}
+- port: http-metrics
+  interval: {{ $monitoring.interval }}
+  honorLabels: true
+  {{- with (include "bulkhead.config" . | fromYaml).http.tls }}
+  scheme: https
+  tlsConfig:
+    {{- if $monitoring.tlsConfig }}
+    {{- toYaml $monitoring.tlsConfig | nindent 4 }}
+    {{- else }}
+    serverName: {{ include "bulkhead.uiService" $.root }}.{{ $.root.Release.Namespace }}.svc
+    {{- if hasPrefix "/etc/bulkhead/secrets/" .cert_file }}
+    ca: { secret: { name: {{ dir .cert_file | base }}, key: ca.crt } }
+    {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end -}}
