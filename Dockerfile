@@ -14,6 +14,11 @@ RUN cargo build --locked --release -p gateway --bin gateway && mkdir /state
 FROM sources AS build-probe
 RUN cargo build --locked --release -p privileged-probe --bin probe
 
+# `logs.journal` runs journalctl. Its libraries are copied too, except those of the base image.
+FROM sources AS journalctl
+RUN apt-get install --yes --no-install-recommends systemd && mkdir /out && cp --parents /usr/bin/journalctl /out && \
+    ldd /usr/bin/journalctl | sed -n 's#.*=> \(/usr\)\?\(/[^ ]*\) .*#/usr\2#p' | grep -v '/lib[cm]\.so' | xargs cp -L --parents -t /out
+
 # libc, libgcc and certificates of Debian 12, and no shell.
 FROM gcr.io/distroless/cc-debian12 AS probe
 COPY --from=build-probe /bulkhead/target/release/probe /usr/bin/probe
@@ -22,6 +27,7 @@ USER 0:0
 ENTRYPOINT [ "/usr/bin/probe" ]
 
 FROM gcr.io/distroless/cc-debian12 AS gateway
+COPY --from=journalctl /out/usr /usr
 COPY --from=build-gateway /bulkhead/target/release/gateway /usr/bin/gateway
 COPY --from=build-gateway --chown=473:473 /state /var/lib/bulkhead
 ENV STATE_DIRECTORY=/var/lib/bulkhead

@@ -1,5 +1,5 @@
 # Two commands: `make run` shows your own machine's telemetry, `make test` proves the product. Both install what they lack.
-.PHONY: run test real deb dist dist-check images vm nodes bench ui chart fmt lint
+.PHONY: run test real kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes bench ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -15,12 +15,30 @@ real:
 vm:
 	@scripts/vm.sh $(if $(LIGHT),--light) $(TEST)
 
+# Install, upgrade and rollback of the chart on a real API server.
+kube:
+	@scripts/kube.sh
+
+# The unit tests within the limits of Nix's build sandbox.
+sandbox:
+	@nix/tests/sandbox.sh
+
+arm64:
+	@scripts/arm64.sh
+
 # For others: the .deb; with `dist` also the programs, an SBOM and checksums (target/dist); `dist-check` builds it all twice and compares.
 deb:
 	@scripts/dist.sh deb
 
 dist:
 	@scripts/dist.sh
+
+static:
+	@scripts/dist.sh static
+
+# With TAG=v1.2.3 it fails unless the programs and the chart have that version.
+chart-archive:
+	@scripts/chart-archive.sh $(TAG)
 
 dist-check:
 	@scripts/dist.sh check

@@ -35,7 +35,7 @@
           loadgen = pkgs.bulkhead-loadgen;
           options = pkgs.callPackage ./nix/options.nix { };
         }
-        // import ./nix/images.nix { inherit (pkgs) lib dockerTools bulkhead-gateway bulkhead-probe; }
+        // import ./nix/images.nix { inherit (pkgs) lib dockerTools systemd bulkhead-gateway bulkhead-probe; }
       );
 
       nixosModules = {

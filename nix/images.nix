@@ -2,19 +2,18 @@
 {
   lib,
   dockerTools,
+  systemd,
   bulkhead-gateway,
   bulkhead-probe,
 }:
 let
   image =
-    package: user: contents:
-    dockerTools.streamLayeredImage {
+    package: config: layers:
+    dockerTools.streamLayeredImage (layers // {
       name = package.pname;
       tag = package.version;
-      inherit contents;
-      config = {
+      config = config // {
         Entrypoint = [ (lib.getExe package) ];
-        User = user;
         Labels = {
           "org.opencontainers.image.title" = package.pname;
           "org.opencontainers.image.description" = package.meta.description;
@@ -22,13 +21,21 @@ let
           "org.opencontainers.image.licenses" = "Apache-2.0";
         };
       };
-    };
+    });
 in
 {
-  gateway-image = image bulkhead-gateway "473:473" [
-    dockerTools.caCertificates
-    dockerTools.fakeNss
-  ];
+  gateway-image =
+    image bulkhead-gateway
+      {
+        User = "473:473";
+        # `logs.journal` runs journalctl.
+        Env = [ "STATE_DIRECTORY=/var/lib/bulkhead" "PATH=${lib.makeBinPath [ bulkhead-gateway systemd ]}" ];
+      }
+      {
+        contents = [ dockerTools.caCertificates dockerTools.fakeNss ];
+        # A named volume that is mounted here takes over the owner.
+        fakeRootCommands = "mkdir -p var/lib/bulkhead && chown 473:473 var/lib/bulkhead";
+      };
   # Kubernetes has no ambient capabilities: the probe starts as user 0 and becomes an unprivileged user before it does anything.
-  probe-image = image bulkhead-probe "0:0" [ ];
+  probe-image = image bulkhead-probe { User = "0:0"; } { };
 }

@@ -4,6 +4,8 @@
 lib.fileset.toSource {
   root = ../.;
   fileset = lib.fileset.unions [
+    ../.cargo/config.toml
+    ../rustfmt.toml
     ../Cargo.toml
     ../Cargo.lock
     ../ebpf
@@ -16,6 +18,7 @@ lib.fileset.toSource {
     ../unprivileged-gateway/convert
     ../unprivileged-gateway/deliver
     ../unprivileged-gateway/discovery
+    ../unprivileged-gateway/fuzz/bodies
     ../unprivileged-gateway/gateway
     ../unprivileged-gateway/loadgen
     ../unprivileged-gateway/model

@@ -18,6 +18,7 @@ let
     pkgs.runCommand "gateway-checked.yaml"
       {
         inherit generated;
+        STATE_DIRECTORY = "/var/lib/bulkhead";
         nativeBuildInputs = [ cfg.package ];
       }
       ''
@@ -35,6 +36,11 @@ let
     in
     lib.optional (lib.length parts > 1 && !inside) (lib.toInt (lib.last parts));
   edge = cfg.settings.receive.edge or null;
+  cluster = cfg.settings.cluster;
+  gossipOverHttp = (cluster.transport or null) == "http";
+  gossipPorts = port (if gossipOverHttp then cfg.settings.http.listen else cluster.listen);
+  handOverPort = lib.defaultTo 7947 (cluster.hand_over_port or null);
+  storagePath = lib.defaultTo "/var/lib/bulkhead" (cfg.settings.storage.path or null);
 
   # What a running gateway keeps until it is started again (docs/operating.md); everything else it takes over while it runs.
   restartOnly = map (key: lib.attrByPath (lib.splitString "." key) null cfg.settings) [
@@ -68,21 +74,25 @@ in
           storage.max = mkOption {
             type = types.str;
             default = "8GiB";
+            example = "32GiB";
             description = "Most bytes on the disk, all signals together.";
           };
           http.listen = mkOption {
             type = types.str;
             default = "127.0.0.1:12345";
+            example = "0.0.0.0:12345";
             description = "Where the page, the API, health and metrics are served.";
           };
           receive.otlp.grpc = mkOption {
             type = types.str;
             default = "127.0.0.1:4317";
+            example = "0.0.0.0:4317";
             description = "Address for OTLP over gRPC, or `off`.";
           };
           receive.otlp.http = mkOption {
             type = types.str;
             default = "127.0.0.1:4318";
+            example = "off";
             description = "Address for OTLP over HTTP, or `off`.";
           };
           cluster = mkOption {
@@ -91,6 +101,7 @@ in
               options.listen = mkOption {
                 type = types.str;
                 default = "0.0.0.0:7946";
+                example = "10.0.0.5:7946";
                 description = "Address for the other members, UDP and TCP.";
               };
             });
@@ -101,12 +112,14 @@ in
           send = mkOption {
             type = types.nullOr format.type;
             default = null;
+            example = { pyroscope.profiles.url = "http://pyroscope.example:4040"; };
             description = "Where records go: kind, name, and what that kind wants.";
           };
           local_view = mkOption {
             type = types.nullOr format.type;
             default = if cfg.settings.send == null then { } else null;
             defaultText = lib.literalMD "`{ }` where nothing is sent, otherwise off";
+            example = { window = "30m"; };
             description = "The last minutes, kept in memory for the page.";
           };
         };
@@ -117,12 +130,14 @@ in
       type = types.path;
       default = if cfg.checkConfig && canRun then checked else generated;
       defaultText = lib.literalMD "generated from `settings`";
+      example = lib.literalExpression "./gateway.yaml";
       description = "The configuration file, for those who bring their own.";
     };
 
     checkConfig = mkOption {
       type = types.bool;
       default = true;
+      example = false;
       description = ''
         Let `gateway check --offline` validate the settings when the system is built. Turn it off where they contain variables that
         only `environmentFile` knows.
@@ -142,19 +157,22 @@ in
     environmentFile = mkOption {
       type = types.nullOr types.str;
       default = null;
+      example = "/run/secrets/bulkhead.env";
       description = "A file of `BULKHEAD_` and other variables, read when the gateway starts.";
     };
 
     openFirewall = mkOption {
       type = types.bool;
       default = false;
+      example = true;
       description = "Open the ports of OTLP, the page and other gateways, as far as they listen beyond this machine.";
     };
 
     openClusterFirewall = mkOption {
       type = types.bool;
       default = false;
-      description = "Open the port of `settings.cluster`, UDP and TCP.";
+      example = true;
+      description = "Open the ports of `settings.cluster`: gossip (with `transport = \"http\"` that of `http.listen`) and hand-over.";
     };
   };
 
@@ -166,12 +184,16 @@ in
       }) cfg.credentials
       ++ [
         {
-          assertion = lib.hasPrefix "/var/lib/bulkhead" (cfg.settings.storage.path or "/var/lib/bulkhead");
-          message = "services.bulkhead.gateway.settings.storage.path is ${cfg.settings.storage.path or ""}: the service may write to /var/lib/bulkhead only; mount the disk at /var/lib/private/bulkhead";
+          assertion = lib.hasPrefix "/var/lib/bulkhead/" "${storagePath}/" && !lib.elem ".." (lib.splitString "/" storagePath);
+          message = "services.bulkhead.gateway.settings.storage.path is ${storagePath}: the service may write to /var/lib/bulkhead only; mount the disk at /var/lib/private/bulkhead";
         }
         {
           assertion = cfg.openClusterFirewall -> cfg.settings.cluster != null;
           message = "services.bulkhead.gateway.openClusterFirewall opens the port of settings.cluster, and there is none: describe the cluster, or leave the firewall closed";
+        }
+        {
+          assertion = cfg.openClusterFirewall -> handOverPort != 0;
+          message = "services.bulkhead.gateway.settings.cluster.hand_over_port is 0, any free port, which openClusterFirewall cannot open: name a port";
         }
       ];
 
@@ -187,8 +209,8 @@ in
         allowedUDPPorts = lib.optionals (edge != null) (port (edge.listen or "0.0.0.0:4319"));
       })
       (lib.mkIf (cfg.openClusterFirewall && cfg.settings.cluster != null) {
-        allowedTCPPorts = port cfg.settings.cluster.listen;
-        allowedUDPPorts = port cfg.settings.cluster.listen;
+        allowedTCPPorts = gossipPorts;
+        allowedUDPPorts = lib.optionals (!gossipOverHttp) gossipPorts ++ lib.optional (gossipPorts != [ ]) handOverPort;
       })
     ];
 

@@ -23,7 +23,8 @@ in
     package = lib.mkPackageOption pkgs "bulkhead-probe" { };
 
     settings = mkOption {
-      description = "The probe's page of configuration.";
+      example = { cpu.hz = 49; };
+      description = "The probe's configuration, as in docs/probe.md.";
       default = { };
       type = types.submodule {
         freeformType = format.type;
@@ -31,17 +32,20 @@ in
           cpu.enabled = mkOption {
             type = types.bool;
             default = true;
+            example = false;
             description = "Sample the stacks of every process. Off: the probe starts without any capability.";
           };
           cpu.hz = mkOption {
             type = types.ints.between 1 1000;
             default = 97;
+            example = 49;
             description = "Samples a second and CPU.";
           };
           cpu.tables = mkOption {
             type = types.bool;
             default = true;
-            description = "Unwind by .eh_frame tables (see the README for a patent); otherwise by frame pointers only.";
+            example = false;
+            description = "Unwind by .eh_frame tables (see docs/probe.md for a patent); otherwise by frame pointers only.";
           };
           logs.files = mkOption {
             type = types.attrsOf (types.listOf types.str);

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make images`: runs the Dockerfile's steps, without Docker and without a registry, and starts both images.
 #
-# A dress rehearsal in borrowed costumes: every step is the Dockerfile's own; the two images that it starts from are stand-ins of the same name, made
+# Every step is the Dockerfile's own; the two images that it starts from are stand-ins of the same name, made
 # of Debian 12 and this machine's Rust. It compiles without optimising, so what comes out is proof and not for use. Needs root. Limitation: what the
 # real base images hold besides is not known here; `check.py` checks what the programs need of them.
 set -euo pipefail
@@ -54,6 +54,8 @@ for program in gateway probe; do
     images from --quiet --pull=never --name "$program" "localhost/bulkhead-$program" >/dev/null
     images run "$program" -- "/usr/bin/$program" --version
 done
+
+images run gateway -- /usr/bin/journalctl --version
 
 say "the gateway in its image"
 port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # `make dist`: what others install, in target/dist: the programs, the .deb, a list of what is in them (SBOM) and checksums.
 # `make deb`: the .deb alone, for Debian 12 or later.
+# `make static`: gateway and probe linked statically, as one archive beside those.
 # `make dist-check`: the same twice, in two folders, and the checksums must agree.
 #
 # The same sources, compiler and C library give the same bytes: no folder's name gets into them, the date is that of the last commit,
@@ -19,6 +20,8 @@ SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || 
 export CARGO_TARGET_DIR SOURCE_DATE_EPOCH
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 dist=$ROOT/target/dist
+# Naming the target keeps the flags away from macros, which cannot be linked statically.
+host=$(rustc -vV | sed -n 's/^host: //p')
 
 clean() {
     env -i PATH="$PATH" HOME="$HOME" LC_ALL=C TZ=UTC SOURCE_DATE_EPOCH="$SOURCE_DATE_EPOCH" CARGO_TARGET_DIR="$CARGO_TARGET_DIR" \
@@ -26,20 +29,21 @@ clean() {
 }
 
 # The last rule that fits a path wins, so the target folder comes after the one it may be in.
-build() {
+build() { # build FOLDER [RUSTC_FLAG]
     local sysroot flags program package
     sysroot=$(rustc --print sysroot)
     flags=("--remap-path-prefix=$sysroot=/rust" "--remap-path-prefix=$cargo_home=/cargo" "--remap-path-prefix=$ROOT=/bulkhead"
         "--remap-path-prefix=$CARGO_TARGET_DIR=/bulkhead/target")
-    cargo fetch --locked --target "$(rustc -vV | sed -n 's/^host: //p')"
+    flags+=("${@:2}")
+    cargo fetch --locked --target "$host"
     for program in $PROGRAMS; do
         package=$program
         [ "$program" != probe ] || package=privileged-probe
         # One at a time: built together, a program would get features that another one wants of a shared library.
         clean CARGO_ENCODED_RUSTFLAGS="$(IFS=$'\x1f' && printf '%s' "${flags[*]}")" "CARGO_PROFILE_${PROFILE^^}_STRIP=debuginfo" \
             CFLAGS="-ffile-prefix-map=$cargo_home=/cargo -ffile-prefix-map=$ROOT=/bulkhead" \
-            cargo build --frozen --profile "$PROFILE" -p "$package" --bin "$program"
-        install -D -m 0755 "$CARGO_TARGET_DIR/$PROFILE/$program" "$dist/$program"
+            cargo build --frozen --target "$host" --profile "$PROFILE" -p "$package" --bin "$program"
+        install -D -m 0755 "$CARGO_TARGET_DIR/$host/$PROFILE/$program" "$1/$program"
     done
 }
 
@@ -51,7 +55,7 @@ has_deb() { [[ " $PROGRAMS " == *" gateway "* && " $PROGRAMS " == *" probe "* ]]
 
 make_all() {
     rm -rf "$dist"
-    build
+    build "$dist"
     if has_deb; then package; else printf 'no .deb: it holds gateway and probe, and PROGRAMS is %s\n' "$PROGRAMS"; fi
     # shellcheck disable=SC2086 # one argument each
     python3 scripts/sbom.py $PROGRAMS >"$dist/bulkhead.cdx.json"
@@ -87,9 +91,16 @@ case ${1:-} in
 "") make_all ;;
 deb)
     PROGRAMS="gateway probe"
-    build
+    build "$dist"
     package
     ;;
+static)
+    PROGRAMS=${PROGRAMS% loadgen}
+    build "$CARGO_TARGET_DIR/static" -Ctarget-feature=+crt-static
+    mkdir -p "$dist"
+    # shellcheck disable=SC2086 # one argument each
+    tar -C "$CARGO_TARGET_DIR/static" --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 -czf "$dist/bulkhead-static-$(uname -m).tar.gz" $PROGRAMS
+    ;;
 check) check ;;
-*) fail "scripts/dist.sh knows deb and check, not $1" ;;
+*) fail "scripts/dist.sh knows deb, static and check, not $1" ;;
 esac

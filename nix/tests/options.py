@@ -17,6 +17,8 @@ services.bulkhead.enable = true;
 ```
 
 `settings` is the configuration of [configuration.md](configuration.md): what is not listed here can be set all the same.
+
+The web UI is at `http://127.0.0.1:12345/?token=TOKEN`; `sudo cat /var/lib/bulkhead/token` prints the token.
 """
 TEXT = """
 let

@@ -100,9 +100,10 @@ class Flake(unittest.TestCase):
         # With times of today: in the store all files are from 1970, and cargo would take changed ones for old.
         shutil.copytree(source, alone, copy_function=shutil.copy)
         subprocess.run(["chmod", "-R", "u+w", alone], check=True)
-        check = ["cargo", "check", "--locked", "--offline", "--profile", "ci", "--workspace", "--bins", "--target-dir", str(TARGET)]
-        done = subprocess.run(check, cwd=alone, text=True, capture_output=True)
-        self.assertEqual(done.returncode, 0, done.stderr[-3000:])
+        check = ["cargo", "check", "--locked", "--offline", "--profile", "ci", "--workspace", "--all-targets", "--target-dir", str(TARGET)]
+        for command in (["cargo", "fmt", "--all", "--check"], check):
+            done = subprocess.run(command, cwd=alone, text=True, capture_output=True)
+            self.assertEqual(done.returncode, 0, (done.stdout + done.stderr)[-3000:])
 
 
 @with_lib
@@ -136,7 +137,8 @@ class Modules(unittest.TestCase):
     def test_mistakes_are_refused_with_what_to_do(self):
         gateway = "services.bulkhead.gateway"
         self.refused(f'{{ {gateway} = {{ enable = true; credentials.x = "${{builtins.toFile "x" "secret"}}"; }}; }}', "every user can read", "outside of it")
-        self.refused(f'{{ {gateway} = {{ enable = true; settings.storage.path = "/srv/log"; }}; }}', "/var/lib/private/bulkhead")
+        for path in ("/srv/log", "/var/lib/bulkhead2", "/var/lib/bulkhead/../other"):
+            self.refused(f'{{ {gateway} = {{ enable = true; settings.storage.path = "{path}"; }}; }}', "/var/lib/private/bulkhead")
         self.refused(f"{{ {gateway} = {{ enable = true; openClusterFirewall = true; }}; }}", "describe the cluster")
         self.refused(f"{{ {gateway} = {{ enable = true; setings = {{ }}; }}; }}", "does not exist")
         self.refused(f"{{ {gateway} = {{ enable = true; settings.http.listen = 12345; }}; }}", "is not of type")
@@ -162,7 +164,14 @@ class Modules(unittest.TestCase):
                 settings.cluster = { };
             }; }"""
         )
-        self.assertEqual(output["firewall"], {"allowedTCPPorts": [4317, 7946], "allowedUDPPorts": [7946]})
+        self.assertEqual(output["firewall"], {"allowedTCPPorts": [4317, 7946], "allowedUDPPorts": [7946, 7947]})
+        over_http = NIX.module(
+            """{ services.bulkhead.gateway = {
+                enable = true; openClusterFirewall = true;
+                settings = { http.listen = "0.0.0.0:8080"; cluster = { transport = "http"; hand_over_port = 9000; }; };
+            }; }"""
+        )
+        self.assertEqual(over_http["firewall"], {"allowedTCPPorts": [8080], "allowedUDPPorts": [9000]})
         self.assertEqual(NIX.module("{ services.bulkhead.enable = true; }")["firewall"]["allowedTCPPorts"], [])
 
     def test_secrets_come_by_systemd(self):
