@@ -76,11 +76,11 @@ def end(process):
 def start_probe(folder, hz):
     caps = "-all,+bpf,+perfmon,+sys_ptrace"
     command = ["setpriv", f"--reuid={UID_PROBE}", f"--regid={UID_PROBE}", "--groups=0", "--no-new-privs", f"--bounding-set={caps}",
-               f"--inh-caps={caps}", f"--ambient-caps={caps}", folder / "probe", "--socket", folder / "door/probe.sock",
+               f"--inh-caps={caps}", f"--ambient-caps={caps}", folder / "probe", "--socket", folder / "run/probe.sock",
                "--state", folder / "state", "--no-logs", "--hz", str(hz), "--peer-uid", str(UID_GATEWAY)]
     probe = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=open(folder / "probe.log", "ab"))
     deadline = time.monotonic() + 20
-    while not (folder / "door/probe.sock").exists():
+    while not (folder / "run/probe.sock").exists():
         if probe.poll() is not None or time.monotonic() > deadline:
             sys.exit("the probe did not start:\n" + (folder / "probe.log").read_text()[-2000:])
         time.sleep(0.05)
@@ -106,7 +106,7 @@ def one_round(folder, seconds, hz):
     work = sum(int(loop.communicate()[0].split()[0]) for loop in loops)
     if probe:
         end(probe)
-        (folder / "door/probe.sock").unlink(missing_ok=True)
+        (folder / "run/probe.sock").unlink(missing_ok=True)
     return work, cost
 
 
@@ -127,14 +127,14 @@ def main():
     try:
         (folder / "busy.c").write_text(BUSY)
         subprocess.run(["gcc", "-O2", "-fomit-frame-pointer", "-fno-optimize-sibling-calls", "-o", folder / "busy", folder / "busy.c"], check=True)
-        for name, uid in [("door", UID_PROBE), ("state", UID_PROBE), ("wal", UID_GATEWAY)]:
+        for name, uid in [("run", UID_PROBE), ("state", UID_PROBE), ("wal", UID_GATEWAY)]:
             (folder / name).mkdir(mode=0o755)
             os.chown(folder / name, uid, uid)
         for name in ["probe", "gateway"]:
             shutil.copy(args.bin / name, folder / name)
         if stats_was is not None:
             stats.write_text("1")
-        environment = {"PATH": os.environ["PATH"], "STATE_DIRECTORY": str(folder / "wal"), "BULKHEAD_PROBE_SOCKET": str(folder / "door/probe.sock")}
+        environment = {"PATH": os.environ["PATH"], "STATE_DIRECTORY": str(folder / "wal"), "BULKHEAD_PROBE_SOCKET": str(folder / "run/probe.sock")}
         gateway = subprocess.Popen(["setpriv", f"--reuid={UID_GATEWAY}", f"--regid={UID_GATEWAY}", "--clear-groups", "--bounding-set=-all",
                                     "--inh-caps=-all", "--no-new-privs", folder / "gateway", "--http", "127.0.0.1:22345",
                                     "--otlp-grpc", "127.0.0.1:22317", "--otlp-http", "127.0.0.1:22318"],

@@ -47,7 +47,7 @@ impl TestDir {
     }
 
     fn socket(&self) -> PathBuf {
-        self.folder.path().join("door.sock")
+        self.folder.path().join("probe.sock")
     }
 
     fn probe(&self) -> PathBuf {

@@ -1,6 +1,6 @@
 """A long and bad link between two gateways: the edge protocol over QUIC beside OTLP gRPC over TCP, both with the same congestion controller.
 
-Edge and core live in network namespaces of their own; `loadgen weather` carries the frames between them, late and with losses. The edge's log
+Edge and core live in network namespaces of their own; `loadgen emulate-link` carries the frames between them, late and with losses. The edge's log
 fills with log records faster than the link takes them, and a few spans a second travel beside them: how many records get through, and how
 long do the spans take, whose signal is not the one that recovers? Needs root.
 
@@ -100,8 +100,8 @@ class Valley:
 
     def conditions(self, *words):
         stop(self.ferry)
-        log = self.folder / "weather.log"
-        self.ferry = spawn(self.inside("link", [self.loadgen, "weather", "edge", "core", *words]), LOAD_CORE, log)
+        log = self.folder / "link.log"
+        self.ferry = spawn(self.inside("link", [self.loadgen, "emulate-link", "edge", "core", *words]), LOAD_CORE, log)
         time.sleep(0.2)
         if self.ferry.poll() is not None:
             raise Invalid(tail(log))
@@ -109,7 +109,7 @@ class Valley:
     def calm(self):
         """Ends the link emulation; what it says of the journey."""
         stop(self.ferry)
-        log = (self.folder / "weather.log").read_text()
+        log = (self.folder / "link.log").read_text()
         self.ferry = None
         try:
             return json.loads(log[log.rindex("{\n  \"back\""):])

@@ -72,7 +72,7 @@ class Testbed:
         config.write_text(f"""\
 storage: {{ path: {self.folder}/data, max: 16GiB }}
 http: {{ listen: "127.0.0.1:{self.http}", auth: none }}
-scrape: {{ files: {{ street: {{ paths: [ {self.list} ], interval: {self.interval}s, timeout: {min(self.interval, 10)}s }} }} }}
+scrape: {{ files: {{ nodes: {{ paths: [ {self.list} ], interval: {self.interval}s, timeout: {min(self.interval, 10)}s }} }} }}
 send: {{ remote_write: {{ sink: {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} }} }}
 """)
         return [self.system.binary, "run", "-c", config]
@@ -81,7 +81,7 @@ send: {{ remote_write: {{ sink: {{ url: "http://127.0.0.1:{self.write_to}/api/v1
         config = self.folder / "prometheus.yaml"
         config.write_text(f"""\
 global: {{ scrape_interval: {self.interval}s, scrape_timeout: {min(self.interval, 10)}s }}
-scrape_configs: [ {{ job_name: street, file_sd_configs: [ {{ files: [ {self.list} ] }} ] }} ]
+scrape_configs: [ {{ job_name: nodes, file_sd_configs: [ {{ files: [ {self.list} ] }} ] }} ]
 remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]
 """)
         return [self.system.binary, "--enable-feature=agent", f"--config.file={config}", f"--storage.agent.path={self.folder}/data",

@@ -21,7 +21,7 @@ struct TestServer {
 impl TestServer {
     fn new(limits: Limits, rule: PeerPolicy) -> TestServer {
         let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("door.sock");
+        let path = folder.path().join("probe.sock");
         let probe_socket = ListeningSocket::open(&path, &rule).expect("a socket");
         let outbox = Outbox::new().expect("an outbox");
         let hello = Hello { version: 1, start: [3; 16], ..Hello::default() };
@@ -330,7 +330,7 @@ fn a_second_client_waits_until_the_first_has_left() {
 #[test]
 fn a_dead_socket_is_replaced_a_living_one_and_a_file_are_not() {
     let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("deep/door.sock");
+    let path = folder.path().join("deep/probe.sock");
     let probe_socket = ListeningSocket::open(&path, &own()).expect("makes the folder");
     assert!(matches!(ListeningSocket::open(&path, &own()), Err(ListenError::Taken(_))));
     drop(probe_socket);

@@ -17,12 +17,12 @@ const MUTATIONS: usize = 300;
 pub(crate) fn tests<'a>(sandbox: &'a ParserSandbox, killed: ParserSandbox) -> Vec<Test<'a>> {
     vec![
         ("a_system_library_comes_back_with_rows_and_names", Box::new(|| honest(sandbox))),
-        ("mutated_executables_never_end_the_nursery", Box::new(|| mutated(sandbox))),
+        ("mutated_executables_never_end_the_sandbox", Box::new(|| mutated(sandbox))),
         ("a_file_without_end_and_a_file_that_is_cut_are_answered_in_time", Box::new(|| absurd(sandbox))),
         ("a_file_that_would_take_for_ever_is_given_up_after_its_seconds", Box::new(|| endless(sandbox))),
-        ("a_parser_and_its_nursery_hold_no_right_and_no_file_of_ours", Box::new(|| bare(sandbox))),
+        ("a_parser_and_its_sandbox_hold_no_right_and_no_file_of_ours", Box::new(|| bare(sandbox))),
         ("what_is_no_regular_file_is_not_read", Box::new(|| irregular(sandbox))),
-        ("a_dead_nursery_is_noticed_and_answers_nothing", Box::new(move || death(killed))),
+        ("a_dead_sandbox_is_noticed_and_answers_nothing", Box::new(move || death(killed))),
     ]
 }
 

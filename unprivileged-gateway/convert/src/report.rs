@@ -43,10 +43,10 @@ impl Report {
         at: Position,
         part: &str,
         what: impl Into<String>,
-        cure: impl Into<String>,
+        fix: impl Into<String>,
     ) {
         self.losses_reported += usize::from(status == ItemStatus::Lost);
-        self.items.insert(Item { status, at, part: part.to_owned(), what: what.into(), fix: cure.into() });
+        self.items.insert(Item { status, at, part: part.to_owned(), what: what.into(), fix: fix.into() });
     }
 
     pub(crate) fn of(&self, status: ItemStatus) -> impl Iterator<Item = &Item> {

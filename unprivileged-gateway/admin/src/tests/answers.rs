@@ -245,7 +245,7 @@ impl WalAdmin for FakeWalAdmin {
         Ok(serde_json::json!({ "records": 3 }))
     }
     fn verify(&self) -> Result<serde_json::Value, ApiError> {
-        panic!("a bug in the desk")
+        panic!("a bug in the handler")
     }
 }
 

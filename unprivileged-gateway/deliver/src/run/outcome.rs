@@ -1,10 +1,9 @@
 //! Accounts for the response to a push: its records are sent, dropped, quarantined or retried.
 
 use super::{DestinationLoop, SET_ASIDE, WARN_EVERY};
-use crate::dispatch::{Load, Piece, Reply, Settled};
+use crate::dispatch::{Piece, Reply, Settled};
 use crate::exporter::{Form, PushPayload};
 use crate::response::{SendResult, failure};
-use futures_util::StreamExt;
 use model::loki::push_response::{
     NO_METADATA, Rejected, STREAM_LIMIT, STREAM_RATE, TOO_FAR_BEHIND, rejected, stream_rate,
 };

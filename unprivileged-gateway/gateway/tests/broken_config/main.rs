@@ -43,7 +43,7 @@ fn every_broken_file_is_answered_as_stored() -> Result<(), Box<dyn Error>> {
             answer.contains(&format!("  --> {}:", file.display())) && answer.contains("| ") && answer.contains('^');
         // What to do: a word to write instead, what it should be, or a sentence.
         let fix = ["= help: ", "did you mean", " must be "].iter().any(|word| answer.contains(word));
-        assert!(placed && fix, "{} is answered without a place or a cure:\n{answer}", file.display());
+        assert!(placed && fix, "{} is answered without a place or a fix:\n{answer}", file.display());
         let request = Request { files: vec![file.clone()], ..Request::default() };
         let exit = check(&request, true, Format::Text, &mut Vec::new(), &mut Vec::new())?;
         assert_eq!(exit as u8, 78, "{}", file.display());

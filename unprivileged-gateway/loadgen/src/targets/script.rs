@@ -2,7 +2,14 @@
 //!
 //! A script is a text file. A line `=== WORDS` begins a step, what follows is the body, byte for byte:
 //!
-//! ```text # Lines before the first step are for users. === text up_since 1 === 503 === openmetrics gzip delay=200ms up_since 1 <+1500ms> # EOF
+//! ```text
+//! # Lines before the first step are comments.
+//! === text
+//! up_since 1
+//! === 503
+//! === openmetrics gzip delay=200ms
+//! up_since 1 <+1500ms>
+//! # EOF
 //! ```
 //!
 //! Words: a status; `text`, `openmetrics` or `type=REST OF THE LINE` for the content type (without one there is none); `gzip`; `delay=NUMBERms`;

@@ -256,7 +256,7 @@ impl HandOverConnection {
             }
         }
         while let Some((_, reported)) = self.down.pop_front_if(|(at, _)| *at <= now) {
-            let transfer = self.transfer.as_mut().ok_or("a desk was opened")?;
+            let transfer = self.transfer.as_mut().ok_or("a transfer was opened")?;
             match reported {
                 FromSuccessor::Held { .. } => return Err("nothing was requested".to_owned()),
                 FromSuccessor::Durable { upto } => {

@@ -68,7 +68,7 @@ impl DeliveryLog {
         for (sink, name) in SINKS.iter().enumerate() {
             if let Some(first) = missing(sink).next() {
                 let (count, all) = (missing(sink).count(), self.acknowledged.len());
-                return Err(format!("sink {name} lacks {count} of {all} acknowledged letters, the first is {first}"));
+                return Err(format!("sink {name} lacks {count} of {all} acknowledged records, the first is {first}"));
             }
         }
         Ok(())

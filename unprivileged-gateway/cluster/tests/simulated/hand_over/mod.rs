@@ -136,7 +136,7 @@ impl SimCluster {
 
     fn emit(&self, at: usize, what: &str) {
         if self.world.trace {
-            println!("{:>10.3?} house {at} {what}", self.world.now);
+            println!("{:>10.3?} member {at} {what}", self.world.now);
         }
     }
 
@@ -148,7 +148,7 @@ impl SimCluster {
         self.emit(
             at,
             &format!(
-                "is back with {} letters, and a note {:?}",
+                "is back with {} records, and a note {:?}",
                 self.members[at].waits(),
                 plan_text(&self.members[at])
             ),
@@ -280,12 +280,12 @@ impl SimCluster {
                         link.settle(&self.members[at])?;
                         self.emit(
                             at,
-                            &format!("has asked house {successor}, and keeps {} letters", self.members[at].waits()),
+                            &format!("has asked member {successor}, and keeps {} records", self.members[at].waits()),
                         );
                     }
                     None if lives && !late => return Ok(Some(coming)),
                     None => {
-                        self.emit(at, &format!("cannot ask house {successor}"));
+                        self.emit(at, &format!("cannot ask member {successor}"));
                         self.unanswered(at, successor);
                     }
                 }
@@ -346,7 +346,7 @@ impl SimCluster {
                     if !welcomed && !hopeless && now - begun < WELCOME {
                         return Ok(Some(going));
                     }
-                    self.emit(at, &format!("{} house {successor}", if welcomed { "meets" } else { "cannot meet" }));
+                    self.emit(at, &format!("{} member {successor}", if welcomed { "meets" } else { "cannot meet" }));
                     if !welcomed {
                         going.link = None;
                     }
@@ -366,7 +366,7 @@ impl SimCluster {
                     match gave {
                         Some(gave) => {
                             let why = going.link.as_ref().map_or("", |link| &link.why);
-                            self.emit(at, &format!("{gave:?}, and keeps {} letters {why}", self.members[at].waits()));
+                            self.emit(at, &format!("{gave:?}, and keeps {} records {why}", self.members[at].waits()));
                             going.plan.finished_attempt(since(now), gave);
                             if gave == HandOverOutcome::Broken {
                                 going.unsure.extend(going.link.as_ref().map(|link| link.successor));
@@ -416,7 +416,7 @@ impl SimCluster {
     /// The last message of a leaving member.
     fn gone(&mut self, at: usize, going: LeaveRun, rest: bool) -> Result<(), String> {
         let (now, waits) = (self.world.now, self.members[at].waits());
-        self.emit(at, &format!("is gone, and leaves {waits} letters"));
+        self.emit(at, &format!("is gone, and leaves {waits} records"));
         let notified = going.link.as_ref().filter(|link| rest && !link.rests()).map(|link| link.successor);
         if let Some(successor) = notified.filter(|_| self.rule != InjectedBug::Word) {
             let orphan = OrphanedLog {
@@ -428,13 +428,13 @@ impl SimCluster {
             self.members[successor].orphans.note(&name(at), orphan);
         }
         if rest && !going.faulted && !going.last && now < going.begun + GRACE {
-            return Err(format!("house {at} left {waits} letters behind before its time was over"));
+            return Err(format!("member {at} left {waits} records behind before its time was over"));
         }
         if rest && !going.faulted {
             let could = going.well.iter().find(|(_, since)| **since <= going.begun + MS);
             if let Some((successor, _)) = could {
                 return Err(format!(
-                    "house {at} left {waits} letters behind, and house {successor} could have taken them all the time"
+                    "member {at} left {waits} records behind, and member {successor} could have taken them all the time"
                 ));
             }
         }

@@ -240,7 +240,7 @@ impl SimCluster {
             if !sent && past > SENT {
                 let there = self.members.iter().filter(|member| member.phase != Phase::Away);
                 let waits: Vec<u64> = there.map(|member| member.waits()).collect();
-                return Err(format!("{SENT:?} after all is well, letters still wait: {waits:?}"));
+                return Err(format!("{SENT:?} after all is well, records still wait: {waits:?}"));
             }
             let listed: Vec<&str> =
                 self.members.iter().flat_map(|member| member.orphans.all().map(|(name, _)| name)).collect();

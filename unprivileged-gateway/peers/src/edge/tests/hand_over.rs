@@ -38,7 +38,7 @@ impl Gateway {
             telemetry: &self.telemetry,
             budget: &budget,
             storage: &self.config.storage.path,
-            name: "heir",
+            name: "successor",
         };
         let at = SocketAddr::from(([127, 0, 0, 1], 0));
         let listener = Listener::bind_hand_over(at, cluster_auth.clone(), orphans.clone(), &parts)
@@ -70,7 +70,7 @@ impl Gateway {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_never_twice() {
     let scenario = TestSetup::new();
-    let (successor, theirs) = scenario.member("heir", "a key of all members", SENDS);
+    let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, orphans, _listening) = successor.listen(&theirs);
     let (leaving_node, ours) = scenario.member("leaver", "a key of all members", SENDS);
     for n in 1..=4 {
@@ -93,7 +93,10 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
     let one = SuccessorConnection::connect(address, &ours, &leaving_node.store, "leaver")
         .await
         .unwrap_or_else(|e| panic!("{e}"));
-    assert_eq!((one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine)), ("heir", Ok(0)));
+    assert_eq!(
+        (one.name.as_str(), one.apply_known(&leaving_node.store, HandOverScope::Quarantine)),
+        ("successor", Ok(0))
+    );
     copy(&leaving_node.config.storage.path, &before);
     assert_eq!(
         one.transfer(&leaving_node.store, HandOverScope::Quarantine).await,
@@ -109,7 +112,7 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
     assert_eq!(done, [(1, a()), (2, a()), (3, vec![]), (4, vec![])]);
     assert_eq!(successor.frames(Signal::Traces)[0].payload.len(), leaving_node.frames(Signal::Traces)[0].payload.len());
     assert_eq!(leaving_node.store.quarantine().kept(), 0);
-    let quarantined = [("leaver", "second"), ("leaver", "first"), ("heir", "its own")];
+    let quarantined = [("leaver", "second"), ("leaver", "first"), ("successor", "its own")];
     assert_eq!(successor.quarantined(), quarantined.map(|(node, text)| (node.to_owned(), text.to_owned())));
     one.finish(Some(wire::UndeliveredRest { records: 5, bytes: 50, life: 1 })).await;
     until("the rest is on the list", || orphans.all().len() == 1).await;
@@ -141,7 +144,7 @@ async fn what_waits_goes_to_the_successor_with_a_note_of_who_has_had_it_and_neve
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_peers_and_members_that_send_elsewhere_get_nothing_and_give_nothing() {
     let scenario = TestSetup::new();
-    let (successor, theirs) = scenario.member("heir", "a key of all members", SENDS);
+    let (successor, theirs) = scenario.member("successor", "a key of all members", SENDS);
     let (address, _, _listening) = successor.listen(&theirs);
     let elsewhere = SENDS.replace("127.0.0.1:1'", "127.0.0.1:2'");
     for (name, key, sends, word, reason) in [

@@ -46,7 +46,7 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
 
         fixture.emit(NEW, &set_aside("loki/logs"));
         ledger.suspects(None);
-        assert!(!ledger.takes_set_aside(), "the wish was for those records, not for the next ones");
+        assert!(!ledger.takes_set_aside(), "the request was for those records, not for the next ones");
     });
     store.close();
 }
