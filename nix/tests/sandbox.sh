@@ -28,7 +28,7 @@ cargo test --locked --workspace --lib --profile ci --no-run --message-format jso
 failed=0
 while IFS=$'\t' read -r program manifest; do
     say "${manifest%/*}"
-    bwrap --unshare-net --unshare-pid --unshare-uts --hostname localhost --bind "$work/root" / --proc /proc --dev /dev \
+    bwrap --unshare-net --unshare-pid --unshare-uts --hostname localhost --bind "$work/root" / --proc /proc --dev /dev --perms 1777 --tmpfs /dev/shm \
         --ro-bind /usr/lib /usr/lib --ro-bind-try /usr/lib64 /usr/lib64 --ro-bind "$program" /test --chdir "${manifest%/*}" --cap-add ALL \
         --clearenv --setenv PATH /tools/bin --setenv HOME /homeless-shelter --setenv TMPDIR /build --setenv PROPTEST_RNG_SEED 1 \
         setpriv --reuid=1000 --regid=100 --clear-groups --inh-caps=-all /test --quiet </dev/null || failed=1

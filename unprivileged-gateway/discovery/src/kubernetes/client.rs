@@ -56,7 +56,11 @@ pub(super) async fn find(kubernetes: &config::Kubernetes) -> Result<ApiLocation,
 pub(super) type Opened = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// Errors: certificates or credentials that cannot be used; for users.
-pub(super) fn client(config: Config, between: Duration, opened: Opened) -> Result<Client, String> {
+pub(super) fn client(mut config: Config, between: Duration, opened: Opened) -> Result<Client, String> {
+    // `kube` otherwise fails on a machine without CA certificates, even for a URL without TLS.
+    if config.cluster_url.scheme_str() == Some("http") && config.proxy_url.is_none() {
+        config.root_cert.get_or_insert_default();
+    }
     let builder = ClientBuilder::try_from(config).map_err(|e| format!("no client for the Kubernetes API: {e}"))?;
     Ok(builder.with_layer(&PacedLayer { between, opened }).build())
 }
