@@ -8,8 +8,11 @@ for version in machine.succeed("ls /etc/golden").split():
             "systemctl stop bulkhead-gateway",
             f"rm -rf /root/golden {state}/*; mkdir /root/golden; base64 -d /etc/golden/{version} | tar -xz -C /root/golden",
             f"cp -r /root/golden/state/. {state}; chown -R --reference={state} {state}/*",
-            "systemctl restart backends; systemctl start bulkhead-gateway",
+            "systemctl restart backends",
         )
+        # The stored lines are older than the week that Loki accepts by default.
+        machine.wait_until_succeeds("""curl -sf -d '{"loki":{"reject_old_samples":false}}' http://127.0.0.1:9999/settings""", timeout=60)
+        machine.succeed("systemctl start bulkhead-gateway")
         for signal in ("logs", "traces"):
             output = machine.succeed(
                 f"loadgen verify --ledger /root/golden/{signal}.ledger --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 0, .lost]'"
