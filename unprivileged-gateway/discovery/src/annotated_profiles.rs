@@ -1,10 +1,10 @@
 //! Pods that offer profiles: annotations `profiles.grafana.com/...`.
 //!
-//! The neighbour of [`annotated`](super::annotated), with a acknowledge each room: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
-//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. The acknowledge `cpu` holds for every
+//! Like [`annotated`](super::annotated), with annotations for each profile type: `TYPE.scrape`, `TYPE.port`, `TYPE.port_name`,
+//! `TYPE.scheme` and `TYPE.path`, where `TYPE` is `cpu`, `memory` and so on, and `TYPE_scrape` means the same. Those of `cpu` apply to every
 //! configured type that has none of its own: one annotation turns on all.
 //!
-//! Each type is a job, because each has its own path. What a target returns, and what is made of it, is the puller's business.
+//! Each type is a job, because each has its own path. This module only finds targets.
 
 use crate::annotated::{annotation, copies, restricted_settings};
 use crate::kubernetes_labels::{Identified, Identity, PodPort, RelabelCache, dialled};

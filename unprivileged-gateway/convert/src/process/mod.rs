@@ -172,7 +172,7 @@ pub(crate) fn words(regex: &str) -> Option<Vec<String>> {
 /// Most letters of words that [`all_except`] takes; the expression grows with them.
 const BUT_MAX: usize = 200;
 
-/// An expression that matches every text but these; RE2 cannot express "not". None: too many letters.
+/// An expression that matches every text but these; RE2 cannot express "not". None: too many characters.
 pub(crate) fn all_except(words: &[String]) -> Option<String> {
     if words == [""] {
         return Some(".+".to_owned());
