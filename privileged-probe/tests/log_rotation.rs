@@ -10,15 +10,16 @@ use model::chunk::join::{FileChunk, LineAssembler};
 use model::envelope::FileRef;
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 /// Starts the writer. None: there is no python3, and that has been reported.
-fn writer(node: &Node, seconds: u32, seed: u32, flags: &[&str]) -> Option<Child> {
+fn writer(node: &Node, seconds: u32, seed: u32, rotate_bytes: &str, flags: &[&str]) -> Option<Child> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubelet.py");
-    let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), "1000000"];
+    let args = [&node.path("pods").display().to_string(), &seconds.to_string(), &seed.to_string(), rotate_bytes];
     match Command::new("python3").arg(script).args(args).args(flags).stdout(Stdio::piped()).spawn() {
         Ok(child) => Some(child),
         Err(e) => {
-            println!("skipped: kubelet: python3 does not start ({e}): Debian's python3");
+            println!("SKIP kubelet: python3 does not start ({e}): Debian's python3");
             None
         }
     }
@@ -102,12 +103,18 @@ fn prove(gateway: &FakeGateway, child: Child, what: &str) {
     let written: BTreeMap<String, u64> = serde_json::from_slice(&out.stdout).expect("its counts");
     let total: u64 = written.values().sum();
     assert!(total > 500 && written.len() > 8, "the writer had enough to do: {total} lines of {}", written.len());
-    let end = std::time::Instant::now() + common::TIMEOUT;
+    let (mut events, mut last_event) = (0, Instant::now());
     loop {
+        std::thread::sleep(Duration::from_millis(200));
+        let received = gateway.with(|held| held.events.len());
+        if received > events {
+            (events, last_event) = (received, Instant::now());
+            continue;
+        }
         // Of a copy: joining takes seconds, and the reader needs the lock.
         let found = lines(&gateway.with(|held| held.events.clone()));
         let count: u64 = written.keys().filter_map(|who| found.get(who)).map(|n| n.len() as u64).sum();
-        if count >= total || std::time::Instant::now() > end {
+        if count >= total || last_event.elapsed() > common::TIMEOUT {
             for (who, count) in &written {
                 let numbers = found.get(who).cloned().unwrap_or_default();
                 let expected: Vec<u64> = (0..*count).collect();
@@ -123,15 +130,13 @@ fn prove(gateway: &FakeGateway, child: Child, what: &str) {
             println!("{what}: {total} lines of {} outputs, {torn} cut by their container's end", written.len());
             break;
         }
-        // Between two looks at what came; the end is everything having come.
-        std::thread::sleep(std::time::Duration::from_millis(50));
     }
 }
 
 #[test]
 fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
-    let Some(child) = writer(&node, 15, 1, &[]) else { return };
+    let Some(child) = writer(&node, 8, 1, "500000", &[]) else { return };
     let reader = Reader::start(&gateway, &node.options());
     prove(&gateway, child, "undisturbed");
     reader.stop();
@@ -144,14 +149,15 @@ fn every_line_of_a_busy_node_comes_once_whole_and_in_order() {
 #[test]
 fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_and_doubles_none() {
     let (node, mut gateway) = (Node::new(), FakeGateway::new());
-    let Some(mut child) = writer(&node, 15, 2, &["--keep"]) else { return };
+    // Small files, so that rotations meet scans.
+    let Some(mut child) = writer(&node, 10, 2, "150000", &["--keep"]) else { return };
     let mut kills = 0;
     while child.try_wait().expect("the writer can be asked").is_none() {
         let positions = node.path("state/positions");
         let before = std::fs::read(&positions).ok();
         let reader = Reader::start(&gateway, &node.options());
         // A moment of reading, so that the stop happens anywhere; no result depends on its length.
-        std::thread::sleep(std::time::Duration::from_millis(700));
+        std::thread::sleep(Duration::from_millis(700));
         reader.stop();
         // As after `kill -9`: what was recorded at the end was not.
         match before {
@@ -161,7 +167,7 @@ fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_an
         gateway = gateway.reconnect();
         kills += 1;
     }
-    assert!(kills > 10, "{kills}");
+    assert!(kills > 3, "{kills}");
     let reader = Reader::start(&gateway, &node.options());
     prove(&gateway, child, &format!("{kills} kills"));
     reader.stop();

@@ -10,11 +10,14 @@ use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Files of one scan, and folders.
 pub(super) const FOUND_MAX: usize = 65_536;
 /// Links that are followed one after the other.
 const LINKS_MAX: usize = 4;
+/// How often one scan lists a container's folder that keeps changing.
+const LISTINGS_MAX: usize = 8;
 
 /// One `--log-root` or one `--files`.
 #[derive(Debug)]
@@ -190,10 +193,13 @@ pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
 fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
     let Some(root) = &place.root else { return };
     let mut dirs: Vec<(Vec<u8>, usize)> = vec![(Vec::new(), 0)];
+    let mut listings = 1;
     while let Some((dir, level)) = dirs.pop() {
         let is_last = level + 1 == place.levels.len();
-        let mut beyond = 0;
+        let (mut beyond, mut names) = (0, 0);
+        let before = (scanned.files.len(), scanned.refused.len());
         let listed = root.list(&dir, |name, entry| {
+            names ^= xxh3_64(name);
             if !place.wants(level, name) || !is_last && entry == Entry::Other {
                 return;
             }
@@ -209,6 +215,15 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
                 Some(Err(refusal)) => scanned.refused.push(((index, path), refusal)),
             }
         });
+        if is_last && place.is_pods() && listings < LISTINGS_MAX && names != hash_of_names(root, &dir) {
+            // A rotation between listing the names and looking at each hides a file, and those behind it would be read first.
+            scanned.files.truncate(before.0);
+            scanned.refused.truncate(before.1);
+            dirs.push((dir, level));
+            listings += 1;
+            continue;
+        }
+        listings = 1;
         if beyond > 0 {
             scanned.refused.push(((index, dir.clone()), Refusal::TooMany(beyond)));
         }
@@ -219,6 +234,13 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
             Err(refusal) => scanned.refused.push(((index, dir), refusal)),
         }
     }
+}
+
+/// Independent of their order. A folder that cannot be listed counts as empty.
+fn hash_of_names(root: &Root, dir: &[u8]) -> u64 {
+    let mut names = 0;
+    let _ = root.list(dir, |name, _| names ^= xxh3_64(name));
+    names
 }
 
 fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {

@@ -17,6 +17,7 @@ const EVICT_ONE_IN: usize = 16;
 impl OpenFiles {
     pub(in crate::pod_log) fn apply_scan(&mut self, mut scanned: ScanResult, sink: &dyn LogSink, now: Now) {
         self.scans += 1;
+        self.is_scan_stale = false;
         // A container's files in their order; a file under its own name before a link to it.
         scanned.files.sort_by(|a, b| scan_order(a).cmp(&scan_order(b)));
         let mut seen: HashSet<Inode> = HashSet::with_capacity(scanned.files.len());
@@ -79,6 +80,7 @@ impl OpenFiles {
         } else if let Some(closed) = self.closed.get_mut(&inode)
             && closed.len != u64::MAX
             && let Ok(Some(found)) = self.places[name.0].find(name.0, &name.1)
+            && (found.device, found.inode) == inode
         {
             // No file has this size: it is queued once, and again by the next scan if it still waits then.
             closed.len = u64::MAX;
@@ -86,10 +88,10 @@ impl OpenFiles {
         }
     }
 
-    /// Whether a container's file waits for the scan that confirms it.
+    /// Whether a container's file waits for a scan that finds or confirms it.
     pub(in crate::pod_log) fn wants_scan(&self) -> bool {
         let mut files = self.unresolved.keys().filter_map(|inode| self.open.get(inode));
-        files.any(|file| file.scan >= self.scans && self.is_pods(file))
+        self.is_scan_stale || files.any(|file| file.scan >= self.scans && self.is_pods(file))
     }
 
     /// Opens queued files while there are descriptors. True: there was one.
@@ -110,9 +112,12 @@ impl OpenFiles {
         let (file, stat) = match root.open_file(found.target.as_ref().unwrap_or(&found.path), place.is_pods()) {
             OpenResult::Open(file, stat) => (file, stat),
             OpenResult::Refused(why) => return self.refuse((found.place, found.path), why),
-            OpenResult::Gone => return,
+            OpenResult::Gone => return self.postpone_later_files(&found),
         };
         let inode = (stat.st_dev, stat.st_ino);
+        if place.is_pods() && inode != (found.device, found.inode) {
+            return self.postpone_later_files(&found);
+        }
         if self.open.contains_key(&inode) {
             return;
         }
@@ -139,6 +144,15 @@ impl OpenFiles {
         self.unresolved.insert(inode, 0);
         self.groups.entry(group.clone()).or_default().push(inode);
         self.sort_group(&group, now);
+    }
+
+    /// A file was renamed or compressed since the scan. Its container's later files wait for the next scan, which finds it again.
+    fn postpone_later_files(&mut self, missed: &FoundFile) {
+        if self.places[missed.place].is_pods() {
+            let log = (missed.place, container_log(&missed.path));
+            self.queued.retain(|found| (found.place, container_log(&found.path)) != log);
+            self.is_scan_stale = true;
+        }
     }
 
     /// Closes some of the files that have nothing to read. False: there is none.

@@ -73,6 +73,8 @@ pub(super) struct OpenFiles {
     unacked_bytes: u64,
     next_number: u32,
     scans: u64,
+    /// A file of the last scan was rotated before it could be opened.
+    is_scan_stale: bool,
     opened: u64,
     /// Refusals of the last scan: each is reported once.
     refusals: HashSet<(Name, &'static str)>,
@@ -107,6 +109,7 @@ impl OpenFiles {
             unacked_bytes: 0,
             next_number: 1,
             scans: 0,
+            is_scan_stale: false,
             opened: 0,
             refusals: HashSet::new(),
             refused: Counts::new(),
@@ -139,6 +142,10 @@ impl OpenFiles {
         let has_opened = self.open_queued(sink, now);
         let has_resolved = self.resolve_all(sink, now);
         let has_more = self.send(sink, now);
+        // An outbox that is stopping may have refused a file's last bytes: its end would then cut the line that they continue.
+        if sink.stopping() {
+            return false;
+        }
         self.close_finished(sink, now) || has_opened || has_resolved || has_more
     }
 
