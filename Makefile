@@ -1,5 +1,5 @@
 # Two commands: `make run` shows your own machine's telemetry, `make test` proves the product. Both install what they lack.
-.PHONY: run test real kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes bench ui chart fmt lint
+.PHONY: run test real kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes kernels bench bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -56,6 +56,14 @@ nodes:
 # Figures of this machine only, as ratios within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke run.
 bench:
 	@scripts/bench.sh
+
+# Whole stacks, cost and memory of the probe; as root.
+bench-probe:
+	@scripts/probe.sh bench
+
+# Profiles of all languages on four kernels under qemu; `make kernels SUITES=bullseye ONLY=python` runs less.
+kernels:
+	@scripts/probe.sh kernels $(SUITES)
 
 ui:
 	@cd unprivileged-gateway/ui && npm ci --no-audit --no-fund && npm run build

@@ -17,8 +17,14 @@ build() { # build PROGRAM...
     [ "$profile" != quick ] || echo "this build is only partly optimised; for load and measurements: make run PROFILE=release"
 }
 
+# link PROGRAM FOLDER: so that `gateway top` can be typed; an installed gateway is left alone.
+link() {
+    ! command -v gateway >/dev/null && ln -sf "$1" "$2/gateway" && echo "$2/gateway is a link to this build"
+}
+
 if [ "$(id -u)" -ne 0 ]; then
     build gateway
+    link "$CARGO_TARGET_DIR/$profile/gateway" "${CARGO_HOME:-$HOME/.cargo}/bin" || true
     printf 'not root: the gateway runs alone, as you. Profiles and the log files of others need the probe: sudo make run\n'
     exec "$CARGO_TARGET_DIR/$profile/gateway" "$@"
 fi
@@ -31,6 +37,7 @@ build gateway probe
 bin=/var/cache/bulkhead/bin
 install -d -m 0755 /var/cache/bulkhead "$bin"
 install -m 0755 "$CARGO_TARGET_DIR/$profile/gateway" "$CARGO_TARGET_DIR/$profile/probe" "$bin/"
+if link "$bin/gateway" /usr/local/bin; then trap 'rm -f /usr/local/bin/gateway' EXIT; fi
 
 # The gateway: the person who called sudo, else an identity of its own; no capability. It reads the journal as that group.
 uid=${SUDO_UID:-62473}

@@ -90,6 +90,7 @@ step "advisories" scripts/advisories.sh
 step "binaries" cargo test --locked --workspace --profile ci --no-run
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
 step "tests" cargo test --locked --workspace --profile ci --no-fail-fast
+step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
 step "compatibility" contract
 step "real backends" scripts/real.sh --short
 step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh

@@ -7,7 +7,7 @@
  * (CO-RE, from /sys/kernel/btf/vmlinux). Types and numbers come from the kernel's own headers (include/linux/sched.h,
  * include/uapi/linux/bpf.h, arch/x86/include/uapi/asm/ptrace.h).
  *
- * Limitation: a field that is renamed in some kernel is refused at load, by name, and profiling says so.
+ * Limitation: a field that is renamed in some kernel is refused at load, by name, and the probe logs that.
  */
 #ifndef BULKHEAD_KERNEL_H
 #define BULKHEAD_KERNEL_H
@@ -26,17 +26,15 @@ typedef __u32 __wsum;
 
 /* Values of enum bpf_map_type. */
 enum {
-	BPF_MAP_TYPE_HASH = 1,
 	BPF_MAP_TYPE_ARRAY = 2,
 	BPF_MAP_TYPE_PERCPU_ARRAY = 6,
-	BPF_MAP_TYPE_LRU_HASH = 9,
 	BPF_MAP_TYPE_RINGBUF = 27,
 };
 
 /* Flags of map creation, of bpf_get_stack and of bpf_ringbuf_output. */
 enum {
 	BPF_RB_NO_WAKEUP = 1u << 0,
-	BPF_F_NO_PREALLOC = 1u << 0,
+	BPF_RB_FORCE_WAKEUP = 1u << 1,
 	BPF_F_USER_STACK = 1u << 8,
 	BPF_F_MMAPABLE = 1u << 10,
 };
@@ -45,18 +43,24 @@ enum {
 
 struct mm_struct;
 
+struct thread_struct {
+	unsigned long fsbase;
+} CO_RE;
+
 struct task_struct {
+	unsigned int __state;
+	int pid;
+	void *stack;
+	struct thread_struct thread;
 	struct mm_struct *mm;
 	struct task_struct *group_leader;
 	__u64 start_boottime;
 	char comm[16];
 } CO_RE;
 
-/* What bpf_task_pt_regs points at: the registers saved when the thread last entered the kernel. */
-struct pt_regs {
-	unsigned long bp;
-	unsigned long ip;
-	unsigned long sp;
+/* Before 5.14. */
+struct task_struct___old {
+	long state;
 } CO_RE;
 
 /* The context of a perf_event program is fixed ABI (uapi/linux/bpf_perf_event.h): user_regs of x86-64, in this order.
@@ -67,6 +71,7 @@ enum {
 	REGS_IP = 16,
 	REGS_CS = 17,
 	REGS_SP = 19,
+	REGS_WORDS = 21,
 };
 
 #include <bpf/bpf_helpers.h>

@@ -163,6 +163,9 @@ pub struct Stacks {
     pub processes: Vec<Process>,
     /// Sum of all counts.
     pub samples: u64,
+    /// The counts are time that threads slept, in units of `1 / hz` seconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub off_cpu: bool,
 }
 
 /// One process of a window.
@@ -253,6 +256,9 @@ pub struct Status {
     pub ends: Vec<Count>,
     /// Log bytes and files.
     pub log: LogCounts,
+    /// Frames of runtimes that could not be walked or named, by reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub runtime_faults: Vec<Count>,
     /// Files not opened, by reason.
     pub files_refused: Vec<Count>,
     /// Log bytes that will not be read, by reason.

@@ -18,7 +18,7 @@ pub const MAPPINGS_MAX: usize = 65_536;
 pub const LOCATIONS_MAX: usize = 131_072;
 /// Most stacks in a table.
 pub const STACKS_MAX: usize = 131_072;
-/// Most locations in one stack: 127 kernel, 127 native and a Python stack, with room.
+/// Most locations in one stack: 127 kernel and 640 user frames, with a reserve.
 pub const DEPTH_MAX: usize = 1024;
 
 const MAPPING_BYTES: usize = 32;
@@ -100,10 +100,19 @@ pub enum Kind {
     Python = 2,
     /// Not a frame: the root of a stack that was cut, named `[truncated: REASON]`.
     Truncated = 3,
+    /// A Java method, or a stub of the JVM.
+    Java = 4,
+    /// A JavaScript function.
+    JavaScript = 5,
+    /// A PHP function.
+    Php = 6,
+    /// A Ruby method or block.
+    Ruby = 7,
 }
 
 impl Kind {
-    const ALL: [Kind; 4] = [Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated];
+    const ALL: [Kind; 8] =
+        [Kind::User, Kind::Kernel, Kind::Python, Kind::Truncated, Kind::Java, Kind::JavaScript, Kind::Php, Kind::Ruby];
 }
 
 /// A mapped file. Strings are numbers into [`Table::strings`].

@@ -2,7 +2,7 @@
 cpu:
   enabled: true
   hz: 97
-  # Unwind by .eh_frame tables; false: by frame pointers only (see "A patent to know of" in the README).
+  # Unwind by .eh_frame tables; false: by frame pointers only (see docs/probe.md for a patent).
   tables: true
 logs:
   # Plain log files: a name, and the patterns that belong to it. The gateway takes them with `logs: { files: { syslog: { } } }`.

@@ -53,7 +53,8 @@ fn main() -> ExitCode {
         Ok(sandbox) => Arc::new(sandbox),
         Err(e) => return fail(&format!("parser sandbox: {e}")),
     };
-    let options = Options { hz: args.hz, tables: !args.no_tables, window: Duration::from_secs(1) };
+    let options =
+        Options { hz: args.hz, tables: !args.no_tables, window: Duration::from_secs(1), ..Options::default() };
     let profiler = match Profiler::load(&options, sandbox) {
         Ok(profiler) => profiler,
         Err(off) => return fail(&format!("{} is off: {off}", off.feature)),

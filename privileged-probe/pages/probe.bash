@@ -47,7 +47,7 @@ _probe() {
 
     case "${cmd}" in
         probe)
-            opts="-c -h -V --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --peer-uid --peer-group --log-format --help --version run doctor prepare help"
+            opts="-c -h -V --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help --version run doctor prepare help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -85,6 +85,14 @@ _probe() {
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
+                --rows-mib)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --off-cpu-ms)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
                 --peer-uid)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
@@ -105,7 +113,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__doctor)
-            opts="-c -h --json --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --peer-uid --peer-group --log-format --help"
+            opts="-c -h --json --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -140,6 +148,14 @@ _probe() {
                     return 0
                     ;;
                 --window)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --rows-mib)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --off-cpu-ms)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;
@@ -255,7 +271,7 @@ _probe() {
             return 0
             ;;
         probe__subcmd__run)
-            opts="-c -h --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --peer-uid --peer-group --log-format --help"
+            opts="-c -h --config --socket --state --log-root --files --hz --window --no-cpu --no-logs --no-tables --no-languages --rows-mib --off-cpu-ms --peer-uid --peer-group --log-format --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -290,6 +306,14 @@ _probe() {
                     return 0
                     ;;
                 --window)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --rows-mib)
+                    COMPREPLY=($(compgen -f "${cur}"))
+                    return 0
+                    ;;
+                --off-cpu-ms)
                     COMPREPLY=($(compgen -f "${cur}"))
                     return 0
                     ;;

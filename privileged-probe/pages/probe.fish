@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_probe_global_optspecs
-    string join \n c/config= socket= state= log-root= files= hz= window= no-cpu no-logs no-tables peer-uid= peer-group= log-format= h/help V/version
+    string join \n c/config= socket= state= log-root= files= hz= window= no-cpu no-logs no-tables no-languages rows-mib= off-cpu-ms= peer-uid= peer-group= log-format= h/help V/version
 end
 
 function __fish_probe_needs_command
@@ -31,6 +31,8 @@ complete -c probe -n "__fish_probe_needs_command" -l log-root -d 'Folder of pod 
 complete -c probe -n "__fish_probe_needs_command" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_needs_command" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_needs_command" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
+complete -c probe -n "__fish_probe_needs_command" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
+complete -c probe -n "__fish_probe_needs_command" -l off-cpu-ms -d 'Also profile the time that threads sleep, counting sleeps of at least N milliseconds' -r
 complete -c probe -n "__fish_probe_needs_command" -l peer-uid -d 'User id that may connect to the socket' -r
 complete -c probe -n "__fish_probe_needs_command" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_needs_command" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
@@ -39,6 +41,7 @@ json\t'JSON lines'"
 complete -c probe -n "__fish_probe_needs_command" -l no-cpu -d 'No CPU profiles'
 complete -c probe -n "__fish_probe_needs_command" -l no-logs -d 'No log files'
 complete -c probe -n "__fish_probe_needs_command" -l no-tables -d 'No unwinding by .eh_frame tables: frame pointers only'
+complete -c probe -n "__fish_probe_needs_command" -l no-languages -d 'No names of Python, Java, JavaScript, PHP and Ruby functions: only stacks are read from processes'
 complete -c probe -n "__fish_probe_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_needs_command" -s V -l version -d 'Print version'
 complete -c probe -n "__fish_probe_needs_command" -f -a "run" -d 'Run in the foreground (also without a verb)'
@@ -52,6 +55,8 @@ complete -c probe -n "__fish_probe_using_subcommand run" -l log-root -d 'Folder 
 complete -c probe -n "__fish_probe_using_subcommand run" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
+complete -c probe -n "__fish_probe_using_subcommand run" -l off-cpu-ms -d 'Also profile the time that threads sleep, counting sleeps of at least N milliseconds' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l peer-uid -d 'User id that may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand run" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
@@ -60,6 +65,7 @@ json\t'JSON lines'"
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-cpu -d 'No CPU profiles'
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-logs -d 'No log files'
 complete -c probe -n "__fish_probe_using_subcommand run" -l no-tables -d 'No unwinding by .eh_frame tables: frame pointers only'
+complete -c probe -n "__fish_probe_using_subcommand run" -l no-languages -d 'No names of Python, Java, JavaScript, PHP and Ruby functions: only stacks are read from processes'
 complete -c probe -n "__fish_probe_using_subcommand run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s c -l config -d 'Configuration file (YAML)' -r -F
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l socket -d 'Unix socket that the gateway connects to [default: /run/bulkhead/probe.sock]' -r -F
@@ -68,6 +74,8 @@ complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-root -d 'Fold
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l files -d 'Plain log files under a name; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l hz -d 'CPU samples a second and CPU [default: 97]' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l window -d 'Length of one window of stacks, 1s to 60s [default: 15s]' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l rows-mib -d 'Size of the unwind table in MiB [default: 32]' -r
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l off-cpu-ms -d 'Also profile the time that threads sleep, counting sleeps of at least N milliseconds' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-uid -d 'User id that may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l peer-group -d 'Group (name or number) whose members may connect to the socket' -r
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l log-format -d 'How to write the log on stderr: text, json, or by whether stderr is a terminal' -r -f -a "auto\t'Text on a terminal, JSON lines otherwise'
@@ -77,6 +85,7 @@ complete -c probe -n "__fish_probe_using_subcommand doctor" -l json -d 'One JSON
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-cpu -d 'No CPU profiles'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-logs -d 'No log files'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-tables -d 'No unwinding by .eh_frame tables: frame pointers only'
+complete -c probe -n "__fish_probe_using_subcommand doctor" -l no-languages -d 'No names of Python, Java, JavaScript, PHP and Ruby functions: only stacks are read from processes'
 complete -c probe -n "__fish_probe_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l folder -d 'Folder that this user id gets for itself; made if it is missing; may be repeated' -r
 complete -c probe -n "__fish_probe_using_subcommand prepare" -l at-most -d 'Kernel setting that may hold this number at most, such as kernel.perf_event_paranoid; may be repeated' -r

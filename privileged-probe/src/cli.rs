@@ -75,6 +75,15 @@ pub struct Flags {
     /// No unwinding by .eh_frame tables: frame pointers only.
     #[arg(long, env = "BULKHEAD_NO_TABLES")]
     pub no_tables: bool,
+    /// No names of Python, Java, JavaScript, PHP and Ruby functions: only stacks are read from processes.
+    #[arg(long, env = "BULKHEAD_NO_LANGUAGES")]
+    pub no_languages: bool,
+    /// Size of the unwind table in MiB [default: 32].
+    #[arg(long, value_name = "N", env = "BULKHEAD_ROWS_MIB", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub rows_mib: Option<u32>,
+    /// Also profile the time that threads sleep, counting sleeps of at least N milliseconds.
+    #[arg(long, value_name = "N", env = "BULKHEAD_OFF_CPU_MS")]
+    pub off_cpu_ms: Option<u32>,
     /// User id that may connect to the socket.
     #[arg(long, value_name = "N", env = "BULKHEAD_PEER_UID")]
     pub peer_uid: Option<u32>,

@@ -3,6 +3,7 @@
 //! Unknown keys are refused with their position. Limitation: no reload; a probe is started again instead, which loses no log byte.
 
 use crate::cli::{self, Flags};
+pub use crate::profiler::Options as Cpu;
 use crate::profiler::WINDOW;
 use ipc::peer::PeerPolicy;
 use serde::Deserialize;
@@ -35,17 +36,6 @@ pub struct Options {
     pub cpu: Option<Cpu>,
     /// Log files, unless off.
     pub logs: Option<Logs>,
-}
-
-/// CPU profiles.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cpu {
-    /// Samples a second and CPU, 1 to 1000.
-    pub hz: u32,
-    /// Unwind by `.eh_frame` rows.
-    pub tables: bool,
-    /// Length of a window of stacks.
-    pub window: Duration,
 }
 
 /// Log files.
@@ -107,12 +97,23 @@ struct CpuFile {
     enabled: bool,
     hz: u32,
     tables: bool,
+    languages: bool,
+    rows_mib: u32,
+    off_cpu_ms: Option<u32>,
     window: Option<String>,
 }
 
 impl Default for CpuFile {
     fn default() -> CpuFile {
-        CpuFile { enabled: true, hz: HZ, tables: true, window: None }
+        CpuFile {
+            enabled: true,
+            hz: HZ,
+            tables: true,
+            languages: true,
+            rows_mib: crate::profiler::ROWS_MIB,
+            off_cpu_ms: None,
+            window: None,
+        }
     }
 }
 
@@ -168,6 +169,10 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
     let uid = flags.peer_uid.or(file.peer.uid);
     // Without a rule, the socket accepts the probe's own user.
     let own = (uid.is_none() && group.is_none()).then(|| nix::unistd::geteuid().as_raw());
+    let rows_mib = flags.rows_mib.unwrap_or(file.cpu.rows_mib);
+    if !(1..=1024).contains(&rows_mib) {
+        return Err(ConfigError::Value(format!("cpu.rows_mib is {rows_mib}; wanted 1 to 1024")));
+    }
     let hz = flags.hz.unwrap_or(file.cpu.hz);
     if !(1..=1000).contains(&hz) {
         return Err(ConfigError::Value(format!("cpu.hz is {hz}; wanted 1 to 1000 samples a second and CPU")));
@@ -199,6 +204,9 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
         cpu: (file.cpu.enabled && !flags.no_cpu).then_some(Cpu {
             hz,
             tables: file.cpu.tables && !flags.no_tables,
+            languages: file.cpu.languages && !flags.no_languages,
+            rows_mib,
+            off_cpu: flags.off_cpu_ms.or(file.cpu.off_cpu_ms).map(|ms| Duration::from_millis(ms.into())),
             window,
         }),
         logs: (file.logs.enabled && !flags.no_logs).then_some(Logs { roots, files }),
@@ -244,7 +252,7 @@ mod tests {
         assert_eq!(got.socket, Path::new("/b"));
         assert_eq!(got.state, Path::new("/s"));
         assert_eq!(got.peer, PeerPolicy { uid: Some(5), group: Some(0) });
-        assert_eq!(got.cpu, Some(Cpu { hz: 49, tables: false, window: Duration::from_secs(5) }));
+        assert_eq!(got.cpu, Some(Cpu { hz: 49, tables: false, window: Duration::from_secs(5), ..Cpu::default() }));
         let logs = got.logs.expect("on");
         assert_eq!(logs.roots, [Path::new("/r")]);
         let pair = |n: &str, g: &str| (n.to_owned(), g.to_owned());
@@ -260,7 +268,10 @@ mod tests {
         assert_eq!(with("# nothing\n\n", Flags::default()).expect("fine"), none);
         assert_eq!(none.socket, Path::new(SOCKET));
         assert_eq!(none.peer.uid, Some(nix::unistd::geteuid().as_raw()));
-        assert_eq!(none.cpu, Some(Cpu { hz: 97, tables: true, window: WINDOW }));
+        assert_eq!(
+            none.cpu,
+            Some(Cpu { hz: 97, tables: true, window: WINDOW, languages: true, rows_mib: 32, off_cpu: None })
+        );
         assert_eq!(none.logs.expect("on").roots, [Path::new(LOG_ROOT)]);
     }
 

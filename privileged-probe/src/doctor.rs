@@ -5,14 +5,13 @@
 
 use crate::config::{Logs, Options};
 use crate::privilege;
+use crate::profiler::{KERNEL_MIN, KERNEL_NAMES};
 use caps::{CapSet, Capability};
 use nix::unistd::{AccessFlags, access, getegid, geteuid, getgroups};
 use serde::Serialize;
 use std::fmt::Write;
 use std::path::Path;
 
-/// Oldest kernel with every helper the unwinder uses (`bpf_loop`).
-const KERNEL_MIN: (u32, u32) = (5, 17);
 /// Highest `perf_event_paranoid` at which PERFMON is enough.
 const PARANOID_MAX: i32 = 2;
 
@@ -72,16 +71,20 @@ fn machine() -> Vec<CheckResult> {
         CheckResult::new(
             "kernel",
             version(&release).is_some_and(|v| v >= KERNEL_MIN),
-            release,
-            "5.17 or newer",
+            match version(&release) {
+                Some(found) if found >= KERNEL_NAMES => format!("{release}: whole stacks, with kernel names"),
+                Some(found) if found >= KERNEL_MIN => format!("{release}: whole stacks; kernel names need 5.13"),
+                _ => release,
+            },
+            "5.8 or newer",
             "boot a newer kernel; log files work on this one",
         ),
         CheckResult::new(
             "cpu architecture",
             cfg!(target_arch = "x86_64"),
             std::env::consts::ARCH,
-            "x86_64 for unwind tables",
-            "none: frame pointers are followed instead",
+            "x86_64 for profiles",
+            "none; log files work on this one",
         ),
         CheckResult::new(
             "kernel type information (BTF)",

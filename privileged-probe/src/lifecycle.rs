@@ -9,7 +9,7 @@ use crate::config::Options;
 use crate::outbox::Outbox;
 use crate::parser_sandbox::ParserSandbox;
 use crate::privilege::{self, DropCheck, PrivilegeError};
-use crate::profiler::{self, Profiler};
+use crate::profiler::Profiler;
 use crate::serve::{Limits, ListenError, ListeningSocket, SocketServer};
 use crate::{doctor, pod_log, process_status, seccomp};
 use ipc::{Feature, Hello};
@@ -116,7 +116,7 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     }
     let serve = SocketServer { listener: probe_socket.listener, rule: options.peer, hello, limits: Limits::default() };
     let mut supervisor = Threads::new(&outbox);
-    supervisor.spawn("door", move |outbox| serve.run(outbox).map_err(|e| e.to_string()))?;
+    supervisor.spawn("socket", move |outbox| serve.run(outbox).map_err(|e| e.to_string()))?;
 
     if let Some(logs) = logs {
         supervisor.spawn("logs", move |outbox| {
@@ -168,9 +168,8 @@ fn online_cpus() -> Option<String> {
 fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut Vec<Feature>) -> Option<Profiler> {
     let loaded = match &options.cpu {
         Some(cpu) => {
-            let wanted = profiler::Options { hz: cpu.hz, tables: cpu.tables, window: cpu.window };
             // What the doctor finds missing explains a refusal better than the refusal.
-            Profiler::load(&wanted, sandbox).map_err(|off| match doctor::cpu_profiling_blockers() {
+            Profiler::load(cpu, sandbox).map_err(|off| match doctor::cpu_profiling_blockers() {
                 why if why.is_empty() => off.to_string(),
                 why => why,
             })

@@ -51,8 +51,8 @@ const PERF_EVENT_IOC_DISABLE: u64 = 0x2401;
 /// `FIONBIO`: how the standard library makes a socket non-blocking.
 const FIONBIO: u64 = 0x5421;
 
-/// Commands of `bpf` on descriptors we hold: look up, update, delete, next key, object info.
-const BPF_ELEMENTS: &[u64] = &[1, 2, 3, 4, 15];
+/// `BPF_OBJ_GET_INFO_BY_FD`. Maps are used through shared memory.
+const BPF_INFO: &[u64] = &[15];
 const IOCTLS: &[u64] = &[PROCMAP_QUERY, PERF_EVENT_IOC_PERIOD, PERF_EVENT_IOC_ENABLE, PERF_EVENT_IOC_DISABLE, FIONBIO];
 /// `PR_SET_NAME` and `PR_SET_VMA`: a thread that has just started names itself, the allocator names its memory.
 const PRCTLS: &[u64] = &[15, 0x5356_4d41];
@@ -115,7 +115,7 @@ pub const CALLS: &[AllowedCall] = calls! {
     SYS_munmap Any, "memory";
     SYS_mremap Any, "memory";
     SYS_madvise Any, "memory";
-    SYS_bpf Arg(0, BPF_ELEMENTS), "elements of maps that exist; no new map, no new program";
+    SYS_bpf Arg(0, BPF_INFO), "the run time of our program; no new map, no new program";
     SYS_ioctl Arg(1, IOCTLS), "one mapping of a process; the sampling rate; non-blocking sockets";
     SYS_prctl Arg(0, PRCTLS), "names of threads and memory";
     SYS_capget Any, "own capabilities, for Status";

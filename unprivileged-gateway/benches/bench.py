@@ -103,7 +103,7 @@ class Bench:
         if "far" in lanes and self.present("ours"):
             self.slow_links()
         if "scrape" in lanes:
-            for count, series in self.settings.streets:
+            for count, series in self.settings.target_sets:
                 for system in [s for s in self.scrapers if s.binary]:
                     row = self.once(scraping, system, 0, Testbed, count=count, series=series, interval=self.settings.interval)
                     if row:
@@ -151,10 +151,10 @@ def settings_of(arguments):
     parser.add_argument("--bin-dir", type=pathlib.Path, default=ROOT / "target" / "release")
     settings = parser.parse_args(arguments)
     # (targets, series of each), as in the goals.
-    settings.streets = [(2_000, 500), (10_000, 100)]
+    settings.target_sets = [(2_000, 500), (10_000, 100)]
     if settings.short:
         settings.rounds, settings.window, settings.warmup, settings.stall, settings.small = 1, 3, 1, 5, 6
-        settings.streets, settings.interval, settings.intervals = [(100, 50)], 2, 2
+        settings.target_sets, settings.interval, settings.intervals = [(100, 50)], 2, 2
         settings.far_rounds = 1
     return settings
 

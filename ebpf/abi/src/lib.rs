@@ -6,20 +6,17 @@
 
 #![forbid(unsafe_code)]
 
-/// Unwind rows of all files together; 8 bytes each, 32 MiB.
-pub const ROWS_MAX: u32 = 1 << 22;
+mod symbol;
+pub mod table;
+
+pub use symbol::{Language, SymbolRecord, UserFrame};
+
 /// Executable mappings of one process.
-pub const MAPPINGS_MAX: usize = 256;
-/// Processes with tables at one time.
-pub const PROCESSES_MAX: u32 = 4096;
+pub const MAPPINGS_MAX: usize = 1024;
 /// Frames of a kernel stack (`kernel.perf_event_max_stack`).
 pub const KERNEL_FRAMES_MAX: usize = 127;
 /// Frames of a user stack.
-pub const USER_FRAMES_MAX: usize = 127;
-/// Kernel names kept at one time.
-pub const KERNEL_NAMES_MAX: u32 = 16_384;
-/// Bytes of a kernel name, zero-terminated.
-pub const KERNEL_NAME_BYTES: usize = 64;
+pub const USER_FRAMES_MAX: usize = 640;
 
 /// How the caller's frame is found (`enum row_kind`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -97,7 +94,13 @@ impl UnwindRow {
         usize::from(self.kind) < Kind::ALL.len() || (RSP_FAR..RSP_FAR + FAR_STEPS).contains(&self.kind)
     }
 
-    /// The row as the kernel reads it.
+    /// The row without its address, as `struct rule`.
+    fn rule(self) -> u32 {
+        let [_, _, _, _, rule @ ..] = self.to_bytes();
+        u32::from_ne_bytes(rule)
+    }
+
+    /// The row as a parser sends it.
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let [a, b, c, d] = self.pc.to_ne_bytes();
         let [e, f] = self.cfa.to_ne_bytes();
@@ -111,53 +114,11 @@ impl UnwindRow {
     }
 }
 
-/// One executable mapping of a process; addresses in bytes, rows as indices.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(C)]
-pub struct Mapping {
-    /// First address.
-    pub start: u64,
-    /// First address after it.
-    pub end: u64,
-    /// Run-time address minus ELF virtual address.
-    pub bias: u64,
-    /// Where the file's rows begin in the table.
-    pub first_row: u32,
-    /// How many there are; 0: none.
-    pub rows: u32,
-}
-
-/// Bytes of `struct process`.
-pub const PROCESS_BYTES: usize = 16 + 32 * MAPPINGS_MAX;
-
-/// `struct process` as bytes: the address space it describes and its mappings, which must be sorted.
-///
-/// Mappings past [`MAPPINGS_MAX`] are left out; the caller counts them.
-pub fn process_bytes(space: u64, mappings: &[Mapping]) -> Box<[u8; PROCESS_BYTES]> {
-    let mut bytes = Vec::with_capacity(PROCESS_BYTES);
-    let used = &mappings[..mappings.len().min(MAPPINGS_MAX)];
-    bytes.extend_from_slice(&space.to_ne_bytes());
-    bytes.extend_from_slice(&(used.len() as u32).to_ne_bytes());
-    bytes.extend_from_slice(&[0; 4]);
-    for m in used {
-        bytes.extend_from_slice(&m.start.to_ne_bytes());
-        bytes.extend_from_slice(&m.end.to_ne_bytes());
-        bytes.extend_from_slice(&m.bias.to_ne_bytes());
-        bytes.extend_from_slice(&m.first_row.to_ne_bytes());
-        bytes.extend_from_slice(&m.rows.to_ne_bytes());
-    }
-    bytes.resize(PROCESS_BYTES, 0);
-    match bytes.into_boxed_slice().try_into() {
-        Ok(array) => array,
-        Err(_) => Box::new([0; PROCESS_BYTES]),
-    }
-}
-
 /// Bytes of a sample before its frames.
 pub const HEADER_BYTES: usize = 64;
 
 /// The head of a sample, as the ring carries it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SampleHeader {
     /// Process.
     pub tgid: u32,
@@ -179,8 +140,26 @@ pub struct SampleHeader {
     pub end: u16,
     /// Frames stepped over by frame pointer.
     pub gaps: u16,
+    /// 0: a tick of the clock. Otherwise the thread goes to sleep, and stands for so many that do.
+    pub sleeps: u32,
     /// Name of the process.
     pub comm: [u8; 16],
+}
+
+/// `struct wake_up`: a thread whose sleep was sampled runs again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WakeUp {
+    pub tid: u32,
+    /// CLOCK_MONOTONIC.
+    pub time_ns: u64,
+}
+
+impl WakeUp {
+    /// `None`: it is another kind of record.
+    pub fn parse(record: &[u8]) -> Option<WakeUp> {
+        let ([tid, time_ns], []) = record.as_chunks() else { return None };
+        Some(WakeUp { tid: u64::from_ne_bytes(*tid) as u32, time_ns: u64::from_ne_bytes(*time_ns) })
+    }
 }
 
 fn word<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
@@ -203,10 +182,11 @@ impl SampleHeader {
             user_frames: u16::from_ne_bytes(word(record, 38)?),
             end: u16::from_ne_bytes(word(record, 40)?),
             gaps: u16::from_ne_bytes(word(record, 42)?),
+            sleeps: u32::from_ne_bytes(word(record, 44)?),
             comm: word(record, 48)?,
         };
         let (kernel, user) = (usize::from(header.kernel_frames), usize::from(header.user_frames));
-        if kernel > KERNEL_FRAMES_MAX || user > USER_FRAMES_MAX + KERNEL_FRAMES_MAX {
+        if kernel > KERNEL_FRAMES_MAX || user > USER_FRAMES_MAX {
             return None;
         }
         Some((header, record.get(HEADER_BYTES..HEADER_BYTES + (kernel + user) * 8)?))
@@ -227,13 +207,24 @@ pub enum Counter {
     Sent = 3,
     /// Of those, refused by a full ring.
     Lost = 4,
+    /// The interpreter does not list the sampled thread.
+    NoThread = 5,
+    /// A runtime's frame is unreadable, or of the wrong type.
+    BadFrame = 6,
+    /// The name of such a frame is unreadable.
+    BadName = 7,
+    /// An interpreter's list of frames did not end.
+    TooDeep = 8,
+    /// A sampled sleep found no place.
+    SleepLost = 9,
+    /// The ring refused the end of a sleep.
+    WakeLost = 10,
 }
 
-/// Index of the control cell: 1 keeps every sample, 5 one in five, 0 none.
-pub const CONTROL_KEEP_ONE_OF: u32 = 0;
+/// Cells of counters for each CPU.
+pub const COUNTERS: usize = 16;
 
 const _: () = assert!(size_of::<UnwindRow>() == UnwindRow::BYTES && align_of::<UnwindRow>() == 4);
-const _: () = assert!(size_of::<Mapping>() == 32);
 
 #[cfg(test)]
 mod tests {
@@ -256,16 +247,20 @@ mod tests {
 
     #[test]
     fn the_limits_of_both_sides_are_equal() {
-        assert_eq!(defined("ROWS_MAX"), "(1u");
-        assert!(c_side().contains("#define ROWS_MAX (1u << 22)"));
-        assert_eq!(ROWS_MAX, 1 << 22);
         for (name, value) in [
-            ("MAPPINGS_MAX", MAPPINGS_MAX as u64),
-            ("PROCESSES_MAX", u64::from(PROCESSES_MAX)),
-            ("KERNEL_FRAMES_MAX", KERNEL_FRAMES_MAX as u64),
-            ("USER_FRAMES_MAX", USER_FRAMES_MAX as u64),
-            ("KERNEL_NAMES_MAX", u64::from(KERNEL_NAMES_MAX)),
-            ("KERNEL_NAME_BYTES", KERNEL_NAME_BYTES as u64),
+            ("MAPPINGS_MAX", MAPPINGS_MAX),
+            ("KERNEL_FRAMES_MAX", KERNEL_FRAMES_MAX),
+            ("USER_FRAMES_MAX", USER_FRAMES_MAX),
+            ("COUNTERS", COUNTERS),
+            ("TEXT_BYTES", symbol::TEXT_BYTES),
+            ("LANGUAGE_SHIFT", symbol::LANGUAGE_SHIFT),
+            ("BOUNDARY_SHIFT", symbol::BOUNDARY_SHIFT),
+            ("RUNTIME_WORDS", table::RUNTIME_WORDS),
+            ("CELL_KEEP_ONE_OF", table::CELL_KEEP_ONE_OF),
+            ("CELL_GENERATION", table::CELL_GENERATION),
+            ("CELL_DIRECTORY", table::CELL_DIRECTORY),
+            ("BUCKETS", table::BUCKETS),
+            ("BUCKET_CELLS", table::BUCKET_CELLS),
         ] {
             assert_eq!(defined(name), value.to_string(), "{name}");
         }
@@ -292,6 +287,10 @@ mod tests {
             ("COUNT_THINNED", Counter::Throttled),
             ("COUNT_SENT", Counter::Sent),
             ("COUNT_LOST", Counter::Lost),
+            ("COUNT_NO_THREAD", Counter::NoThread),
+            ("COUNT_BAD_FRAME", Counter::BadFrame),
+            ("COUNT_BAD_NAME", Counter::BadName),
+            ("COUNT_TOO_DEEP", Counter::TooDeep),
         ] {
             assert_eq!(enumerated(name), counter as u64, "{name}");
         }
@@ -319,13 +318,5 @@ mod tests {
         }
         record[37] = 0xff;
         assert!(SampleHeader::parse(&record).is_none(), "more kernel frames than there can be");
-    }
-
-    #[test]
-    fn mappings_beyond_the_limit_are_left_out() {
-        let many = vec![Mapping { start: 1, end: 2, bias: 3, first_row: 4, rows: 5 }; MAPPINGS_MAX + 10];
-        let bytes = process_bytes(7, &many);
-        assert_eq!(bytes[8..12], (MAPPINGS_MAX as u32).to_ne_bytes());
-        assert_eq!(bytes[..8], 7u64.to_ne_bytes());
     }
 }

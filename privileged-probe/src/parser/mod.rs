@@ -3,10 +3,13 @@
 //! This runs in a process of its own without a single right ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
 //! that comes back, and it is checked by the reader. Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from
 //! `.symtab` and `.dynsym`, else the start of the function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped:
-//! a file's owner may truncate it at any moment. Limitation: no DWARF line tables and no separate debug files.
+//! a file's owner may truncate it at any moment. Limitation: no DWARF line tables.
 
+mod go_symbols;
 pub(crate) mod names;
+mod perf_map;
 pub(crate) mod rows;
+mod runtime;
 pub mod wire;
 
 use gimli::BaseAddresses;
@@ -16,13 +19,13 @@ use object::{LittleEndian, Object, ObjectSection, ReadRef};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
-pub use wire::{Function, Layout, ParseReply, Segment};
+pub use wire::{Function, Layout, ParseReply, Runtime, Segment};
 
 /// Largest executable that is looked at, bytes. Only the parts needed are read.
 pub const FILE_BYTES_MAX: u64 = 16 << 30;
 /// Largest section that is read, bytes.
 const SECTION_BYTES_MAX: u64 = 256 << 20;
-/// Most rows of one file, three eighths of the table: the largest file met, a compiler's LLVM, has 1.23 million.
+/// Most rows of one file: the largest file met, a compiler's LLVM, has 1.23 million.
 pub const ROWS_PER_FILE_MAX: usize = 3 << 19;
 /// Most executable segments of one file.
 pub const SEGMENTS_MAX: usize = 64;
@@ -38,14 +41,19 @@ pub enum ParseRequest {
     Layout,
     /// The functions around these ELF virtual addresses; sorted, at most [`ADDRESSES_MAX`].
     Names(Vec<u64>),
+    /// The same for run-time addresses, from a `/tmp/perf-PID.map`.
+    PerfMap(Vec<u64>),
 }
 
 /// Answers from bytes. Whatever they are, this returns or the process ends; it never reads outside them.
 pub fn answer<'d, R: ReadRef<'d>>(data: R, question: &ParseRequest) -> ParseReply {
-    let got = parse(data).and_then(|elf| match question {
-        ParseRequest::Layout => layout(&elf).map(ParseReply::Layout),
-        ParseRequest::Names(addresses) => names::functions(&elf, addresses).map(ParseReply::Names),
-    });
+    let got = match question {
+        ParseRequest::Layout => parse(data).and_then(|elf| layout(&elf)).map(ParseReply::Layout),
+        ParseRequest::Names(addresses) => {
+            parse(data).and_then(|elf| names::functions(&elf, addresses)).map(ParseReply::Names)
+        }
+        ParseRequest::PerfMap(addresses) => perf_map::functions(data, addresses).map(ParseReply::Names),
+    };
     got.unwrap_or_else(ParseReply::Rejected)
 }
 
@@ -83,7 +91,16 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
         Some((bytes, bases)) => rows::rows(bytes, &bases),
         None => Some(Vec::new()),
     };
-    Ok(Layout { segments, build_id, too_many_rows: rows.is_none(), rows: rows.unwrap_or_default() })
+    let (runtime, unsupported) =
+        runtime::recognise(elf).map_or_else(|why| (None, why), |runtime| (runtime, String::new()));
+    Ok(Layout {
+        segments,
+        build_id,
+        runtime,
+        unsupported,
+        too_many_rows: rows.is_none(),
+        rows: rows.unwrap_or_default(),
+    })
 }
 
 /// The unwind section and where it and its neighbours are; `None` if there is none.

@@ -40,11 +40,19 @@ pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
     }
     consider(elf.elf_symbol_table(), &wanted, &frames, &mut best);
     consider(elf.elf_dynamic_symbol_table(), &wanted, &frames, &mut best);
+    let embedded = mini_debug_info(elf).unwrap_or_default();
+    if let Ok(embedded) = super::parse(&embedded[..]) {
+        consider(embedded.elf_symbol_table(), &wanted, &frames, &mut best);
+    }
+    let go = best.iter().any(Option::is_none).then(|| super::go_symbols::GoSymbols::of(elf)).flatten();
     let mut out: Vec<Function> = Vec::new();
     let mut bytes = 0;
     for (address, best) in wanted.iter().zip(best) {
         let function = match best {
             Some(best) => Function { start: best.start, end: best.end, name: readable(&best.name) },
+            None if let Some((start, end, name)) = go.as_ref().and_then(|go| go.function(*address)) => {
+                Function { start, end, name: readable(name) }
+            }
             None => match around(&frames, *address) {
                 Some((start, end)) => Function { start, end, name: String::new() },
                 None => continue,
@@ -59,6 +67,12 @@ pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
     out.sort_by_key(|f| (f.start, f.end));
     out.dedup();
     Ok(out)
+}
+
+/// `.gnu_debugdata`: an xz-compressed ELF file with the symbols that Fedora and its relatives strip. The parser's memory limit bounds it.
+fn mini_debug_info<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Option<Vec<u8>> {
+    let (mut compressed, mut file) = (elf.section_by_name(".gnu_debugdata")?.data().ok()?, Vec::new());
+    lzma_rs::xz_decompress(&mut compressed, &mut file).ok().map(|()| file)
 }
 
 /// Begin and end of every function that `.eh_frame` knows, sorted.
@@ -121,7 +135,7 @@ fn better(start: u64, rank: u8, name: &[u8], old: &BestSymbol) -> bool {
 }
 
 /// A name for users: Rust and C++ names demangled, parameters left out, never longer than [`NAME_BYTES_MAX`].
-fn readable(raw: &[u8]) -> String {
+pub(super) fn readable(raw: &[u8]) -> String {
     let raw = raw.get(..raw.len().min(NAME_BYTES_MAX)).unwrap_or_default();
     let text = String::from_utf8_lossy(raw);
     let long = demangled(&text).unwrap_or_else(|| text.into_owned());

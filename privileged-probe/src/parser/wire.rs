@@ -4,7 +4,8 @@
 //! parser can only cause wrong names and stacks for its own file.
 
 use super::{ADDRESSES_MAX, NAME_BYTES_MAX, ROWS_PER_FILE_MAX, SEGMENTS_MAX};
-use ebpf_abi::UnwindRow;
+use ebpf_abi::table::RUNTIME_WORDS;
+use ebpf_abi::{Language, UnwindRow};
 use thiserror::Error;
 
 const MAGIC: [u8; 4] = *b"BKP1";
@@ -37,6 +38,30 @@ pub struct Layout {
     pub rows: Vec<UnwindRow>,
     /// There are more than [`ROWS_PER_FILE_MAX`] of them, and `rows` is empty.
     pub too_many_rows: bool,
+    /// The language runtime that the file contains.
+    pub runtime: Option<Runtime>,
+    /// Why a runtime that it contains cannot be walked; empty otherwise.
+    pub unsupported: String,
+}
+
+/// What the BPF program has to know of a runtime: the fields of its struct in `ebpf/programs`, addresses first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Runtime {
+    /// Which struct.
+    pub language: Language,
+    /// ELF virtual addresses; 0: absent.
+    pub addresses: Vec<u32>,
+    /// Offsets and type tags.
+    pub numbers: Vec<u16>,
+}
+
+impl Runtime {
+    /// The struct for a process that maps the file with `bias`.
+    pub fn words(&self, bias: u64) -> Vec<u64> {
+        let relocated =
+            self.addresses.iter().map(|address| if *address == 0 { 0 } else { bias.wrapping_add((*address).into()) });
+        relocated.chain(self.numbers.iter().map(|number| u64::from(*number))).collect()
+    }
 }
 
 /// One function; the name is empty where only `.eh_frame` knows it.
@@ -100,6 +125,15 @@ impl ParseReply {
                 for row in &layout.rows {
                     out.extend_from_slice(&row.to_bytes());
                 }
+                count(&mut out, layout.unsupported.len());
+                out.extend_from_slice(layout.unsupported.as_bytes());
+                out.push(layout.runtime.as_ref().map_or(0, |runtime| runtime.language as u8));
+                if let Some(Runtime { addresses, numbers, .. }) = &layout.runtime {
+                    count(&mut out, addresses.len());
+                    out.extend(addresses.iter().flat_map(|address| address.to_le_bytes()));
+                    count(&mut out, numbers.len());
+                    out.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
+                }
             }
             ParseReply::Names(functions) => {
                 out.push(2);
@@ -154,7 +188,18 @@ fn layout(r: &mut Reader<'_>) -> Result<Layout, Malformed> {
     if !rows.is_sorted_by(|a, b| a.pc < b.pc) {
         return Err(Malformed::Rule("rows that do not rise"));
     }
-    Ok(Layout { segments, build_id, rows, too_many_rows: too_many != 0 })
+    let unsupported = r.text("reason", REASON_BYTES_MAX)?;
+    Ok(Layout { segments, build_id, rows, too_many_rows: too_many != 0, runtime: runtime(r)?, unsupported })
+}
+
+fn runtime(r: &mut Reader<'_>) -> Result<Option<Runtime>, Malformed> {
+    let [number @ 1..=u8::MAX] = r.take("runtime")? else { return Ok(None) };
+    let language = Language::from_number(number.into()).ok_or(Malformed::Rule("an unknown language"))?;
+    let count = r.count("runtime", RUNTIME_WORDS)?;
+    let addresses = (0..count).map(|_| r.take("runtime").map(u32::from_le_bytes)).collect::<Result<_, _>>()?;
+    let count = r.count("runtime", RUNTIME_WORDS - count)?;
+    let numbers = (0..count).map(|_| r.take("runtime").map(u16::from_le_bytes)).collect::<Result<_, _>>()?;
+    Ok(Some(Runtime { language, addresses, numbers }))
 }
 
 fn functions(r: &mut Reader<'_>) -> Result<Vec<Function>, Malformed> {
@@ -217,6 +262,8 @@ mod tests {
             build_id: vec![1; 20],
             rows: vec![row(1), row(7)],
             too_many_rows: true,
+            runtime: Some(Runtime { language: Language::Php, addresses: vec![1, 2, 3], numbers: vec![152] }),
+            unsupported: "too old".into(),
         };
         let f = |start, name: &str| Function { start, end: start + 1, name: name.into() };
         vec![

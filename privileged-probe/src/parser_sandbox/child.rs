@@ -21,8 +21,8 @@ use std::process::exit;
 pub(crate) const PARSERS_MAX: usize = 24;
 /// Address space of a parser, bytes.
 const PARSER_MEMORY_BYTES: u64 = 512 << 20;
-/// Processor time of a parser, seconds.
-const PARSER_CPU_SECONDS: u64 = 2;
+/// Processor time of a parser, seconds. On an emulated machine node and libjvm need more than 2.
+const PARSER_CPU_SECONDS: u64 = 8;
 /// The same for decompressing a log file. It has no limit by the clock: it waits for as long as the gateway does.
 const GUNZIP_CPU_SECONDS: u64 = 300;
 /// Files other than standard error and the control socket that the sandbox holds.
@@ -67,11 +67,11 @@ enum Task {
 }
 
 fn task(bytes: &[u8]) -> Option<Task> {
+    let addresses = |rest: &[u8]| rest.as_chunks().0.iter().map(|address| u64::from_le_bytes(*address)).collect();
     match bytes.split_first()? {
         (0, []) => Some(Task::Parse(ParseRequest::Layout)),
-        (1, rest) => Some(Task::Parse(ParseRequest::Names(
-            rest.as_chunks::<8>().0.iter().map(|a| u64::from_le_bytes(*a)).collect(),
-        ))),
+        (1, rest) => Some(Task::Parse(ParseRequest::Names(addresses(rest)))),
+        (3, rest) => Some(Task::Parse(ParseRequest::PerfMap(addresses(rest)))),
         (&GUNZIP, rest) => gzip::Request::decode(rest).map(Task::Gunzip),
         _ => None,
     }
@@ -86,7 +86,7 @@ fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     if getppid() != parent {
         return Err("the probe is gone already".into());
     }
-    let _ = prctl::set_name(c"nursery");
+    let _ = prctl::set_name(c"sandbox");
     // A Ctrl-C goes to the whole group; the sandbox ends when the probe does, not before.
     let mut ignored = SigSet::empty();
     [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP].into_iter().for_each(|s| ignored.add(s));

@@ -159,8 +159,8 @@ impl gzip::Sandbox for ParserSandbox {
 fn request(question: &ParseRequest) -> Vec<u8> {
     match question {
         ParseRequest::Layout => vec![0],
-        ParseRequest::Names(addresses) => {
-            let mut out = vec![1];
+        ParseRequest::Names(addresses) | ParseRequest::PerfMap(addresses) => {
+            let mut out = vec![if matches!(question, ParseRequest::Names(_)) { 1 } else { 3 }];
             addresses.iter().take(ADDRESSES_MAX).for_each(|a| out.extend_from_slice(&a.to_le_bytes()));
             out
         }

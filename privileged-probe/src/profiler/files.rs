@@ -1,25 +1,25 @@
-//! A cache of executables: their rows in the unwind table, and the names of their functions.
+//! A file with code: its segments, and the names of its functions.
 //!
-//! Unused entries stay while there is space, since short-lived programs return. A descriptor is held only while a process runs the
+//! A descriptor is held only while a process runs the
 //! file, so a container's file system can be unmounted. Only names that were needed are cached.
 
 use super::open::Key;
-use super::rows::Range;
+use super::shared::lock;
 use crate::parser::{Function, Segment};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Most functions remembered for one file.
 const FUNCTIONS_MAX: usize = 32_768;
 
 /// What is known about names.
 #[derive(Debug, Default)]
-pub(super) struct FunctionNames {
+struct FunctionNames {
     /// Start to end and name, ELF virtual addresses.
     functions: BTreeMap<u64, (u64, Arc<str>)>,
     /// Its parser died: it is not parsed again.
-    pub(super) given_up: bool,
+    given_up: bool,
 }
 
 /// One executable or library.
@@ -33,34 +33,26 @@ pub(super) struct Executable {
     pub(super) build_id: String,
     /// Executable segments.
     pub(super) segments: Vec<Segment>,
-    /// Rows in the table.
-    pub(super) rows: Range,
     names: Mutex<FunctionNames>,
     file: Mutex<Option<Arc<File>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Executable {
-    pub(super) fn new(
-        key: Key,
-        path: String,
-        build_id: &[u8],
-        segments: Vec<Segment>,
-        rows: Range,
-        file: File,
-    ) -> Executable {
+    pub(super) fn new(key: Key, path: String, build_id: &[u8], segments: Vec<Segment>, file: File) -> Executable {
         Executable {
             key,
             path,
             build_id: build_id.iter().map(|b| format!("{b:02x}")).collect(),
             segments,
-            rows,
             names: Mutex::default(),
             file: Mutex::new(Some(Arc::new(file))),
         }
+    }
+
+    /// For the names of a map file.
+    pub(super) fn names_only(key: Key) -> Executable {
+        let (names, file) = Default::default();
+        Executable { key, path: String::new(), build_id: String::new(), segments: Vec::new(), names, file }
     }
 
     /// Last element of the path.
@@ -139,7 +131,7 @@ mod tests {
 
     fn executable(segments: Vec<Segment>) -> Executable {
         let file = File::open("/dev/null").expect("null");
-        Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, (0, 0), file)
+        Executable::new(Key::VDSO, "/usr/lib/libx.so".into(), &[0xab, 1], segments, file)
     }
 
     #[test]

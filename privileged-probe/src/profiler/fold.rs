@@ -1,24 +1,19 @@
 //! A finished window becomes tables: one for each container, or for each command name outside of containers.
 //!
-//! Addresses without a name are resolved first, one request a file, for at most [`NAMING_AT_MOST`]. Stacks are written leaf first,
+//! Addresses without a name are resolved first ([`naming`]). Stacks are written leaf first,
 //! kernel before user frames; a truncated one gets a root with the reason. A table that outgrows a frame is split.
 
 use super::files::Executable;
+use super::naming::{self, PerfMaps};
 use super::shared::{Program, Shared};
 use super::window::{ProcessInfo, ProcessKey, RawStack, Window};
-use crate::parser::{ADDRESSES_MAX, ParseReply, ParseRequest};
-use crate::parser_sandbox::{ParseFailure, ParserSandbox};
+use crate::parser_sandbox::ParserSandbox;
+use ebpf_abi::Language;
 use ipc::stacks::{Kind, Location, Mapping, Stack, StringTable, Table, UnwindEnd};
 use ipc::{Process, Stacks};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs::File;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-/// Longest time one window's names may take.
-const NAMING_AT_MOST: Duration = Duration::from_secs(8);
-/// Files per batch of requests.
-const FILES_AT_ONCE: usize = 16;
 /// Stacks in one table; Pyroscope takes 16,000 samples a profile.
 const STACKS_MAX: usize = 16_000;
 /// Bytes of one table, a little below what the socket carries.
@@ -30,10 +25,8 @@ pub(super) struct WindowTimes {
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
     pub(super) hz: u32,
+    pub(super) off_cpu: bool,
 }
-
-/// Name of a kernel address, if the kernel side has made it.
-pub(super) type KernelName<'a> = dyn FnMut(u64) -> Option<Arc<str>> + 'a;
 
 /// Tables of a window, ready for the socket.
 pub(super) fn fold(
@@ -41,12 +34,12 @@ pub(super) fn fold(
     span: WindowTimes,
     shared: &Shared,
     sandbox: &ParserSandbox,
-    kernel: &mut KernelName<'_>,
+    perf_maps: &mut PerfMaps,
 ) -> Vec<(Stacks, Vec<u8>)> {
     let raws: Vec<RawStack> = window.stacks().collect();
     let programs: HashMap<ProcessKey, Arc<Program>> =
         window.seen.keys().filter_map(|who| Some((*who, shared.program(*who)?))).collect();
-    resolve_names(&raws, &programs, sandbox);
+    naming::resolve(&raws, &programs, perf_maps, shared, sandbox);
     let mut groups: BTreeMap<(String, String), Builder> = BTreeMap::new();
     let mut done = Vec::new();
     for raw in &raws {
@@ -59,6 +52,7 @@ pub(super) fn fold(
             from_ns: span.from_ns,
             to_ns: span.to_ns,
             hz: span.hz,
+            off_cpu: span.off_cpu,
             comm: seen.comm.clone(),
             container: home.container.clone(),
             pod_uid: home.pod_uid.clone(),
@@ -66,7 +60,7 @@ pub(super) fn fold(
             ..Stacks::default()
         };
         let builder = groups.entry(key).or_insert_with(|| Builder::new(first()));
-        builder.add(raw, seen, program, kernel);
+        builder.add(raw, seen, program, perf_maps.get(&raw.who).map(Arc::as_ref), shared);
         if builder.full() {
             let fresh = Builder::new(first());
             done.push(std::mem::replace(builder, fresh).finish());
@@ -75,51 +69,6 @@ pub(super) fn fold(
     done.extend(groups.into_values().map(Builder::finish));
     done.retain(|(stacks, _)| stacks.samples > 0);
     done
-}
-
-/// An address as it is looked up: for callers the call, which is before the return address.
-fn lookup_address(at: usize, address: u64) -> u64 {
-    if at == 0 { address } else { address.wrapping_sub(1) }
-}
-
-fn resolve_names(raws: &[RawStack], programs: &HashMap<ProcessKey, Arc<Program>>, sandbox: &ParserSandbox) {
-    let mut wanted: BTreeMap<super::open::Key, (Arc<Executable>, BTreeSet<u64>)> = BTreeMap::new();
-    for raw in raws {
-        let Some(program) = programs.get(&raw.who) else { continue };
-        for (at, address) in raw.user.iter().enumerate() {
-            let address = lookup_address(at, *address);
-            let Some((executable, bias)) = program.part(address).and_then(|(_, p)| p.code.as_ref()) else { continue };
-            let address = address.wrapping_sub(*bias);
-            if executable.function(address).is_none() && executable.can_take_request() {
-                let (_, addresses) =
-                    wanted.entry(executable.key).or_insert_with(|| (executable.clone(), BTreeSet::new()));
-                if addresses.len() < ADDRESSES_MAX {
-                    addresses.insert(address);
-                }
-            }
-        }
-    }
-    let jobs: Vec<(Arc<Executable>, Arc<File>, ParseRequest)> = wanted
-        .into_values()
-        .filter_map(|(executable, a)| {
-            executable.file().map(|f| (executable, f, ParseRequest::Names(a.into_iter().collect())))
-        })
-        .collect();
-    let begun = Instant::now();
-    for some in jobs.chunks(FILES_AT_ONCE) {
-        if begun.elapsed() > NAMING_AT_MOST {
-            tracing::warn!("naming functions takes too long; the rest of this window keeps addresses");
-            return;
-        }
-        let questions: Vec<(&File, ParseRequest)> = some.iter().map(|(_, f, q)| (&**f, q.clone())).collect();
-        for ((executable, _, _), answer) in some.iter().zip(sandbox.submit(&questions)) {
-            match answer {
-                Ok(ParseReply::Names(functions)) => executable.add_functions(functions),
-                Err(ParseFailure::SandboxGone) => return,
-                Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => executable.disable_names(),
-            }
-        }
-    }
 }
 
 /// One table in the making.
@@ -150,17 +99,31 @@ impl Builder {
         self.table.stacks.len() >= STACKS_MAX || self.bytes >= TABLE_BYTES_MAX
     }
 
-    fn add(&mut self, raw: &RawStack, seen: &ProcessInfo, program: Option<&Program>, kernel: &mut KernelName<'_>) {
+    fn add(
+        &mut self,
+        raw: &RawStack,
+        seen: &ProcessInfo,
+        program: Option<&Program>,
+        perf_map: Option<&Executable>,
+        shared: &Shared,
+    ) {
         let process = self.process(raw.who.0, &seen.comm);
         let mut locations = Vec::with_capacity(raw.kernel.len() + raw.user.len() + 1);
         for address in &raw.kernel {
-            let name = kernel(*address);
+            let name = shared.symbols().get(*address).map(|symbol| symbol.name);
+            if self.stacks.off_cpu && name.as_deref() == Some("__schedule") {
+                // The frames before it are those of the tracepoint.
+                locations.clear();
+            }
             // Only the name leaves: addresses of the kernel are confidential.
             let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), Kind::Kernel);
             locations.push(self.location(location));
         }
-        for (at, address) in raw.user.iter().enumerate() {
-            let location = self.user(raw.who, lookup_address(at, *address), program);
+        for frame in &raw.user {
+            let location = match frame.language {
+                Some(language) => self.runtime_frame(language, frame.value, shared),
+                None => self.user(raw.who, frame.value, program, perf_map),
+            };
             locations.push(self.location(location));
         }
         if !matches!(raw.end, UnwindEnd::Complete | UnwindEnd::KernelOnly) {
@@ -180,7 +143,25 @@ impl Builder {
         })
     }
 
-    fn user(&mut self, who: ProcessKey, address: u64, program: Option<&Program>) -> Location {
+    fn runtime_frame(&mut self, language: Language, frame: u64, shared: &Shared) -> Location {
+        let (kind, unnamed) = match language {
+            Language::Python => (Kind::Python, "[python]"),
+            Language::Java => (Kind::Java, "[java]"),
+            Language::JavaScript => (Kind::JavaScript, "[javascript]"),
+            Language::Php => (Kind::Php, "[php]"),
+            Language::Ruby => (Kind::Ruby, "[ruby]"),
+        };
+        let Some(symbol) = shared.symbols().get(frame) else { return self.named(0, 0, unnamed, kind) };
+        Location { file: self.text(&symbol.file), line: symbol.line, ..self.named(0, 0, &symbol.name, kind) }
+    }
+
+    fn user(
+        &mut self,
+        who: ProcessKey,
+        address: u64,
+        program: Option<&Program>,
+        perf_map: Option<&Executable>,
+    ) -> Location {
         let Some((number, part)) = program.and_then(|p| p.part(address)) else {
             return self.named(address, 0, "[unknown]", Kind::User);
         };
@@ -204,6 +185,7 @@ impl Builder {
                     .function(inside)
                     .map_or_else(|| format!("{}+{inside:#x}", executable.base()).into(), |(_, name)| name)
             }
+            None if let Some((_, name)) = perf_map.and_then(|names| names.function(address)) => name,
             // Code made at run time: an address in it means nothing later.
             None if part.path.is_empty() => "[jit]".into(),
             None => {
@@ -256,8 +238,9 @@ mod tests {
     use super::*;
     use crate::parser::Function;
     use ebpf_abi::SampleHeader;
+    use std::fs::File;
 
-    const SPAN: WindowTimes = WindowTimes { from_ns: 1, to_ns: 2, hz: 97 };
+    const SPAN: WindowTimes = WindowTimes { from_ns: 1, to_ns: 2, hz: 97, off_cpu: false };
 
     fn header(tgid: u32, kernel: u16, user: u16, end: UnwindEnd) -> SampleHeader {
         let mut comm = [0; 16];
@@ -273,18 +256,19 @@ mod tests {
             user_frames: user,
             end: end as u16,
             gaps: 0,
+            sleeps: 0,
             comm,
         }
     }
 
     fn add(window: &mut Window, header: &SampleHeader, frames: &[u64]) {
         let bytes: Vec<u8> = frames.iter().flat_map(|f| f.to_ne_bytes()).collect();
-        window.add(header, &bytes);
+        window.add(header, &bytes, 1);
     }
 
     fn program(container: &str) -> Arc<Program> {
         let file = File::open("/dev/null").expect("null");
-        let executable = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], (0, 0), file);
+        let executable = Executable::new(super::super::open::Key::VDSO, "/bin/work".into(), &[7], vec![], file);
         let f = |start, end, name: &str| Function { start, end, name: name.into() };
         executable.add_functions(vec![f(0x100, 0x200, "main"), f(0x200, 0x300, "")]);
         executable.disable_names();
@@ -298,8 +282,8 @@ mod tests {
     }
 
     fn run(window: &Window, shared: &Shared) -> Vec<(Stacks, Table)> {
-        let mut kernel = |a: u64| (a == 0xf00).then(|| "sys_thing".into());
-        fold(window, SPAN, shared, &ParserSandbox::disconnected(), &mut kernel)
+        shared.symbols().add(&ebpf_abi::SymbolRecord { frame: 0xf00, name: "sys_thing".into(), ..Default::default() });
+        fold(window, SPAN, shared, &ParserSandbox::disconnected(), &mut PerfMaps::new())
             .into_iter()
             .map(|(s, bulk)| (s, Table::decode(&bulk).expect("our own table")))
             .collect()
@@ -374,7 +358,7 @@ mod tests {
             let frames: Vec<u64> = (0..40).map(|n| (i << 20) | (n << 8)).collect();
             add(&mut window, &header(5, 0, 40, UnwindEnd::NoMapping), &frames);
         }
-        let got = fold(&window, SPAN, &shared, &ParserSandbox::disconnected(), &mut |_| None);
+        let got = fold(&window, SPAN, &shared, &ParserSandbox::disconnected(), &mut PerfMaps::new());
         assert!(got.len() > 1);
         assert!(got.iter().all(|(_, bulk)| bulk.len() <= ipc::STACKS_BULK_BYTES_MAX));
         assert_eq!(got.iter().map(|(s, _)| s.samples).sum::<u64>() + window.dropped, 40_000);

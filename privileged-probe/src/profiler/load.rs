@@ -1,16 +1,19 @@
 //! Loads the BPF program and attaches it to a clock event on every CPU.
 //!
-//! The kernel and `--no-tables` decide which of three programs is used. A failure is logged with its fix, and the probe continues
-//! without profiles. Limitation: limits of locked memory on kernels before 5.11 are not raised.
+//! One program serves all kernels; constants tell it which helpers exist. A failure is logged with its fix, and the probe continues without profiles.
 
-use super::Unavailable;
-use super::rows::RowTable;
-use super::scan::Processes;
-use aya::maps::{Array, HashMap as BpfHash, Map, MapData, PerCpuArray, RingBuf};
+use super::cells::Cells;
+use super::table::Table;
+use super::{Options, Unavailable};
+use aya::maps::{Map, MapData, RingBuf};
 use aya::programs::perf_event::{PerfEvent, PerfEventConfig, PerfEventScope, SamplePolicy, SoftwareEvent};
+use aya::programs::{ProgramError, RawTracePoint};
 use aya::{Btf, Ebpf, EbpfLoader, VerifierLogLevel};
-use ebpf_abi::{KERNEL_NAME_BYTES, ROWS_MAX};
+use ebpf_abi::COUNTERS;
+use ebpf_abi::table::CELL_KEEP_ONE_OF;
 use nix::errno::Errno;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::sync::Arc;
 
 /// The programs, as `build.rs` made them.
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/cpu.bpf.o"));
@@ -22,22 +25,22 @@ const RING_BYTES_PER_CPU: u32 = 64 << 10;
 /// Largest ring, bytes.
 const RING_BYTES_MAX: u32 = 256 << 20;
 /// First kernel with ring buffers and capabilities of their own.
-const KERNEL_MIN: (u32, u32) = (5, 8);
-/// First kernel with every helper the table walker needs.
-pub(super) const KERNEL_TABLES: (u32, u32) = (5, 17);
+pub const KERNEL_MIN: (u32, u32) = (5, 8);
+/// First kernel with `bpf_snprintf`, which names kernel functions.
+pub const KERNEL_NAMES: (u32, u32) = (5, 13);
+/// First kernel with `bpf_task_pt_regs`.
+const KERNEL_TASK_REGS: (u32, u32) = (5, 15);
+/// First kernel that charges BPF maps to the cgroup, and not to RLIMIT_MEMLOCK.
+const KERNEL_CGROUP_MEMORY: (u32, u32) = (5, 11);
+pub(super) const PROGRAM: &str = "cpu_sample";
 
 /// What the kernel holds for us, by descriptor.
 pub(super) struct Loaded {
     /// Keeps the clocks; dropping it ends sampling.
     pub(super) ebpf: Ebpf,
-    /// Name of the program that runs.
-    pub(super) program: &'static str,
     pub(super) ring: RingBuf<MapData>,
-    pub(super) counters: PerCpuArray<MapData, u64>,
-    pub(super) control: Array<MapData, u64>,
-    pub(super) kernel_names: BpfHash<MapData, u64, [u8; KERNEL_NAME_BYTES]>,
-    pub(super) processes: Processes,
-    pub(super) table: RowTable,
+    pub(super) counters: Cells,
+    pub(super) table: Arc<Table>,
     pub(super) cpus: Vec<u32>,
 }
 
@@ -53,15 +56,12 @@ pub(super) fn kernel() -> Option<(u32, u32)> {
 }
 
 /// Creates maps, loads the program and attaches it to every online CPU.
-pub(super) fn load(hz: u32, tables: bool, kernel: (u32, u32)) -> Result<Loaded, Unavailable> {
+pub(super) fn load(options: &Options, kernel: (u32, u32)) -> Result<Loaded, Unavailable> {
     if !cfg!(target_arch = "x86_64") {
         return Err(off("stacks are walked on x86-64 only", "run the probe on an x86-64 machine"));
     }
     if kernel < KERNEL_MIN {
-        return Err(off(
-            format!("kernel {}.{} has no ring buffers", kernel.0, kernel.1),
-            "use kernel 5.8 or later (5.17 for complete stacks)",
-        ));
+        return Err(off(format!("kernel {}.{} has no ring buffers", kernel.0, kernel.1), "use kernel 5.8 or later"));
     }
     let btf = Btf::from_sys_fs().map_err(|e| {
         off(
@@ -71,45 +71,54 @@ pub(super) fn load(hz: u32, tables: bool, kernel: (u32, u32)) -> Result<Loaded, 
     })?;
     let cpus = aya::util::online_cpus().map_err(|(what, e)| off(format!("{what}: {e}"), "mount /sys"))?;
     let per_cpus = RING_BYTES_PER_CPU.saturating_mul(cpus.len() as u32).clamp(RING_BYTES_MIN, RING_BYTES_MAX);
-    let program = match (kernel >= KERNEL_TABLES, tables) {
-        (true, true) => "cpu_tables",
-        (true, false) => "cpu_frame_pointers",
-        (false, _) => "cpu_plain",
-    };
+    let possible_cpus = aya::util::nr_cpus().map_err(|(what, e)| off(format!("{what}: {e}"), "mount /sys"))?;
+    // Without tables only the control cells and the empty directory are needed.
+    let table_cells = (if options.tables { options.rows_mib as usize } else { 1 } << 20) / 8;
+    let [languages, snprintf, task_regs] =
+        [options.languages, kernel >= KERNEL_NAMES, kernel >= KERNEL_TASK_REGS].map(u32::from);
+    let mut needs = "CAP_BPF";
+    if kernel < KERNEL_CGROUP_MEMORY
+        && let Ok((_, hard)) = getrlimit(Resource::RLIMIT_MEMLOCK)
+    {
+        // If this fails or is too little, creating the maps reports it.
+        let _ = setrlimit(Resource::RLIMIT_MEMLOCK, hard, hard);
+        needs = "CAP_BPF and `ulimit -l unlimited`";
+    }
     let mut ebpf = EbpfLoader::new()
         .btf(Some(&btf))
         // Full logs would make a refused program be tried again and again with ever larger buffers.
         .verifier_log_level(VerifierLogLevel::STATS)
         .map_max_entries("samples", per_cpus.next_power_of_two())
+        .map_max_entries("table", table_cells as u32)
+        .map_max_entries("counters", (possible_cpus * COUNTERS) as u32)
+        .override_global("with_languages", &languages, true)
+        .override_global("has_snprintf", &snprintf, true)
+        .override_global("has_task_pt_regs", &task_regs, true)
         .load(OBJECT)
-        .map_err(|e| refused("creating BPF maps", &e, "CAP_BPF"))?;
-    attach(&mut ebpf, program, hz, &cpus)?;
+        .map_err(|e| refused("creating BPF maps", &e, needs))?;
+    let (table, counters) =
+        (Table::new(cells(&ebpf, "table", table_cells)?), cells(&ebpf, "counters", possible_cpus * COUNTERS)?);
+    table.set(CELL_KEEP_ONE_OF, 1);
+    attach(&mut ebpf, PROGRAM, options.hz, &cpus)?;
     let ring = RingBuf::try_from(take(&mut ebpf, "samples")?).map_err(|e| unexpected_map("samples", &e))?;
-    let Map::Array(rows) = take(&mut ebpf, "rows")? else { return Err(unexpected_map("rows", &"not an array")) };
-    Ok(Loaded {
-        program,
-        ring,
-        counters: PerCpuArray::try_from(take(&mut ebpf, "counters")?).map_err(|e| unexpected_map("counters", &e))?,
-        control: control(take(&mut ebpf, "control")?)?,
-        kernel_names: BpfHash::try_from(take(&mut ebpf, "kernel_names")?)
-            .map_err(|e| unexpected_map("kernel_names", &e))?,
-        processes: BpfHash::try_from(take(&mut ebpf, "processes")?).map_err(|e| unexpected_map("processes", &e))?,
-        table: RowTable::map(rows.fd(), ROWS_MAX).map_err(|e| unexpected_map("rows", &e))?,
-        ebpf,
-        cpus,
-    })
+    Ok(Loaded { ebpf, ring, counters, table, cpus })
 }
 
-fn control(map: Map) -> Result<Array<MapData, u64>, Unavailable> {
-    let mut control = Array::try_from(map).map_err(|e| unexpected_map("control", &e))?;
-    control.set(ebpf_abi::CONTROL_KEEP_ONE_OF, 1u64, 0).map_err(|e| unexpected_map("control", &e))?;
-    Ok(control)
+fn cells(ebpf: &Ebpf, name: &str, count: usize) -> Result<Cells, Unavailable> {
+    let Some(Map::Array(map)) = ebpf.map(name) else { return Err(unexpected_map(name, &"no array of the object")) };
+    Cells::map(map.fd(), count).map_err(|e| unexpected_map(name, &e))
 }
 
 fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<(), Unavailable> {
     let program = ebpf.program_mut(name).ok_or_else(|| unexpected_map(name, &"not in the object"))?;
     let program: &mut PerfEvent = program.try_into().map_err(|e| unexpected_map(name, &e))?;
-    program.load().map_err(|e| refused("loading the BPF program", &e, "CAP_BPF and CAP_PERFMON"))?;
+    program.load().map_err(|e| match &e {
+        ProgramError::LoadError { verifier_log, .. } if verifier_log.to_string().contains("processed") => off(
+            format!("the verifier refused the BPF program: {verifier_log}"),
+            "start the probe with CAP_PERFMON, or report this with the kernel's version",
+        ),
+        _ => refused("loading the BPF program", &e, "CAP_BPF and CAP_PERFMON"),
+    })?;
     for &cpu in cpus {
         let clock = PerfEventConfig::Software(SoftwareEvent::CpuClock);
         let scope = PerfEventScope::AllProcessesOneCpu { cpu };
@@ -118,6 +127,14 @@ fn attach(ebpf: &mut Ebpf, name: &'static str, hz: u32, cpus: &[u32]) -> Result<
             .map_err(|e| no_clock(cpu, hz, &e))?;
     }
     Ok(())
+}
+
+/// Attaches the second program to the scheduler's `sched_switch`.
+pub(super) fn attach_off_cpu(ebpf: &mut Ebpf) -> Result<(), Unavailable> {
+    let program = ebpf.program_mut("off_cpu").ok_or_else(|| unexpected_map("off_cpu", &"not in the object"))?;
+    let program: &mut RawTracePoint = program.try_into().map_err(|e| unexpected_map("off_cpu", &e))?;
+    let attached = program.load().and_then(|()| program.attach("sched_switch"));
+    attached.map(drop).map_err(|e| refused("attaching to sched_switch", &e, "CAP_BPF and CAP_PERFMON"))
 }
 
 fn take(ebpf: &mut Ebpf, name: &'static str) -> Result<Map, Unavailable> {
@@ -145,10 +162,7 @@ fn refused(what: &str, e: &(dyn std::error::Error + 'static), capabilities: &str
         Some(Errno::EPERM | Errno::EACCES) => {
             off(format!("{what} was refused"), format!("start the probe with {capabilities} (see `probe doctor`)"))
         }
-        _ => off(
-            format!("{what}: {e}"),
-            "kernel 5.17 or later runs all programs; with --no-tables fewer helpers are needed",
-        ),
+        _ => off(format!("{what}: {e}"), "see `probe doctor`; a smaller cpu.rows_mib needs less memory"),
     }
 }
 

@@ -3,39 +3,46 @@
 //! `ebpf/programs/cpu.bpf.c` samples each CPU at 97 Hz. Three threads share the rest ([`shared`]): [`drain`] empties the ring, [`scan`]
 //! finds out what sampled processes execute and fills the row table, [`WindowExporter`] closes a window each 15 s, names what is in it
 //! ([`fold`]) and hands it to the outbox. When the outbox fills, one sample in five is kept, then none, and that is counted. After the
-//! drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else. Limitation: no
-//! interpreted or JIT frames, x86-64 only.
+//! drop everything here works on descriptors alone; opening new executables needs SYS_PTRACE and nothing else. Limitation: x86-64 only.
 
+mod cells;
 mod cgroup;
 mod drain;
 mod files;
 mod fold;
+mod frames;
 mod load;
 mod maps;
+mod naming;
 mod open;
-mod rows;
 mod scan;
 mod shared;
+mod sleeps;
+mod symbols;
+mod table;
 mod vdso;
 mod window;
+
+pub use load::{KERNEL_MIN, KERNEL_NAMES};
 
 use crate::outbox::Outbox;
 use crate::parser_sandbox::ParserSandbox;
 use crate::process_status::unix_ns;
 use aya::Ebpf;
-use aya::maps::{Array, HashMap as BpfHash, MapData, PerCpuArray};
-use ebpf_abi::{CONTROL_KEEP_ONE_OF, Counter, KERNEL_NAME_BYTES, ROWS_MAX};
+use ebpf_abi::table::CELL_KEEP_ONE_OF;
+use ebpf_abi::{COUNTERS, Counter};
 use ipc::{Count, CpuCount, Feature};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use shared::Shared;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Length of a window unless something else is reported.
+/// Default size of the unwind table: 8 million rows.
+pub const ROWS_MIB: u32 = 32;
+/// Default length of a window.
 pub const WINDOW: Duration = Duration::from_secs(15);
 /// Calls that the profiler's threads make after the drop, and why; the filter's list holds them all.
 pub const SYSCALLS: &[(&str, &str)] = &[
@@ -50,21 +57,25 @@ pub const SYSCALLS: &[(&str, &str)] = &[
     ("fcntl", "descriptors kept longer; pipes that do not block"),
     ("pipe2", "one for each question to a parser"),
     ("sendmsg", "a question and a read-only descriptor to the parser sandbox"),
-    ("bpf", "elements of maps: look up, update, delete; object info"),
+    ("bpf", "the program's run time"),
     ("mmap", "memory"),
     ("clock_gettime", "time"),
 ];
 
 /// How often the window's thread wakes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Most kernel names kept here.
-const KERNEL_NAMES_MAX: usize = 65_536;
 /// Open files the probe requests; half of what it gets is for executables.
 const OPEN_FILES_WANTED: u64 = 8192;
 /// From this fill of the outbox on, one sample in [`REDUCED_RATE_DIVISOR`] is kept.
 const FILL_THIN: f64 = 0.5;
 /// From this fill on, none is.
 const FILL_STOP: f64 = 0.9;
+const RUNTIME_FAULTS: [(&str, Counter); 4] = [
+    ("no_thread", Counter::NoThread),
+    ("bad_frame", Counter::BadFrame),
+    ("bad_name", Counter::BadName),
+    ("too_deep", Counter::TooDeep),
+];
 /// 97 becomes 19.
 const REDUCED_RATE_DIVISOR: u64 = 5;
 
@@ -75,8 +86,27 @@ pub struct Options {
     pub hz: u32,
     /// Unwind by `.eh_frame` rows; otherwise follow frame pointers only.
     pub tables: bool,
+    /// Name the frames of Python, Java, JavaScript, PHP and Ruby; needs `tables`.
+    pub languages: bool,
+    /// Size of the unwind table.
+    pub rows_mib: u32,
+    /// The shortest sleep that off-CPU profiles count; `None`: they are off.
+    pub off_cpu: Option<Duration>,
     /// Length of a window.
     pub window: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            hz: crate::config::HZ,
+            tables: true,
+            languages: true,
+            rows_mib: ROWS_MIB,
+            off_cpu: None,
+            window: WINDOW,
+        }
+    }
 }
 
 /// Something cannot be done here: what, why, and what would help.
@@ -106,17 +136,22 @@ impl Profiler {
     /// Loads and attaches. Wants CAP_BPF and CAP_PERFMON; afterwards neither.
     pub fn load(options: &Options, sandbox: Arc<ParserSandbox>) -> Result<Profiler, Unavailable> {
         let kernel = load::kernel().unwrap_or((0, 0));
-        let loaded = load::load(options.hz, options.tables, kernel)?;
-        let old = kernel < load::KERNEL_TABLES;
-        let needs = format!("kernel {}.{}; 5.17 or later is needed", kernel.0, kernel.1);
-        let tables = match (options.tables, old) {
-            (false, _) => "switched off by configuration".to_owned(),
-            (true, true) => needs.clone(),
-            (true, false) => String::new(),
+        let mut loaded = load::load(options, kernel)?;
+        let feature = |name: &str, on: bool, reason: &str| Feature {
+            name: name.into(),
+            on,
+            reason: if on { "" } else { reason }.into(),
         };
-        let names = if old { needs } else { String::new() };
-        let feature = |name: &str, reason: String| Feature { name: name.into(), on: reason.is_empty(), reason };
-        let features = vec![feature("cpu", String::new()), feature("tables", tables), feature("kernel_names", names)];
+        let mut features = vec![
+            feature("cpu", true, ""),
+            feature("tables", options.tables, "switched off by configuration"),
+            feature("kernel_names", kernel >= KERNEL_NAMES, "kernel 5.13 or later is needed"),
+            feature("languages", options.tables && options.languages, "switched off by configuration"),
+        ];
+        if options.off_cpu.is_some() {
+            let refusal = load::attach_off_cpu(&mut loaded.ebpf).err().map(|off| off.to_string());
+            features.push(feature("off_cpu", refusal.is_none(), &refusal.unwrap_or_default()));
+        }
         Ok(Profiler { loaded, options: *options, sandbox, features })
     }
 
@@ -127,19 +162,19 @@ impl Profiler {
 
     /// The work, one thread each. Start all of them after the drop and before the filter.
     pub fn jobs(self) -> Vec<Job> {
-        let Profiler { loaded, options, sandbox, features } = self;
+        let Profiler { loaded, options, sandbox, .. } = self;
         let shared = Arc::new(Shared::default());
-        let tables = features.iter().any(|f| f.name == "tables" && f.on);
-        let load::Loaded { ebpf, program, ring, counters, control, kernel_names, processes, table, cpus } = loaded;
+        shared.sleeps().threshold = options.off_cpu.unwrap_or_default();
+        let load::Loaded { ebpf, ring, counters, table, cpus } = loaded;
         let open_max = open_files() / 2;
-        let scan = scan::ProcessScanner::new(processes, table, tables, shared.clone(), sandbox.clone(), open_max);
+        let scan =
+            scan::ProcessScanner::new(options.tables.then(|| table.clone()), shared.clone(), sandbox.clone(), open_max);
         let window_closer = WindowExporter {
             ebpf,
-            program,
             counters,
-            control,
-            kernel_names,
-            names: HashMap::new(),
+            table: table.clone(),
+            perf_maps: Default::default(),
+            wake_ups_lost: 0,
             cpus,
             options,
             sandbox,
@@ -148,7 +183,7 @@ impl Profiler {
             shared: shared.clone(),
         };
         vec![
-            ("drain", Box::new(move |outbox| drain::run(ring, &shared, outbox))),
+            ("drain", Box::new(move |outbox| drain::run(ring, &shared, &table, outbox))),
             ("scan", Box::new(move |outbox| scan.run(outbox))),
             ("fold", Box::new(move |outbox| window_closer.run(outbox))),
         ]
@@ -167,11 +202,11 @@ fn open_files() -> usize {
 struct WindowExporter {
     /// Holds the clocks.
     ebpf: Ebpf,
-    program: &'static str,
-    counters: PerCpuArray<MapData, u64>,
-    control: Array<MapData, u64>,
-    kernel_names: BpfHash<MapData, u64, [u8; KERNEL_NAME_BYTES]>,
-    names: HashMap<u64, Option<Arc<str>>>,
+    counters: cells::Cells,
+    table: Arc<table::Table>,
+    /// Of CPU and of off-CPU windows.
+    perf_maps: [naming::PerfMaps; 2],
+    wake_ups_lost: u64,
     cpus: Vec<u32>,
     options: Options,
     sandbox: Arc<ParserSandbox>,
@@ -206,14 +241,18 @@ impl WindowExporter {
     fn close(&mut self, begun: (Instant, u64), outbox: &Outbox) {
         let window = std::mem::take(&mut *self.shared.window());
         self.window_full += window.dropped;
-        let span = fold::WindowTimes { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz() };
-        let (map, names) = (&self.kernel_names, &mut self.names);
-        if names.len() > KERNEL_NAMES_MAX {
-            names.clear();
+        let lost = self.counter(Counter::WakeLost).iter().sum();
+        if std::mem::replace(&mut self.wake_ups_lost, lost) != lost {
+            self.shared.sleeps().forget_sleeping();
         }
-        let mut kernel = |address| names.entry(address).or_insert_with(|| kernel_name(map, address)).clone();
-        for (stacks, bulk) in fold::fold(&window, span, &self.shared, &self.sandbox, &mut kernel) {
-            outbox.stacks(stacks, bulk);
+        let asleep = self.shared.sleeps().take_window();
+        let on_cpu = fold::WindowTimes { from_ns: begun.1, to_ns: unix_ns(), hz: self.hz(), off_cpu: false };
+        let off_cpu = fold::WindowTimes { hz: sleeps::COUNTS_A_SECOND, off_cpu: true, ..on_cpu };
+        self.shared.mark_sampled(&window);
+        for ((window, times), perf_maps) in [(window, on_cpu), (asleep, off_cpu)].iter().zip(&mut self.perf_maps) {
+            for (stacks, bulk) in fold::fold(window, *times, &self.shared, &self.sandbox, perf_maps) {
+                outbox.stacks(stacks, bulk);
+            }
         }
         self.shared.forget(begun.0);
     }
@@ -229,14 +268,15 @@ impl WindowExporter {
     /// Takes fewer samples while no gateway fetches them.
     fn adjust_rate(&mut self, fill: f64) {
         let wanted = keep_one_of(fill);
-        if wanted != self.keep_one_of && self.control.set(CONTROL_KEEP_ONE_OF, wanted, 0).is_ok() {
+        if wanted != self.keep_one_of {
+            self.table.set(CELL_KEEP_ONE_OF, wanted);
             self.keep_one_of = wanted;
             tracing::info!(hz = self.hz(), "the outbox is {:.0} % full: sampling rate changed", fill * 100.0);
         }
     }
 
     fn counter(&self, which: Counter) -> Vec<u64> {
-        self.counters.get(&(which as u32), 0).map(|v| v.iter().copied().collect()).unwrap_or_default()
+        self.counters.chunks(COUNTERS).map(|cpu| cpu[which as usize].load(Ordering::Relaxed)).collect()
     }
 
     fn status(&self, outbox: &Outbox) {
@@ -246,6 +286,7 @@ impl WindowExporter {
         let lost = vec![
             count("ring_full", total(Counter::Lost)),
             count("window_full", self.window_full),
+            count("off_cpu_full", total(Counter::SleepLost) + self.shared.sleeps().lost),
             count("thinned", total(Counter::Throttled)),
             count("malformed", self.shared.malformed.load(Ordering::Relaxed)),
         ];
@@ -260,7 +301,10 @@ impl WindowExporter {
         };
         outbox.status(|s| {
             (s.hz_now, s.cpus, s.lost, s.ends, s.sandbox, s.bpf_ns) = (self.hz(), cpus, lost, ends, sandbox, bpf_ns);
-            (s.rows_used, s.rows_max) = (self.shared.rows_used.load(Ordering::Relaxed), u64::from(ROWS_MAX));
+            // A cell holds two rows.
+            s.rows_max = 2 * self.table.capacity() as u64;
+            s.rows_used = s.rows_max - 2 * self.table.free_cells() as u64;
+            s.runtime_faults = RUNTIME_FAULTS.map(|(name, which)| count(name, total(which))).into();
             s.processes = self.shared.running();
             for (name, value) in refused {
                 match s.files_refused.iter_mut().find(|c| c.name == name) {
@@ -273,7 +317,7 @@ impl WindowExporter {
 
     /// Zero unless the machine counts it (`sysctl kernel.bpf_stats_enabled=1`).
     fn bpf_ns(&self) -> u64 {
-        let info = self.ebpf.program(self.program).and_then(|p| p.info().ok());
+        let info = self.ebpf.program(load::PROGRAM).and_then(|p| p.info().ok());
         info.map_or(0, |i| u64::try_from(i.run_time().as_nanos()).unwrap_or(u64::MAX))
     }
 }
@@ -285,14 +329,6 @@ fn keep_one_of(fill: f64) -> u64 {
         f if f >= FILL_THIN => REDUCED_RATE_DIVISOR,
         _ => 1,
     }
-}
-
-fn kernel_name(map: &BpfHash<MapData, u64, [u8; KERNEL_NAME_BYTES]>, address: u64) -> Option<Arc<str>> {
-    let text = map.get(&address, 0).ok()?;
-    let end = text.iter().position(|b| *b == 0).unwrap_or(text.len());
-    // "name [module]": the module is not part of the name. A name that is an address is none.
-    let name = std::str::from_utf8(text.get(..end)?).ok()?.split(' ').next()?;
-    (!name.is_empty() && !name.starts_with("0x")).then(|| name.into())
 }
 
 #[cfg(test)]

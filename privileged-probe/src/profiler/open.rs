@@ -69,26 +69,36 @@ impl Opener {
         } else if mapped.deleted {
             return Err("deleted");
         } else {
-            let how = OpenHow::new()
-                .flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | OFlag::O_CLOEXEC)
-                .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-            File::from(openat2(&self.root, &mapped.path[..], how).map_err(|e| errno_reason(Some(e)))?)
+            return self.open_path(&mapped.path).and_then(|opened| same_file(mapped, opened));
         };
-        let meta = file.metadata().map_err(|e| reason(&e))?;
-        if !meta.is_file() {
-            return Err("no_regular_file");
-        }
-        if meta.size() > FILE_BYTES_MAX {
-            return Err("too_large");
-        }
-        // Same device and another inode: the path names another file than the one that is mapped. (Overlay and btrfs show other device numbers here
-        // than there, so an unequal device proves nothing.)
-        let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
-        if !is_exe && meta.dev() == device && meta.ino() != mapped.inode {
-            return Err("replaced");
-        }
-        Ok((file, Key::of(&meta)))
+        regular(file)
     }
+
+    /// Opens a regular file by its path within the process's root.
+    pub(super) fn open_path(&self, path: &[u8]) -> Result<(File, Key), Refused> {
+        let how = OpenHow::new()
+            .flags(OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
+        regular(File::from(openat2(&self.root, path, how).map_err(|e| errno_reason(Some(e)))?))
+    }
+}
+
+fn regular(file: File) -> Result<(File, Key), Refused> {
+    let meta = file.metadata().map_err(|e| reason(&e))?;
+    if !meta.is_file() {
+        return Err("no_regular_file");
+    }
+    if meta.size() > FILE_BYTES_MAX {
+        return Err("too_large");
+    }
+    Ok((file, Key::of(&meta)))
+}
+
+fn same_file(mapped: &Mapped, (file, key): (File, Key)) -> Result<(File, Key), Refused> {
+    // Same device and another inode: the path names another file than the one that is mapped. (Overlay and btrfs show other device numbers here
+    // than there, so an unequal device proves nothing.)
+    let device = nix::sys::stat::makedev(u64::from(mapped.device.0), u64::from(mapped.device.1));
+    if key.device == device && key.inode != mapped.inode { Err("replaced") } else { Ok((file, key)) }
 }
 
 fn reason(e: &std::io::Error) -> Refused {

@@ -1,49 +1,68 @@
 //! The thread that finds out what a sampled process executes.
 //!
 //! It has the files parsed and publishes the mappings to the BPF program. The pause between scans of an unchanged process doubles from
-//! 100 ms to 10 s; ended processes are removed every 5 s. Limitation: the first samples of a process precede its table.
+//! 100 ms to 10 s; ended processes are removed every 5 s.
+//!
+//! Equal files share one block of rows. A file's rows are freed a minute after its last process, since short-lived programs return, and earlier if the
+//! table is full; then processes without a recent sample give theirs up too.
+//!
+//! Limitation: the first samples of a process precede its table.
 
 use super::cgroup::{self, ContainerRef};
 use super::files::Executable;
 use super::maps::{self, Mapped};
 use super::open::{Key, Opener};
-use super::rows::RowTable;
 use super::shared::{MappedRange, Program, ScanRequest, Shared};
+use super::table::{Block, Published, Table};
 use super::vdso;
 use super::window::ProcessKey;
 use crate::outbox::Outbox;
-use crate::parser::{Layout, ParseReply, ParseRequest};
+use crate::parser::{Layout, ParseReply, ParseRequest, Runtime};
 use crate::parser_sandbox::{ParseFailure, ParserRequests, ParserSandbox};
-use aya::maps::{HashMap as BpfHash, MapData};
-use ebpf_abi::{MAPPINGS_MAX, Mapping, PROCESS_BYTES, process_bytes};
-use std::collections::HashMap;
+use ebpf_abi::MAPPINGS_MAX;
+use ebpf_abi::table::{Mapping, file_block, process_block};
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Pause before the same program is looked at a second time; doubled each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often those who left are struck off.
+/// How often processes that have ended are removed.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// How long the thread sleeps without a request.
 const SLEEP: Duration = Duration::from_millis(500);
 /// How long answers are waited for, between two looks at the request list.
 const ANSWER_LOOK: Duration = Duration::from_millis(20);
 /// Most files known at one time.
-const CARDS_MAX: usize = 4096;
-
-/// The process map, as bytes.
-pub(super) type Processes = BpfHash<MapData, u32, [u8; PROCESS_BYTES]>;
+const FILES_MAX: usize = 4096;
+/// After this time a file without a process is unused, and a process without a sample is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
+/// A parser may have been ended only because the probe was short of processor time.
+const RETRY_DIED_AFTER: Duration = Duration::from_secs(600);
+/// Files leave this part of the table to the blocks of processes.
+const RESERVE_ONE_OF: usize = 32;
 
 struct KnownProcess {
     who: ProcessKey,
     next: Instant,
     pause: Duration,
+    /// The files that it maps; they are not evicted.
+    files: Vec<Key>,
+    published: Option<Published>,
+}
+
+struct CachedExecutable {
+    executable: Arc<Executable>,
+    runtime: Option<Runtime>,
+    rows: Option<Arc<Block>>,
+    /// If the table was full or the parser died: when the file is parsed again.
+    retry: Option<Instant>,
+    used: Instant,
 }
 
 /// A process that waits until its files are known.
@@ -62,62 +81,39 @@ struct UnparsedFile {
     requested: bool,
 }
 
-struct CachedExecutable {
-    executable: Arc<Executable>,
-    used: Instant,
-}
-
 /// Everything the thread owns.
 pub(super) struct ProcessScanner {
-    pub(super) processes: Processes,
-    pub(super) table: RowTable,
-    pub(super) tables: bool,
-    pub(super) shared: Arc<Shared>,
-    pub(super) sandbox: Arc<ParserSandbox>,
-    pub(super) files_open_max: usize,
+    /// `None`: stacks follow frame pointers.
+    table: Option<Arc<Table>>,
+    shared: Arc<Shared>,
+    sandbox: Arc<ParserSandbox>,
+    files_open_max: usize,
     live: HashMap<u32, KnownProcess>,
     executables: HashMap<Key, CachedExecutable>,
     pending: Vec<PendingProcess>,
     /// Files that wait for a parser.
     unknown: HashMap<Key, UnparsedFile>,
-    context: ParserRequests<Key>,
+    parsers: ParserRequests<Key>,
     vdso: Option<File>,
 }
 
 impl ProcessScanner {
     pub(super) fn new(
-        processes: Processes,
-        table: RowTable,
-        tables: bool,
+        table: Option<Arc<Table>>,
         shared: Arc<Shared>,
         sandbox: Arc<ParserSandbox>,
         files_open_max: usize,
     ) -> ProcessScanner {
         let vdso = vdso::copy().inspect_err(|e| tracing::warn!("the vdso has no unwind rows: {e}")).ok();
-        let (live, executables) = (HashMap::new(), HashMap::new());
-        let (pending, unknown) = (Vec::new(), HashMap::new());
-        let context = ParserRequests::default();
-        ProcessScanner {
-            processes,
-            table,
-            tables,
-            shared,
-            sandbox,
-            files_open_max,
-            live,
-            executables,
-            pending,
-            unknown,
-            context,
-            vdso,
-        }
+        let (live, executables, pending, unknown, parsers) = Default::default();
+        ProcessScanner { table, shared, sandbox, files_open_max, live, executables, pending, unknown, parsers, vdso }
     }
 
     /// Runs until the outbox stops.
     pub(super) fn run(mut self, outbox: &Outbox) {
         let mut swept = Instant::now();
         while !outbox.stopping() {
-            let max_wait = if self.context.in_flight() == 0 { SLEEP } else { Duration::ZERO };
+            let max_wait = if self.parsers.in_flight() == 0 { SLEEP } else { Duration::ZERO };
             for (tgid, request) in self.shared.clone().take_requests(max_wait) {
                 self.handle_request(tgid, request);
             }
@@ -125,10 +121,9 @@ impl ProcessScanner {
             self.take_answers();
             self.finish_ready();
             if swept.elapsed() >= SWEEP_EVERY {
-                self.remove_exited();
                 swept = Instant::now();
+                self.sweep(swept);
             }
-            self.shared.rows_used.store(u64::from(self.table.used()), Ordering::Relaxed);
         }
     }
 
@@ -145,8 +140,15 @@ impl ProcessScanner {
                 pause = (live.pause * 2).min(PAUSE_MAX);
             }
         }
-        self.pending.retain(|p| p.who.0 != tgid);
-        self.live.insert(tgid, KnownProcess { who, next: now + pause, pause });
+        self.pending.retain(|p| p.who != who);
+        // Until the new scan is complete, the last one stays in force.
+        let (files, published) = self
+            .live
+            .remove(&tgid)
+            .filter(|live| live.who == who)
+            .map(|live| (live.files, live.published))
+            .unwrap_or_default();
+        self.live.insert(tgid, KnownProcess { who, next: now + pause, pause, files, published });
         if let Err(reason) = self.look(who, request.cgroup) {
             self.shared.refuse(reason);
         }
@@ -157,6 +159,10 @@ impl ProcessScanner {
         let proc = PathBuf::from(format!("/proc/{}", who.0));
         let file = File::open(proc.join("maps")).map_err(|_| "no_maps")?;
         let mapped = maps::executable(BufReader::new(file)).map_err(|_| "no_maps")?;
+        if mapped.is_empty() {
+            // It is exiting. An earlier scan still names its samples.
+            return Err("no_maps");
+        }
         let home = home(&proc);
         let keys = self.keys_of(&proc, &mapped);
         self.pending.push(PendingProcess { who, cgroup, home, files: mapped.into_iter().zip(keys).collect() });
@@ -177,26 +183,48 @@ impl ProcessScanner {
     fn finish(&mut self, pending: PendingProcess) {
         let who = pending.who;
         self.note_news(&pending);
-        let parts: Vec<MappedRange> = pending
-            .files
-            .into_iter()
-            .map(|(m, key)| {
-                let executable = key.and_then(|k| self.executables.get(&k)).map(|s| s.executable.clone());
-                let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
-                let path = String::from_utf8_lossy(&m.path).into_owned();
-                MappedRange { start: m.start, end: m.end, offset: m.offset, path, code }
-            })
-            .collect();
-        if self.tables {
-            let bytes = process_bytes(who.1, &self.mappings(&parts));
-            if self.processes.insert(who.0, *bytes, 0).is_err() {
-                self.shared.refuse("too_many_processes");
+        let part = |(m, key): (Mapped, Option<Key>)| {
+            let executable = key.and_then(|key| self.executables.get(&key)).map(|cached| cached.executable.clone());
+            let code = executable.and_then(|c| c.bias(m.start, m.end, m.offset).map(|bias| (c, bias)));
+            MappedRange {
+                start: m.start,
+                end: m.end,
+                offset: m.offset,
+                path: String::from_utf8_lossy(&m.path).into_owned(),
+                code,
             }
+        };
+        let files = pending.files.iter().filter_map(|(_, key)| *key).collect();
+        let program = Arc::new(Program { parts: pending.files.into_iter().map(part).collect(), home: pending.home });
+        self.shared.put_program(who, pending.cgroup, program.clone());
+        // It may have ended while its files were parsed. Its samples still need the names, and nothing else would remove it.
+        if self.live.get(&who.0).is_none_or(|live| live.who != who) {
+            return self.shared.mark_exited(who);
         }
-        self.shared.put_program(who, pending.cgroup, Arc::new(Program { parts, home: pending.home }));
+        let published = self.publish(who, &program.parts);
+        self.live.entry(who.0).and_modify(|live| (live.files, live.published) = (files, published));
     }
 
-    /// Who maps more code (a just-in-time compiler that warms up) is looked at again soon.
+    fn cached(&self, part: &MappedRange) -> Option<(&CachedExecutable, u64)> {
+        let (executable, bias) = part.code.as_ref()?;
+        Some((self.executables.get(&executable.key)?, *bias))
+    }
+
+    fn publish(&self, who: ProcessKey, parts: &[MappedRange]) -> Option<Published> {
+        let table = self.table.as_ref()?;
+        let cached = || parts.iter().filter_map(|part| self.cached(part));
+        let runtime = cached()
+            .find_map(|(file, bias)| file.runtime.as_ref().map(|runtime| (runtime.language, runtime.words(bias))));
+        let files = cached().filter_map(|(file, _)| file.rows.clone()).collect();
+        let block = table.store(&process_block(who.1, &self.mappings(parts), runtime));
+        let published = block.and_then(|block| table.publish(who.0, block, files));
+        if published.is_none() {
+            self.shared.refuse("too_many_processes");
+        }
+        published
+    }
+
+    /// A process that maps more code (a just-in-time compiler that warms up) is looked at again soon.
     fn note_news(&mut self, pending: &PendingProcess) {
         let Some(before) = self.shared.program(pending.who) else { return };
         let then = before.parts.iter().map(|p| (p.start, p.end));
@@ -219,9 +247,11 @@ impl ProcessScanner {
         chosen
             .iter()
             .map(|p| {
-                let (first_row, rows) = p.code.as_ref().map_or((0, 0), |(executable, _)| executable.rows);
-                let bias = p.code.as_ref().map_or(0, |(_, bias)| *bias);
-                Mapping { start: p.start, end: p.end, bias, first_row, rows }
+                let (file, bias) = self
+                    .cached(p)
+                    .and_then(|(file, bias)| Some((file.rows.as_ref()?.first(), bias)))
+                    .unwrap_or_default();
+                Mapping { start: p.start, end: p.end, bias, file }
             })
             .collect()
     }
@@ -262,19 +292,20 @@ impl ProcessScanner {
 
     /// Parses a few files, the smallest first, so that a 200 MiB compiler does not delay the others.
     fn send_requests(&mut self) {
-        while self.context.has_room() {
+        while self.parsers.has_room() {
             let idle = self.unknown.iter().filter(|(_, u)| !u.requested);
             let Some(key) = idle.map(|(key, _)| *key).min_by_key(Key::size) else { return };
             if let Some(unknown) = self.unknown.get_mut(&key) {
                 unknown.requested = true;
-                self.context.submit(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
+                self.parsers.submit(&self.sandbox, key, &unknown.file, &ParseRequest::Layout);
             }
         }
     }
 
     fn take_answers(&mut self) {
-        for (key, answer) in self.context.wait(&self.sandbox, ANSWER_LOOK) {
+        for (key, answer) in self.parsers.wait(&self.sandbox, ANSWER_LOOK) {
             let Some(UnparsedFile { file, path, .. }) = self.unknown.remove(&key) else { continue };
+            let has_died = matches!(answer, Err(ParseFailure::ParserDied));
             let layout = match answer {
                 Ok(ParseReply::Layout(layout)) => layout,
                 Ok(_) | Err(ParseFailure::ParserDied) => {
@@ -284,7 +315,10 @@ impl ProcessScanner {
                 // The probe is about to end.
                 Err(ParseFailure::SandboxGone) => continue,
             };
-            self.cache_executable(key, file, path, layout);
+            self.cache_executable(key, file, path, layout, Instant::now());
+            if has_died && let Some(cached) = self.executables.get_mut(&key) {
+                cached.retry = Some(cached.used + RETRY_DIED_AFTER);
+            }
         }
     }
 
@@ -294,18 +328,29 @@ impl ProcessScanner {
         Layout::default()
     }
 
-    fn cache_executable(&mut self, key: Key, file: File, path: String, layout: Layout) {
-        if layout.too_many_rows {
+    fn cache_executable(&mut self, key: Key, file: File, path: String, layout: Layout, now: Instant) {
+        let content = file_block(&layout.rows);
+        if layout.too_many_rows || content.is_none() && !layout.rows.is_empty() {
             tracing::warn!(file = path, "more unwind rows than one file may have: stacks in it follow frame pointers");
             self.shared.refuse("too_many_rows");
         }
-        let rows = match self.tables {
-            true => self.fill(&layout.rows),
-            false => (0, 0),
-        };
+        drop(layout.rows);
+        if !layout.unsupported.is_empty() {
+            tracing::warn!(file = path, "only native frames of this runtime are named: {}", layout.unsupported);
+            self.shared.refuse("unsupported_runtime");
+        }
+        let stored = self.table.clone().zip(content).map(|(table, content)| self.store_rows(&table, &content, now));
+        let retry = matches!(stored, Some(None)).then(|| {
+            tracing::warn!(
+                file = path,
+                "the unwind table is full, so stacks in this file follow frame pointers: raise cpu.rows_mib"
+            );
+            self.shared.refuse("row_table_full");
+            now + IDLE_AFTER
+        });
         let open = self.executables.values().filter(|s| s.executable.file().is_some()).count();
         let known = !layout.segments.is_empty();
-        let executable = Executable::new(key, path, &layout.build_id, layout.segments, rows, file);
+        let executable = Executable::new(key, path, &layout.build_id, layout.segments, file);
         if !known {
             executable.disable_names();
             executable.close();
@@ -313,49 +358,83 @@ impl ProcessScanner {
             self.shared.refuse("too_many_files_open");
             executable.close();
         }
-        if self.executables.len() >= CARDS_MAX {
+        if self.executables.len() >= FILES_MAX {
             self.evict_one();
         }
-        self.executables.insert(key, CachedExecutable { executable: Arc::new(executable), used: Instant::now() });
+        self.executables.insert(
+            key,
+            CachedExecutable {
+                executable: Arc::new(executable),
+                runtime: layout.runtime,
+                rows: stored.flatten(),
+                retry,
+                used: now,
+            },
+        );
     }
 
-    fn fill(&mut self, rows: &[ebpf_abi::UnwindRow]) -> super::rows::Range {
+    fn store_rows(&mut self, table: &Arc<Table>, content: &[u64], now: Instant) -> Option<Arc<Block>> {
+        // Each container of an image shows its files on another device.
+        if let Some(equal) =
+            self.executables.values().filter_map(|cached| cached.rows.as_ref()).find(|block| block.equals(content))
+        {
+            return Some(equal.clone());
+        }
+        let needed = content.len() + table.capacity() / RESERVE_ONE_OF;
         loop {
-            if let Some(range) = self.table.fill(rows) {
-                return range;
+            if table.free_cells() >= needed
+                && let Some(block) = table.store(content)
+            {
+                return Some(Arc::new(block));
             }
-            if !self.evict_one() {
-                tracing::warn!(rows = rows.len(), "the row table is full: a file's stacks follow frame pointers");
-                self.shared.refuse("row_table_full");
-                return (0, 0);
+            if needed > table.capacity() || !self.evict_one() && !self.withdraw_idle(now) {
+                return None;
             }
         }
     }
 
-    /// Releases the file that has been unused for longest; `false` when all are in use.
+    fn files_in_use(&self) -> HashSet<Key> {
+        let pending = self.pending.iter().flat_map(|process| &process.files).filter_map(|(_, key)| *key);
+        self.live.values().flat_map(|live| &live.files).copied().chain(pending).collect()
+    }
+
+    /// Removes the file that has been unused for longest; `false` if all are in use.
     fn evict_one(&mut self) -> bool {
-        let unused = self.executables.iter().filter(|(_, s)| Arc::strong_count(&s.executable) == 1);
-        let Some(key) = unused.min_by_key(|(_, s)| s.used).map(|(k, _)| *k) else { return false };
-        if let Some(cache) = self.executables.remove(&key) {
-            self.table.release(cache.executable.rows);
-        }
-        true
+        let in_use = self.files_in_use();
+        let unused = self.executables.iter().filter(|(key, _)| !in_use.contains(key));
+        let oldest = unused.min_by_key(|(_, cached)| cached.used).map(|(key, _)| *key);
+        oldest.is_some_and(|key| self.executables.remove(&key).is_some())
     }
 
-    /// Removes processes that ended, and closes files that no process runs any more.
-    fn remove_exited(&mut self) {
-        let (shared, processes) = (&self.shared, &mut self.processes);
-        self.live.retain(|tgid, live| {
-            let lives = std::fs::symlink_metadata(format!("/proc/{tgid}")).is_ok();
-            if !lives {
-                // Not there when its program was never put in.
-                let _ = processes.remove(tgid);
-                shared.mark_exited(live.who);
+    /// Takes idle processes out of the table; their next sample has them scanned again. `false`: there are none.
+    fn withdraw_idle(&mut self, now: Instant) -> bool {
+        let is_idle = |live: &&mut KnownProcess| {
+            !live.files.is_empty() && self.shared.last_sampled(live.who).is_some_and(|at| at + IDLE_AFTER <= now)
+        };
+        let idle: Vec<_> = self.live.values_mut().filter(is_idle).collect();
+        let has_any = !idle.is_empty();
+        idle.into_iter().for_each(|live| (live.files, live.published) = (Vec::new(), None));
+        has_any
+    }
+
+    /// Removes processes that have ended and unused files, and retries the files that found the table full.
+    fn sweep(&mut self, now: Instant) {
+        for (_, ended) in self.live.extract_if(|tgid, _| std::fs::symlink_metadata(format!("/proc/{tgid}")).is_err()) {
+            self.shared.mark_exited(ended.who);
+        }
+        let in_use = self.files_in_use();
+        self.executables.retain(|key, cached| {
+            if in_use.contains(key) {
+                cached.used = now;
+            } else if Arc::strong_count(&cached.executable) == 1 {
+                cached.executable.close();
             }
-            lives
+            now < cached.retry.unwrap_or(cached.used + IDLE_AFTER)
         });
-        for cache in self.executables.values().filter(|s| Arc::strong_count(&s.executable) == 1) {
-            cache.executable.close();
+        for live in
+            self.live.values_mut().filter(|live| live.files.iter().any(|key| !self.executables.contains_key(key)))
+        {
+            (live.files, live.published) = (Vec::new(), None);
         }
     }
 }
@@ -365,3 +444,7 @@ fn home(proc: &Path) -> ContainerRef {
     let read = File::open(proc.join("cgroup")).and_then(|f| f.take(cgroup::TEXT_BYTES_MAX).read_to_string(&mut text));
     read.map(|_| cgroup::parse_cgroup(&text)).unwrap_or_default()
 }
+
+#[cfg(test)]
+#[path = "scan_tests.rs"]
+mod tests;

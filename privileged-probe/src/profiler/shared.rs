@@ -4,6 +4,8 @@
 
 use super::cgroup::ContainerRef;
 use super::files::Executable;
+use super::sleeps::Sleeps;
+use super::symbols::Symbols;
 use super::window::{ProcessKey, Window};
 use ipc::stacks::UnwindEnd;
 use std::collections::HashMap;
@@ -57,12 +59,14 @@ pub(super) struct ScanRequest {
 struct ProgramEntry {
     program: Arc<Program>,
     gone: Option<Instant>,
+    sampled: Instant,
 }
 
-/// The counter.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     window: Mutex<Window>,
+    sleeps: Mutex<Sleeps>,
+    symbols: Mutex<Symbols>,
     requests: Mutex<HashMap<u32, ScanRequest>>,
     request_added: Condvar,
     programs: Mutex<HashMap<ProcessKey, ProgramEntry>>,
@@ -71,19 +75,38 @@ pub(super) struct Shared {
     ends: [AtomicU64; UnwindEnd::ALL.len()],
     /// Records of the ring that could not be read; a bug of ours.
     pub(super) malformed: AtomicU64,
-    /// Rows in use.
-    pub(super) rows_used: AtomicU64,
     /// Executables that were not looked at, by reason, since the start.
     pub(super) refused: Mutex<HashMap<&'static str, u64>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
     pub(super) fn window(&self) -> MutexGuard<'_, Window> {
         lock(&self.window)
+    }
+
+    pub(super) fn sleeps(&self) -> MutexGuard<'_, Sleeps> {
+        lock(&self.sleeps)
+    }
+
+    pub(super) fn symbols(&self) -> MutexGuard<'_, Symbols> {
+        lock(&self.symbols)
+    }
+
+    /// Records that the programs of a closed window have run.
+    pub(super) fn mark_sampled(&self, window: &Window) {
+        let now = Instant::now();
+        lock(&self.programs)
+            .iter_mut()
+            .filter(|(who, _)| window.seen.contains_key(who))
+            .for_each(|(_, entry)| entry.sampled = now);
+    }
+
+    pub(super) fn last_sampled(&self, who: ProcessKey) -> Option<Instant> {
+        lock(&self.programs).get(&who).map(|entry| entry.sampled)
     }
 
     pub(super) fn count_end(&self, end: u16) {
@@ -126,7 +149,7 @@ impl Shared {
         }
         homes.insert(cgroup, program.home.clone());
         drop(homes);
-        lock(&self.programs).insert(who, ProgramEntry { program, gone: None });
+        lock(&self.programs).insert(who, ProgramEntry { program, gone: None, sampled: Instant::now() });
     }
 
     /// The process ended or runs another program; its mappings are kept until its last window was folded.

@@ -2,7 +2,7 @@
 //!
 //! The window is bounded; once it is full, stacks never seen before in this window are only counted ([`Window::dropped`]).
 
-use ebpf_abi::{HEADER_BYTES, SampleHeader};
+use ebpf_abi::{HEADER_BYTES, SampleHeader, UserFrame};
 use ipc::stacks::UnwindEnd;
 use std::collections::HashMap;
 
@@ -35,12 +35,11 @@ pub(super) struct RawStack {
     /// Kernel frames, leaf first.
     pub(super) kernel: Vec<u64>,
     /// User frames, leaf first.
-    pub(super) user: Vec<u64>,
+    pub(super) user: Vec<UserFrame>,
     /// Samples.
     pub(super) count: u32,
 }
 
-/// The sheet.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     /// Key: `who`, end, frame counts, frames, as bytes.
@@ -59,8 +58,8 @@ pub(super) struct Window {
 const KEY_HEAD: usize = 16;
 
 impl Window {
-    /// Counts one sample. `frames` as [`SampleHeader::parse`] gave them.
-    pub(super) fn add(&mut self, header: &SampleHeader, frames: &[u8]) {
+    /// Counts one sample `weight` times. `frames` as [`SampleHeader::parse`] gave them.
+    pub(super) fn add(&mut self, header: &SampleHeader, frames: &[u8], weight: u32) {
         debug_assert_eq!(HEADER_BYTES % 8, 0);
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
@@ -71,10 +70,10 @@ impl Window {
         key.extend_from_slice(frames);
         self.samples += 1;
         if let Some(count) = self.stacks.get_mut(&key[..]) {
-            *count = count.saturating_add(1);
+            *count = count.saturating_add(weight);
         } else if self.stacks.len() < STACKS_MAX && self.bytes + key.len() <= BYTES_MAX && self.see(header) {
             self.bytes += key.len();
-            self.stacks.insert(key[..].into(), 1);
+            self.stacks.insert(key[..].into(), weight);
         } else {
             self.dropped += 1;
         }
@@ -95,7 +94,6 @@ impl Window {
         true
     }
 
-    /// The lines of the sheet.
     pub(super) fn stacks(&self) -> impl Iterator<Item = RawStack> + '_ {
         self.stacks.iter().filter_map(|(key, count)| raw(key, *count))
     }
@@ -109,7 +107,13 @@ fn raw(key: &[u8], count: u32) -> Option<RawStack> {
     let end = UnwindEnd::from_number(u8::try_from(number(12)?).ok()?)?;
     let words: Vec<u64> = frames.as_chunks::<8>().0.iter().map(|w| u64::from_ne_bytes(*w)).collect();
     let (kernel, user) = words.split_at_checked(usize::from(number(14)?))?;
-    Some(RawStack { who: (tgid, space), end, kernel: kernel.to_vec(), user: user.to_vec(), count })
+    Some(RawStack {
+        who: (tgid, space),
+        end,
+        kernel: kernel.to_vec(),
+        user: super::frames::user_frames(user, end),
+        count,
+    })
 }
 
 #[cfg(test)]
@@ -128,6 +132,7 @@ mod tests {
             user_frames: user,
             end: UnwindEnd::Gap as u16,
             gaps: 0,
+            sleeps: 0,
             comm: *b"name\0rubbish....",
         }
     }
@@ -139,27 +144,28 @@ mod tests {
     #[test]
     fn equal_stacks_are_one_line_and_different_ones_are_not() {
         let mut window = Window::default();
-        window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]));
-        window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]));
-        window.add(&header(1, 2, 1), &bytes(&[9, 8, 7]));
-        window.add(&header(2, 1, 2), &bytes(&[9, 8, 7]));
+        window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]), 1);
+        window.add(&header(1, 1, 2), &bytes(&[9, 8, 7]), 1);
+        window.add(&header(1, 2, 1), &bytes(&[9, 8, 7]), 1);
+        window.add(&header(2, 1, 2), &bytes(&[9, 8, 7]), 1);
         let mut got: Vec<RawStack> = window.stacks().collect();
         got.sort_by_key(|r| (r.who, r.kernel.len()));
         assert_eq!(got.len(), 3);
-        let first = RawStack { who: (1, 5), end: UnwindEnd::Gap, kernel: vec![9], user: vec![8, 7], count: 2 };
+        let first =
+            RawStack { who: (1, 5), end: UnwindEnd::Gap, kernel: vec![9], user: vec![8.into(), 6.into()], count: 2 };
         assert_eq!(got[0], first);
         assert_eq!(window.seen[&(1, 5)], ProcessInfo { comm: "name".into(), cgroup: 6 });
         assert_eq!((window.samples, window.dropped), (4, 0));
     }
 
     #[test]
-    fn a_full_sheet_counts_what_it_cannot_hold_and_still_counts_what_it_knows() {
+    fn a_full_window_counts_what_it_cannot_hold_and_still_counts_what_it_knows() {
         let mut window = Window::default();
         for i in 0..STACKS_MAX as u64 + 10 {
-            window.add(&header(1, 0, 1), &bytes(&[i]));
+            window.add(&header(1, 0, 1), &bytes(&[i]), 1);
         }
         assert_eq!(window.dropped, 10);
-        window.add(&header(1, 0, 1), &bytes(&[3]));
+        window.add(&header(1, 0, 1), &bytes(&[3]), 1);
         assert_eq!(window.dropped, 10);
         assert_eq!(window.stacks().map(|r| u64::from(r.count)).sum::<u64>() + window.dropped, window.samples);
     }

@@ -55,10 +55,10 @@ pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Obse
         return Err(("not asked for".into(), "run without a filter".into()));
     }
     let off = |off: probe::profiler::Unavailable| (off.reason, off.fix);
-    let options = Options { hz: HZ, tables: true, window: WINDOW };
+    let options = Options { hz: HZ, window: WINDOW, ..Options::default() };
     let profiler = Profiler::load(&options, sandbox.clone()).map_err(off)?;
     if let Some(f) = profiler.features().into_iter().find(|f| !f.on) {
-        return Err((f.reason, "kernel 5.17 or later".into()));
+        return Err((f.reason, "kernel 5.13 or later".into()));
     }
     let plain = Profiler::load(&Options { tables: false, ..options }, sandbox.clone()).map_err(off)?;
     only_ptrace().map_err(|e| (e, "run as root".into()))?;
@@ -187,7 +187,7 @@ fn add(observed: &mut Observed, running: &[Running], stacks: &Stacks, table: &Ta
                     observed.kernel_named.1 += n;
                     observed.kernel_named.0 += if name.starts_with('[') { 0 } else { n };
                 }
-                Kind::Python | Kind::Truncated => {}
+                Kind::Python | Kind::Java | Kind::JavaScript | Kind::Php | Kind::Ruby | Kind::Truncated => {}
             }
         }
         seen.frames += n * places.iter().filter(|p| p.kind == Kind::User).count() as u64;

@@ -174,7 +174,7 @@ fn children(parent: u32) -> Vec<u32> {
 }
 
 fn sandboxes() -> Vec<u32> {
-    let named = |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|c| c.trim() == "nursery");
+    let named = |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|c| c.trim() == "sandbox");
     children(std::process::id()).into_iter().filter(named).collect()
 }
 

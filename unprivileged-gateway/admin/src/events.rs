@@ -40,9 +40,9 @@ pub(super) async fn events(State(app): State<Arc<App>>, uri: Uri) -> Result<Resp
     let place = app.streams.clone().try_acquire_owned();
     let place = place.map_err(|_| ApiError::busy("too many pages are open on this gateway; close one"))?;
     let traces_seen = app.traces_seen();
-    let status = app.beat.subscribe();
+    let status = app.latest_status.subscribe();
     // The newest status immediately: a page must not wait a second for its first numbers.
-    let newest = app.beat.borrow().clone();
+    let newest = app.latest_status.borrow().clone();
     let first = (!newest.is_empty()).then(|| Event::default().event("status").data(&*newest));
     let ready = first.into_iter().collect();
     let ended = app.ended.subscribe();

@@ -1,6 +1,6 @@
-//! `/api/v1/logs`, `traces`, `series`, `query_range`, `processes` and `profile`: questions of the page to the local view.
+//! `/api/v1/logs`, `traces`, `series`, `query_range`, `processes`, `profile`, `patterns` and `services`: queries of the local view.
 
-use crate::api_error::{ApiError, json};
+use crate::api_error::{ApiError, json, typed};
 use crate::query_string::Query;
 use crate::{App, blocking};
 use axum::extract::State;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use view::{
-    LINES_MAX, LineId, LogFilter, LogQuery, NAMES_MAX, ProfileQuery, RangeQuery, Selector, TRACES_MAX, TraceOrder,
-    TraceQuery, View,
+    ExportError, LINES_MAX, LineId, LogFilter, LogQuery, MergedProfile, NAMES_MAX, ProfileQuery, RangeQuery, Selector,
+    TRACES_MAX, TraceOrder, TraceQuery, View,
 };
 
 const LINES: usize = 200;
@@ -66,13 +66,26 @@ pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let limit = query.number("limit")?.unwrap_or(LINES).min(LINES_MAX);
     let requested = LogQuery { filter: filter(&query)?, limit, before };
     let _place = place(&app).await?;
-    let answer = blocking(move || view.search(&requested)).await?;
+    let mut answer = blocking(move || view.search(&requested)).await?;
+    if query.text("sort") == "time" {
+        answer.lines.sort_by_cached_key(|line| std::cmp::Reverse(line.ts_ns.parse::<u64>().ok()));
+    }
     Ok(json(StatusCode::OK, &answer))
 }
 
-pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+pub(super) async fn patterns(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let (view, filter) = (view(&app)?, filter(&Query::parse(uri.query()))?);
+    let _place = place(&app).await?;
+    blocking(move || json(StatusCode::OK, &view.patterns(&filter))).await
+}
+
+pub(super) async fn services(State(app): State<Arc<App>>) -> Answer {
     let view = view(&app)?;
-    let query = Query::parse(uri.query());
+    let _place = place(&app).await?;
+    blocking(move || json(StatusCode::OK, &view.services(telemetry::unix_ms()))).await
+}
+
+pub(super) fn trace_query(query: &Query) -> Result<TraceQuery, ApiError> {
     let order = match query.text("sort") {
         "" | "newest" => TraceOrder::Newest,
         "slowest" => TraceOrder::Slowest,
@@ -83,14 +96,21 @@ pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
         "error" => true,
         _ => return Err(ApiError::bad("status is error, or left out")),
     };
-    let requested = TraceQuery {
+    Ok(TraceQuery {
         service: query.text("service").to_owned(),
         q: query.text("q").to_owned(),
         failed,
         min_ms: query.number::<f64>("min_ms")?.filter(|ms| ms.is_finite()).unwrap_or(0.0),
         order,
         limit: query.number("limit")?.unwrap_or(TRACES).min(TRACES_MAX),
-    };
+        from_ms: query.number("from_ms")?,
+        to_ms: query.number("to_ms")?,
+        without_own: query.text("own") == "0",
+    })
+}
+
+pub(super) async fn traces(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let (view, requested) = (view(&app)?, trace_query(&Query::parse(uri.query()))?);
     let _place = place(&app).await?;
     let answer = blocking(move || view.list_traces(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
@@ -138,10 +158,18 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> Answer
 }
 
 /// Service, process and time. Errors: a number that is none.
-fn stacks(query: &Query) -> Result<ProfileQuery, ApiError> {
+pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, ApiError> {
     Ok(ProfileQuery {
         service: query.text("service").to_owned(),
         pid: query.number("pid")?,
+        pod: query.text("pod").to_owned(),
+        off_cpu: match query.text("kind") {
+            "" | "cpu" => false,
+            "off_cpu" => true,
+            _ => return Err(ApiError::bad("kind is cpu or off_cpu")),
+        },
+        with_lines: query.text("lines") == "1" || query.text("format") == "pprof",
+        instances: app.parts.view.as_ref().map(|view| view.instances_of(query.text("service"))).unwrap_or_default(),
         from_ms: query.number("from_ms")?,
         to_ms: query.number("to_ms")?,
     })
@@ -149,7 +177,7 @@ fn stacks(query: &Query) -> Result<ProfileQuery, ApiError> {
 
 pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let view = view(&app)?;
-    let requested = stacks(&Query::parse(uri.query()))?;
+    let requested = profile_query(&app, &Query::parse(uri.query()))?;
     let _place = place(&app).await?;
     let answer = blocking(move || view.processes(&requested)).await?;
     Ok(json(StatusCode::OK, &answer))
@@ -157,8 +185,22 @@ pub(super) async fn processes(State(app): State<Arc<App>>, uri: Uri) -> Answer {
 
 pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
     let view = view(&app)?;
-    let requested = stacks(&Query::parse(uri.query()))?;
+    let query = Query::parse(uri.query());
+    let requested = profile_query(&app, &query)?;
     let _place = place(&app).await?;
-    let answer = blocking(move || view.profile(&requested)).await?;
-    Ok(json(StatusCode::OK, &answer))
+    blocking(move || encode_profile(view.profile(&requested), query.text("format"))).await?
+}
+
+pub(super) fn encode_profile(profile: MergedProfile, format: &str) -> Answer {
+    let (content_type, body) = match format {
+        "" | "json" => return Ok(json(StatusCode::OK, &profile.flame_graph())),
+        "folded" => ("text/plain; charset=utf-8", profile.folded()),
+        "pprof" => ("application/octet-stream", profile.pprof()),
+        _ => return Err(ApiError::bad("format is json, folded or pprof")),
+    };
+    body.map(|body| typed(StatusCode::OK, content_type, body)).map_err(|error| match error {
+        ExportError::Empty => ApiError::missing(error.to_string()),
+        ExportError::TooLarge => ApiError::bad(error.to_string()),
+        ExportError::Encoding(_) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    })
 }

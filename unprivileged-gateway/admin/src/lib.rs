@@ -13,13 +13,16 @@ mod explore;
 mod fleet;
 mod health;
 mod history;
+mod preview;
 mod query_string;
 pub mod reloads;
 mod serve;
 mod status;
+mod stored;
 mod summary;
 mod targets;
 pub mod token;
+mod usage;
 mod wal;
 pub mod wal_service;
 
@@ -122,6 +125,8 @@ struct ConfigAnswer<'a> {
     page: &'a ConfigPage,
     refused: &'a Option<Refused>,
     needs_restart: &'a [&'static str],
+    /// Values of the files that are not in force before a restart.
+    waiting: Vec<preview::KeyChange>,
 }
 
 /// The state that the admin API serves.
@@ -151,9 +156,11 @@ struct App {
     gate: ArcSwap<Authorizer>,
     history: History,
     searches: Semaphore,
+    /// The same for the WAL, so that a long query does not stop the web UI.
+    wal_searches: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     /// The newest status as JSON text; empty before the first.
-    beat: watch::Sender<Arc<str>>,
+    latest_status: watch::Sender<Arc<str>>,
     /// True once the listener closes: event streams end, they would outlast any timeout.
     ended: watch::Sender<bool>,
 }
@@ -171,8 +178,9 @@ impl Admin {
             gate: ArcSwap::from_pointee(gate(&parts, &parts.http)),
             history: History::default(),
             searches: Semaphore::new(SEARCHES_MAX),
+            wal_searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
             streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
-            beat: watch::channel("".into()).0,
+            latest_status: watch::channel("".into()).0,
             ended: watch::channel(false).0,
             parts,
         });
@@ -186,9 +194,9 @@ impl Admin {
 
     /// Serves `listener` until `shutdown`; also draws the curves meanwhile. Returns after open requests had a second to finish.
     pub async fn serve(self, listener: TcpListener, tls: Option<Arc<tls::Server>>, shutdown: impl Future<Output = ()>) {
-        // Dropped at the end, which stops the beat.
-        let mut beat = JoinSet::new();
-        beat.spawn(beat_for_ever(self.app.clone()));
+        // Dropped at the end, which stops the ticks.
+        let mut ticks = JoinSet::new();
+        ticks.spawn(tick(self.app.clone()));
         serve::serve(self, listener, tls, shutdown).await;
     }
 }
@@ -216,6 +224,15 @@ fn router(app: Arc<App>) -> Router {
         .route("/query_range", get(explore::query_range))
         .route("/processes", get(explore::processes))
         .route("/profile", get(explore::profile))
+        .route("/patterns", get(explore::patterns))
+        .route("/services", get(explore::services))
+        .route("/usage", get(usage::usage))
+        .route("/stored/logs", get(stored::logs))
+        .route("/stored/spans", get(stored::spans))
+        .route("/stored/profile", get(stored::profile))
+        .route("/config/diff", post(preview::diff))
+        .route("/targets/relabeling", get(targets::relabeling))
+        .route("/targets/response", post(targets::response))
         .route("/probe", get(probe))
         .route("/config", get(config))
         .route("/log", get(own_log).post(log_level))
@@ -271,7 +288,7 @@ async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
 }
 
 /// Once a second: a sample for the curves, a status for the streams, and out with what is older than the view's window.
-async fn beat_for_ever(app: Arc<App>) {
+async fn tick(app: Arc<App>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -284,7 +301,7 @@ async fn beat_for_ever(app: Arc<App>) {
             view.expire(now_ms.saturating_mul(1_000_000));
         }
         app.parts.telemetry.fleet().set_own(fleet::own_report(&app.parts, &snapshot, now_ms));
-        app.beat.send_replace(status::status(&app.parts, &snapshot).to_string().into());
+        app.latest_status.send_replace(status::status(&app.parts, &snapshot).to_string().into());
     }
 }
 
@@ -309,8 +326,10 @@ async fn history(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiE
 }
 
 async fn config(State(app): State<Arc<App>>) -> Response {
-    let ConfigStatus { page, refused, needs_restart, .. } = &*app.parts.reloads.shown();
-    json(StatusCode::OK, &ConfigAnswer { page, refused, needs_restart })
+    let ConfigStatus { page, refused, needs_restart, at_start, .. } = &*app.parts.reloads.shown();
+    let mut waiting = preview::changes(at_start, &page.explain, needs_restart);
+    waiting.retain(|change| change.needs_restart);
+    json(StatusCode::OK, &ConfigAnswer { page, refused, needs_restart, waiting })
 }
 
 /// The recent lines of the process log, and its level.

@@ -22,10 +22,12 @@ pub struct Refused {
     pub text: String,
 }
 
-/// The notice.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigStatus {
     pub page: ConfigPage,
+    pub at_start: Vec<config::Explained>,
+    /// Flags and variables of the start; they apply to any later file too.
+    pub overrides: Vec<config::Override>,
     pub addresses: Addresses,
     /// Since when it is in force.
     pub loaded_ms: u64,

@@ -50,6 +50,9 @@ struct Active {
     /// Why this gateway did not get round to it since then; empty: it did.
     last_skipped: Arc<str>,
     last_scrape: String,
+    down_since_ms: Option<i64>,
+    /// Names it within its job.
+    key: String,
     /// Unit: seconds.
     last_scrape_duration: f64,
     health: &'static str,
@@ -125,6 +128,39 @@ pub(super) async fn targets(State(app): State<Arc<App>>, uri: Uri) -> Result<Res
     let (targets, node) = (app.parts.targets.clone(), app.parts.node.name.as_str().into());
     blocking(move || json(StatusCode::OK, &Answer { status: "success", data: answer(&targets, &question, &node) }))
         .await
+}
+
+/// The active target with this `scrapePool` and `key`.
+fn chosen(app: &App, uri: &Uri) -> Result<Arc<ActiveTarget>, ApiError> {
+    let (query, all) = (Query::parse(uri.query()), app.parts.targets.loop_status.watched());
+    let key = query.number("key")?;
+    let found = all.iter().find(|active| *active.job == *query.text("scrapePool") && Some(active.target.key) == key);
+    found.cloned().ok_or_else(|| {
+        ApiError::missing("no such target is scraped here; take scrapePool and key from /api/v1/targets")
+    })
+}
+
+/// A target's labels after each rule.
+pub(super) async fn relabeling(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    let target = &chosen(&app, &uri)?.target;
+    let steps = target.rules.actions().zip(target.rules.steps(&target.discovered.labels()));
+    let steps: Vec<_> = steps
+        .map(|(action, labels)| serde_json::json!({ "action": action.name(), "labels": labels.map(LabelsJson) }))
+        .collect();
+    Ok(json(StatusCode::OK, &serde_json::json!({ "steps": steps })))
+}
+
+/// The beginning of what a target answers now.
+pub(super) async fn response(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, ApiError> {
+    const SHOWN_BYTES: usize = 256 << 10;
+    let fetched = app.parts.targets.fetch_text(&*chosen(&app, &uri)?).await;
+    let response = fetched.map_err(|why| ApiError::new(StatusCode::BAD_GATEWAY, why))?;
+    let (bytes, text) =
+        (response.body.len(), String::from_utf8_lossy(&response.body[..response.body.len().min(SHOWN_BYTES)]));
+    Ok(json(
+        StatusCode::OK,
+        &serde_json::json!({ "content_type": response.content_type, "bytes": bytes, "is_cut": bytes > SHOWN_BYTES, "text": text }),
+    ))
 }
 
 fn health(last: &LastScrape) -> &'static str {
@@ -222,6 +258,8 @@ fn row(watched: &ActiveTarget, last: LastScrape, health: &'static str, owner: &A
         scrape_pool: watched.job.clone(),
         scrape_url: target.url(),
         global_url: target.url(),
+        down_since_ms: last.down_since_ms,
+        key: target.key.to_string(),
         last_error: last.error.unwrap_or_default(),
         last_skipped: last.skipped.unwrap_or_default(),
         last_scrape: at.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |at| at.to_string()),

@@ -52,6 +52,11 @@ pub trait WalAdmin: Send + Sync + 'static {
         let _ = (log, from);
         Err(closed())
     }
+
+    /// The WALs, and the configuration in force.
+    fn store(&self) -> Result<(store::Store, Arc<config::Config>), ApiError> {
+        Err(closed())
+    }
 }
 
 type Answer = Result<Response, ApiError>;

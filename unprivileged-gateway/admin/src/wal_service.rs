@@ -41,6 +41,10 @@ impl StoreAdmin {
 }
 
 impl WalAdmin for StoreAdmin {
+    fn store(&self) -> Result<(Store, Arc<Config>), ApiError> {
+        Ok((self.store.clone(), self.config.load_full()))
+    }
+
     fn stats(&self) -> Result<Value, ApiError> {
         self.store.wal_stats().map_err(failed)
     }

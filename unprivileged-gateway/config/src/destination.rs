@@ -182,7 +182,7 @@ pub struct OtlpDestination {
     /// OTLP over gRPC, or over HTTP with protobuf bodies.
     #[serde(default)]
     pub protocol: Protocol,
-    /// Which signals it takes; absent: all that this version serves.
+    /// Which signals it takes; absent: all but `profiles`, whose form in OTLP is not stable.
     #[serde(default = "served_signals")]
     pub signals: Vec<Signal>,
     /// How bodies are compressed.
@@ -212,7 +212,7 @@ impl Default for OtlpLimits {
     }
 }
 
-/// Signals that this version receives and sends as OTLP.
+/// The stable signals of OTLP.
 pub fn served_signals() -> Vec<Signal> {
     vec![Signal::Logs, Signal::Traces, Signal::Metrics]
 }

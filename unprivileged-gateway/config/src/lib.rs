@@ -24,6 +24,7 @@ mod print;
 mod process;
 mod relabel;
 mod remote_write;
+pub mod restart_only;
 pub mod schema;
 mod scrape;
 pub mod secret;
@@ -34,7 +35,6 @@ mod strict_yaml;
 mod suggest;
 pub mod text_file;
 pub mod unit;
-mod unsupported;
 mod validate;
 mod yaml_tree;
 
@@ -46,7 +46,7 @@ pub use destination::{
 pub use edge::{Congestion, EDGE_PORT, EdgeDestination, EdgeReceiver};
 pub use finding::{Finding, Findings, Severity};
 pub use kubernetes::{AnnotatedPods, Api, Kubernetes, Monitors};
-pub use load::{Loaded, Override, OverrideValue, Request, load};
+pub use load::{Loaded, Override, OverrideValue, Request, load, load_with_texts};
 pub use local_sources::{
     Cpu, Journal, LogFiles, Logs, PROBE_SOCKET, Pods, Probe, ProfiledPrograms, Profiles, Pull, ReadInterval, Scrape,
 };
@@ -113,6 +113,9 @@ pub struct Config {
     /// Profiles that this node takes itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profiles: Option<Profiles>,
+    /// The table of who sends most.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
     /// What is done to records before they are recorded, in this order; absent: nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub process: Vec<Stage>,
@@ -329,4 +332,13 @@ impl Default for LocalView {
     fn default() -> LocalView {
         LocalView { max: 64 << 20, window: Duration::from_secs(900) }
     }
+}
+
+/// The table of who sends most.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Usage {
+    /// What 10^9 bytes cost, in any currency; the table then shows what each sender's rate costs in 30 days.
+    #[schemars(range(min = 0))]
+    pub price_per_gb: f64,
 }

@@ -78,10 +78,19 @@ impl Loaded {
 
 /// Reads, merges, expands, checks. `Err` holds at least one error, and every one that could be found.
 pub fn load(request: &Request, environment: &dyn Environment) -> Result<Loaded, Findings> {
+    load_with_texts(request, &[], environment)
+}
+
+/// As [`load`], with further files given by name and text.
+pub fn load_with_texts(
+    request: &Request,
+    texts: &[(String, String)],
+    environment: &dyn Environment,
+) -> Result<Loaded, Findings> {
     let mut load =
         Loading { sources: Sources::default(), findings: request.notices.clone(), environment, partial: false };
     let mut trees = Vec::new();
-    if request.files.is_empty() {
+    if request.files.is_empty() && texts.is_empty() {
         for text in load.built_in() {
             trees.extend(load.text(Source::new(Layer::Default, "built-in", text), text));
         }
@@ -89,6 +98,7 @@ pub fn load(request: &Request, environment: &dyn Environment) -> Result<Loaded, 
     for file in request.files.iter().flat_map(|path| load.yaml_files(path)).collect::<Vec<_>>() {
         trees.extend(load.file(&file));
     }
+    trees.extend(texts.iter().filter_map(|(name, text)| load.text(Source::new(Layer::File, name.clone(), text), text)));
     trees.extend(request.overrides.iter().filter_map(|given| load.given(given)));
     let start = Place { source: usize::MAX, line: 1, column: 0, end_line: 1, end_column: 0 };
     let empty = Node { place: start, value: Value::Map(Vec::new()) };

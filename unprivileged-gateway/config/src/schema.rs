@@ -3,7 +3,7 @@
 //! So the types, the published schema, the checks and the suggestions cannot disagree. Limitation: only the part of JSON schema that
 //! our own types produce is understood; a test fails when a new type leaves it.
 
-use crate::{Config, unsupported};
+use crate::Config;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value as Json};
@@ -29,6 +29,8 @@ pub(super) enum Schema {
     Enum(Vec<String>),
     /// Whole number up to this.
     Integer(u64),
+    /// Not negative.
+    Number,
     Bool,
     /// A scalar or a map, such as `auth: none` and `auth: { ... }`.
     Either {
@@ -74,7 +76,7 @@ impl Schema {
                 matches!(**inner, Schema::Either { .. }) && inner.is_credential()
             }
             Schema::Either { scalar, map } => scalar.is_credential() || map.is_credential(),
-            Schema::Enum(_) | Schema::Integer(_) | Schema::Bool => false,
+            Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool => false,
         }
     }
 
@@ -85,11 +87,9 @@ impl Schema {
             Schema::Map(_) => "a map of names to values".to_owned(),
             Schema::List(_) => "a list".to_owned(),
             Schema::Text(form) => form.describe().to_owned(),
-            Schema::Enum(words) => {
-                let served = words.iter().filter(|word| unsupported::signal_notice(word).is_none());
-                format!("one of {}", list_of(served))
-            }
+            Schema::Enum(words) => format!("one of {}", list_of(words.iter())),
             Schema::Integer(_) => "a whole number".to_owned(),
+            Schema::Number => "a number, such as 0.5".to_owned(),
             Schema::Bool => "true or false".to_owned(),
             Schema::Either { scalar, map } => format!("{}, or {}", scalar.describe(), map.describe()),
         }
@@ -152,6 +152,7 @@ fn shape_of(schema: &Json) -> Option<Schema> {
             "uint32" => Some(Schema::Integer(u32::MAX.into())),
             _ => None,
         },
+        "number" => Some(Schema::Number),
         "boolean" => Some(Schema::Bool),
         _ => None,
     }
@@ -245,7 +246,7 @@ pub(super) fn is_harmless_key(key: &str) -> bool {
                     for (key, field) in fields {
                         let scalar = matches!(
                             field.shape,
-                            Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool
+                            Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool
                         );
                         let word_or_map = matches!(field.shape, Schema::Either { .. } | Schema::Struct { .. });
                         let harmless = (scalar || word_or_map) && !field.shape.is_credential();

@@ -8,7 +8,6 @@ use crate::mask::{safe_key, secret_like, word_of};
 use crate::schema::{self, Field, Form, Schema, list_of};
 use crate::source::{Place, Sources};
 use crate::suggest::nearest;
-use crate::unsupported;
 use crate::yaml_tree::{Entry, Node, Scalar, Value};
 use model::quantity::NotAQuantity;
 use serde_json::{Map, Value as Json};
@@ -67,14 +66,13 @@ impl Walk {
                 let one = |(at, item): (usize, &Node)| self.visit(item, inner, &join(path, &at.to_string()));
                 return Json::Array(items.iter().enumerate().map(one).collect());
             }
-            (Value::Scalar(scalar), Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool) => {
-                match checker(scalar, shape, &safe_key(path)) {
-                    Ok(json) => return json,
-                    Err(wrong) => {
-                        self.findings.push(Finding { path: path.to_owned(), place: Some(node.place), ..*wrong })
-                    }
-                }
-            }
+            (
+                Value::Scalar(scalar),
+                Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool,
+            ) => match checker(scalar, shape, &safe_key(path)) {
+                Ok(json) => return json,
+                Err(wrong) => self.findings.push(Finding { path: path.to_owned(), place: Some(node.place), ..*wrong }),
+            },
             _ => self.findings.push(wrong_kind(node, shape, &safe_key(path))),
         }
         self.placeholder(shape, path)
@@ -152,7 +150,7 @@ impl Walk {
             Schema::Map(_) => Json::Object(Map::new()),
             Schema::List(_) => Json::Array(Vec::new()),
             Schema::Enum(words) => Json::String(words.first().cloned().unwrap_or_default()),
-            Schema::Integer(_) => Json::from(1),
+            Schema::Integer(_) | Schema::Number => Json::from(1),
             Schema::Bool => Json::Bool(true),
             Schema::Either { scalar, .. } => self.placeholder(scalar, path),
             Schema::Text(form) => Json::from(match form {
@@ -173,10 +171,7 @@ fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Find
     let must = |what: &str| wrong(format!("`{path}` must be {what}, not {}", quote(scalar, shape)));
     match shape {
         Schema::Text(form) => validate_text(scalar, *form, path),
-        Schema::Enum(words) if words.iter().any(|word| word == text) => match unsupported::signal_notice(text) {
-            Some((message, help)) => refused(wrong(message).help(help)),
-            None => Ok(Json::from(text)),
-        },
+        Schema::Enum(words) if words.iter().any(|word| word == text) => Ok(Json::from(text)),
         Schema::Enum(words) => {
             let near = nearest(text, words.iter().map(String::as_str));
             // A word that is nowhere near may be a token that was meant for `auth`.
@@ -187,6 +182,10 @@ fn checker(scalar: &Scalar, shape: &Schema, path: &str) -> Result<Json, Box<Find
         }
         Schema::Integer(max) => match text.parse::<u64>() {
             Ok(number) if number <= *max && (text == "0" || !text.starts_with(['0', '+'])) => Ok(Json::from(number)),
+            _ => refused(must(&shape.describe())),
+        },
+        Schema::Number => match text.parse() {
+            Ok(number @ 0.0..=f64::MAX) => Ok(Json::from(number)),
             _ => refused(must(&shape.describe())),
         },
         Schema::Bool => match text {
@@ -347,7 +346,10 @@ pub(super) fn hide_secrets(node: &Node, shape: Option<&Schema>, path: &str, sour
             _ if map.is_credential() || scalar.is_credential() => sources.hide(node.place),
             _ => {}
         },
-        (Value::Scalar(scalar), Some(Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Bool)) => {
+        (
+            Value::Scalar(scalar),
+            Some(Schema::Text(_) | Schema::Enum(_) | Schema::Integer(_) | Schema::Number | Schema::Bool),
+        ) => {
             // A URL may hold a password.
             if shape.is_some_and(Schema::is_credential) || scalar.text.contains('@') {
                 sources.hide(node.place);

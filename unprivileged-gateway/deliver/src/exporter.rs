@@ -94,6 +94,7 @@ impl Exporter {
         match (&mut self.encoding, &self.sender) {
             (Encoding::Loki(encoder, rates), _) => reader.loki(encoder, rates, frames, walk, held),
             (Encoding::Pyroscope, Sender::Pyroscope(to)) => reader.pyroscope(to.packer(), frames, walk),
+            (Encoding::Otlp, _) if reader.signal == Signal::Profiles => reader.otlp_profiles(frames, walk),
             (Encoding::Otlp | Encoding::Pyroscope, _) => reader.otlp(frames, walk),
         }
     }
@@ -165,7 +166,7 @@ impl PushPayload {
             ("loki", _) => Form::Loki,
             ("otlp", Signal::Traces) => Form::Otlp(RequestKind::Traces),
             ("otlp", Signal::Metrics) => Form::Otlp(RequestKind::Metrics),
-            ("otlp", _) => Form::Otlp(RequestKind::Logs),
+            ("otlp", Signal::Logs) => Form::Otlp(RequestKind::Logs),
             _ => Form::Whole,
         };
         // Receivers of metrics take the samples of a series in their order only.

@@ -52,7 +52,8 @@ impl OtlpExporter {
                 let path = match signal {
                     Signal::Traces => "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
                     Signal::Metrics => "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
-                    Signal::Logs | Signal::Profiles => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+                    Signal::Profiles => "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export",
+                    Signal::Logs => "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
                 };
                 let channel = channel(&url, &config.common).map_err(other)?;
                 // Servers answer in the encoding of the request.
@@ -84,7 +85,8 @@ impl OtlpExporter {
                         drop(headers.insert(http::header::CONTENT_ENCODING, HeaderValue::from_static("zstd")))
                     }
                 }
-                let url = format!("{}/v1/{}", url.trim_end_matches('/'), signal.name());
+                let version = if signal == Signal::Profiles { "v1development" } else { "v1" };
+                let url = format!("{}/{version}/{}", url.trim_end_matches('/'), signal.name());
                 Transport::Http(Box::new(HttpClient::new(&format!("otlp/{name}"), &url, headers, &config.common)?))
             }
         };

@@ -77,8 +77,8 @@ impl ReplaySender {
         Ok(ReplaySender { id: id.clone(), signal, way })
     }
 
-    /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `patience`.
-    pub async fn batch(&mut self, frames: &[Frame], patience: Duration) -> ReplayCounts {
+    /// Frames of the signal's log, in their order. A request is tried until it is settled, or for `timeout`.
+    pub async fn batch(&mut self, frames: &[Frame], timeout: Duration) -> ReplayCounts {
         let mut given = ReplayCounts::default();
         let ReplayTransport::Out { out, files, joiner } = &mut self.way else {
             given.closed = Some("series do not go this way".to_owned());
@@ -92,7 +92,7 @@ impl ReplaySender {
                 given.why.get_or_insert_with(|| format!("{}: {}", bad.reason, bad.text()));
             }
             for push in round.pushes {
-                match retry_for(out, push.body, patience).await {
+                match retry_for(out, push.body, timeout).await {
                     Outcome::Taken => given.taken += push.items,
                     Outcome::Refused(why) => {
                         given.refused += push.items;
@@ -148,7 +148,7 @@ impl ReplaySender {
     }
 }
 
-async fn retry_for(out: &mut Exporter, request: Bytes, patience: Duration) -> Outcome {
+async fn retry_for(out: &mut Exporter, request: Bytes, timeout: Duration) -> Outcome {
     let (begun, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         let answer = out.send(request.clone()).await;
@@ -157,7 +157,7 @@ async fn retry_for(out: &mut Exporter, request: Bytes, patience: Duration) -> Ou
             _ => return outcome(answer),
         };
         let pause = backoff.next(fastrand::f64(), after);
-        if begun.elapsed() + pause > patience {
+        if begun.elapsed() + pause > timeout {
             return outcome(answer);
         }
         // The pause that the backend requested, or exponential backoff.

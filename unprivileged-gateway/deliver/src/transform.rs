@@ -255,6 +255,36 @@ impl RecipientFilter<'_> {
         otlp::check(kind, request).map_or(0, |counts| counts.items)
     }
 
+    /// OTLP: a push for each profile, since each has its own dictionary. None: the part is done.
+    pub(super) fn otlp_profiles(self, frames: &[Frame], walk: &mut EncodePosition) -> Option<PushBatch> {
+        let at = walk.at;
+        let frame = frames[..walk.part.frames.end].get(at)?;
+        walk.at += 1;
+        let mut out = PushBatch::default();
+        if frame.is_done(self.id) {
+            return Some(out);
+        }
+        let converted =
+            frame_codec::open(frame).map_err(|e| e.to_string()).and_then(|decoded| match decoded.kind {
+                Kind::Pprof => {
+                    store::profiles::to_otlp(&decoded.intake_meta.enrichment, &decoded.raw).map_err(|e| e.to_string())
+                }
+                _ => Err("it was pushed to /ingest, and only a destination below `send.pyroscope` understands that"
+                    .to_owned()),
+            });
+        match converted {
+            Ok(body) => out.pushes.push(Push {
+                raw_bytes: body.len(),
+                body: body.into(),
+                items: frame.items.into(),
+                streams: Vec::new(),
+                frames: at..at + 1,
+            }),
+            Err(why) => out.rejected.push(self.malformed(frame, &why)),
+        }
+        Some(out)
+    }
+
     /// Pyroscope: a push for each profile, in one round. None: the part is done.
     ///
     /// Of a push with several profiles Pyroscope stores the good ones and rejects the whole; sent again, they would count twice.

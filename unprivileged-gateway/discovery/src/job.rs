@@ -65,6 +65,8 @@ pub struct Target {
     /// Before relabelling; takes no part in comparisons.
     pub discovered: DiscoveredTarget,
     /// `http` or `https`.
+    /// What made `labels` of `discovered`.
+    pub rules: Rules,
     pub https: bool,
     /// `host:port`; the port is always there.
     pub address: Arc<str>,

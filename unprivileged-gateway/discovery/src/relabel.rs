@@ -116,7 +116,7 @@ pub fn target(discovered: DiscoveredTarget, rules: &Rules) -> Outcome {
         return Outcome::Dropped(discovered);
     }
     let address: String = labels.get(ADDRESS).chars().take(200).collect();
-    match finish(&mut labels, &discovered) {
+    match finish(&mut labels, &discovered, rules) {
         Ok(target) => Outcome::Target(Arc::new(target)),
         Err(why) => Outcome::Unusable(discovered, format!("target `{address}`: {why}").into()),
     }
@@ -187,7 +187,7 @@ impl Collector {
 }
 
 /// The target that relabelled labels describe.
-fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget) -> Result<Target, String> {
+fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget, rules: &Rules) -> Result<Target, String> {
     let preset = &*discovered.preset;
     let https = match labels.get(SCHEME) {
         "http" | "" => false,
@@ -207,7 +207,17 @@ fn finish(labels: &mut LabelsBuilder, discovered: &DiscoveredTarget) -> Result<T
     let key = labels.finish().hash_of(|_| true);
     labels.retain(|name| !name.starts_with("__"));
     let (labels, discovered) = (labels.finish(), discovered.clone());
-    Ok(Target { labels, discovered, https, address, path, interval, timeout: timeout.min(interval), key })
+    Ok(Target {
+        labels,
+        discovered,
+        rules: rules.clone(),
+        https,
+        address,
+        path,
+        interval,
+        timeout: timeout.min(interval),
+        key,
+    })
 }
 
 /// A duration that a rule may have written.

@@ -47,39 +47,49 @@ fn main() -> ExitCode {
             reported(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
         Invocation::Convert(task) => reported(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
-        Invocation::Wal { request, verb } => match load(&request) {
+        Invocation::Wal { request, verb } => match locate(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
         },
-        Invocation::Cluster { request, verb } => match load(&request) {
+        Invocation::Cluster { request, verb } => match locate(&request) {
             Ok(loaded) => {
                 reported(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Leave { request } => match load(&request) {
+        Invocation::Leave { request } => match locate(&request) {
             Ok(loaded) => reported(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::Targets { request, shown } => match load(&request) {
+        Invocation::Targets { request, shown } => match locate(&request) {
             Ok(loaded) => {
                 reported(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Top { request, pace } => match load(&request) {
+        Invocation::Top { request, pace } => match locate(&request) {
             Ok(loaded) => reported(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
-        Invocation::LogLevel { request, level } => match load(&request) {
+        Invocation::LogLevel { request, level } => match locate(&request) {
             Ok(loaded) => {
                 reported(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Support { request, output } => match load(&request) {
+        Invocation::Support { request, output } => match locate(&request) {
             Ok(loaded) => {
                 reported(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
+            }
+            Err(code) => code,
+        },
+        Invocation::Query { request, query } => match locate(&request) {
+            Ok(loaded) => reported(gateway::commands::query::run(&loaded.config, &query, &mut stdout(), &mut stderr())),
+            Err(code) => code,
+        },
+        Invocation::Diff { request, format } => match load(&request) {
+            Ok(loaded) => {
+                reported(gateway::commands::diff::run(&request, &loaded, format, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
@@ -98,6 +108,11 @@ fn reported(result: std::io::Result<Exit>) -> ExitCode {
             Exit::Failed.into()
         }
     }
+}
+
+/// The configuration of the gateway that a command is about.
+fn locate(request: &Request) -> Result<Loaded, ExitCode> {
+    gateway::commands::locate::system_gateway(request).map_or_else(|| load(request), Ok)
 }
 
 /// Warnings are reported and pass; errors are all printed, and end the program.

@@ -168,7 +168,7 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     let addresses = listeners.as_ref().map(otlp::BoundListeners::local_addrs).unwrap_or_default();
     let view = config.local_view.as_ref().map(|v| View::new(v.max, v.window));
     let leave_signal = leave::LeaveSignal::default();
-    let (reloads, reload_requests) = reloads(loaded, addresses);
+    let (reloads, reload_requests) = reloads(loaded, &request, addresses);
     let page = AdminListener::open(loaded, &services, view.clone(), http, &reloads, &in_force, leave_signal.clone())?;
     let supervisor = Supervisor::start(services, &config, listeners).map_err(|why| Failure(Exit::Config, why))?;
     let mut threads = Vec::new();
@@ -326,9 +326,14 @@ fn storage(e: StoreError) -> Failure {
 }
 
 /// The configuration's status, and the channel of reload requests.
-fn reloads(loaded: &Loaded, otlp: LocalAddrs) -> (ReloadHandle, ReloadRequests) {
-    let mut shown =
-        admin::reloads::ConfigStatus { page: ConfigPage::of(loaded), loaded_ms: unix_ms(), ..Default::default() };
+fn reloads(loaded: &Loaded, request: &Request, otlp: LocalAddrs) -> (ReloadHandle, ReloadRequests) {
+    let mut shown = admin::reloads::ConfigStatus {
+        page: ConfigPage::of(loaded),
+        at_start: loaded.explain(),
+        overrides: request.overrides.clone(),
+        loaded_ms: unix_ms(),
+        ..Default::default()
+    };
     shown.addresses.take(otlp);
     ReloadHandle::new(shown)
 }

@@ -125,12 +125,12 @@ fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
 fn unsafe_code_stays_in_the_files_that_argue_for_it() {
     /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not expose;
     /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `parser_sandbox/sys.rs`: fork, and
-    /// descriptors that arrive as numbers; `profiler/rows.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own.
+    /// descriptors that arrive as numbers; `profiler/cells.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own.
     const ALLOWED: [&str; 5] = [
         "ipc/src/sys.rs",
         "privileged-probe/src/sys.rs",
         "privileged-probe/src/parser_sandbox/sys.rs",
-        "privileged-probe/src/profiler/rows.rs",
+        "privileged-probe/src/profiler/cells.rs",
         "privileged-probe/src/profiler/vdso.rs",
     ];
     let mut files = Vec::new();

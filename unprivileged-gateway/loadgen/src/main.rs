@@ -45,8 +45,8 @@ enum Verb {
     /// Write an authority (ca.pem) and certificates for trials: NAME.pem and NAME.key, good for NAME, localhost and 127.0.0.1.
     Certificates(CertificatesArgs),
     /// Carry frames between two network devices with delay, loss and reordering, and print at the end what became of them.
-    #[command(visible_alias = "emulate-link")]
-    Weather(LinkArgs),
+    #[command(name = "weather", visible_alias = "emulate-link")]
+    EmulateLink(LinkArgs),
 }
 
 #[derive(Args)]
@@ -232,7 +232,7 @@ fn main() -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(e) => failed(1, &format!("{}: {e}", args.folder.display())),
         },
-        Verb::Weather(args) => runtime.block_on(emulate_link_command(args)),
+        Verb::EmulateLink(args) => runtime.block_on(emulate_link_command(args)),
     }
 }
 

@@ -28,14 +28,34 @@ pub enum Kind {
     User,
     Kernel,
     Python,
+    Java,
+    JavaScript,
+    Php,
+    Ruby,
     /// Not a frame but the place where a stack broke off; it is outermost.
     Truncated,
 }
 
-/// The mapping of kernel frames.
-pub const KERNEL: &str = "[kernel]";
-/// The mapping of frames of Python code.
-pub const PYTHON: &str = "[python]";
+/// The mapping that marks each kind of frame.
+const MAPPINGS: [(Kind, &str); 6] = [
+    (Kind::Kernel, "[kernel]"),
+    (Kind::Python, "[python]"),
+    (Kind::Java, "[java]"),
+    (Kind::JavaScript, "[javascript]"),
+    (Kind::Php, "[php]"),
+    (Kind::Ruby, "[ruby]"),
+];
+
+impl Kind {
+    fn mapping(self) -> Option<&'static str> {
+        MAPPINGS.iter().find(|(kind, _)| *kind == self).map(|(_, name)| *name)
+    }
+}
+
+/// The `__name__` of CPU profiles.
+pub const CPU: &str = "process_cpu";
+/// The `__name__` and the sample type of profiles of the time that threads sleep.
+pub const OFF_CPU: &str = "off_cpu";
 /// The name of a frame without one.
 pub const UNKNOWN: &str = "[unknown]";
 /// How the outermost frame of an incomplete stack begins; the reason and `]` follow.

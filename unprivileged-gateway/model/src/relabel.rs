@@ -20,7 +20,7 @@ mod template;
 
 pub use pattern::{Budget, Pattern, Search};
 
-use crate::labels::LabelsBuilder;
+use crate::labels::{Labels, LabelsBuilder};
 use template::Template;
 
 /// Largest set that a rule may leave behind: names and values in bytes, and their number.
@@ -115,9 +115,9 @@ pub struct RuleError {
     pub why: String,
 }
 
-/// Compiled rules. Cheap to use, dear to make: keep them.
+/// Compiled rules. Cheap to use and to clone, expensive to make: keep them.
 #[derive(Clone, Debug, Default)]
-pub struct Rules(Vec<CompiledRule>);
+pub struct Rules(std::sync::Arc<[CompiledRule]>);
 
 #[derive(Clone, Debug)]
 struct CompiledRule {
@@ -167,6 +167,19 @@ impl Rules {
     /// Sends one set through a single rule; true if there is no such rule.
     pub fn apply_one(&self, at: usize, labels: &mut LabelsBuilder) -> bool {
         self.0.get(at).is_none_or(|stage| stage.apply(labels, &mut Scratch::default()))
+    }
+
+    /// The labels after each rule; `None`, as the last: that rule drops them.
+    pub fn steps(&self, labels: &Labels) -> Vec<Option<Labels>> {
+        let (mut editor, mut steps) = (labels.edit(), Vec::new());
+        while steps.len() < self.len() && steps.last() != Some(&None) {
+            steps.push(self.apply_one(steps.len(), &mut editor).then(|| editor.finish()));
+        }
+        steps
+    }
+
+    pub fn actions(&self) -> impl Iterator<Item = Action> {
+        self.0.iter().map(|rule| rule.action)
     }
 }
 

@@ -38,6 +38,7 @@ fn locations() -> [Location; 6] {
 
 fn shape() -> ProfileHeader<'static> {
     ProfileHeader {
+        off_cpu: false,
         time_ns: 1_700_000_000_000_000_000,
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
@@ -104,7 +105,7 @@ fn one_window_is_one_pprof_that_says_what_pyroscope_expects() {
     let ours = read(&pieces[0].pprof).unwrap();
     assert_eq!(ours.processes, [(42, "app"), (43, "app worker")]);
     let frames: Vec<Frame<'_>> = ours.samples[1].frames.iter().map(|f| ours.frames[*f as usize]).collect();
-    assert_eq!(frames[0], Frame { name: "handler", file: "/srv/app.py", kind: Kind::Python });
+    assert_eq!(frames[0], Frame { name: "handler", file: "/srv/app.py", line: 12, kind: Kind::Python });
     assert_eq!(frames[2].kind, Kind::Truncated);
     assert_eq!(ours.samples.iter().map(|s| s.end).collect::<Vec<_>>(), [0, 2, 9]);
 }

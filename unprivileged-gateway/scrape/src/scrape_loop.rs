@@ -235,7 +235,14 @@ impl<E: TargetTask> ScrapeLoop<E> {
                         }
                     };
                     let took = visit.took.get().copied().unwrap_or_else(|| begun.elapsed());
-                    visit.watched.set_last(LastScrape { begun_ms: Some(begun_ms), took, error, skipped: None });
+                    let down_since_ms = error.is_some().then(|| last.down_since_ms.unwrap_or(begun_ms));
+                    visit.watched.set_last(LastScrape {
+                        begun_ms: Some(begun_ms),
+                        took,
+                        error,
+                        down_since_ms,
+                        skipped: None,
+                    });
                 });
             }
             DueAction::Busy => loop_status.miss("running"),

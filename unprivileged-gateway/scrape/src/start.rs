@@ -13,8 +13,8 @@ use discovery::{JobRegistry, TargetOwnership};
 use model::relabel::RuleError;
 use net::dns::DnsResolver;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use store::Store;
 use store::budget::Budget;
 use telemetry::{StatusSource, Telemetry, now_ns};
@@ -28,6 +28,19 @@ pub struct Targets {
     pub loop_status: LoopStatus,
     /// Some destination wants to know when counting began.
     pub beginnings: Arc<AtomicBool>,
+    /// Of the scrape loop.
+    pub client: Arc<OnceLock<Client>>,
+}
+
+impl Targets {
+    /// Requests a target's metrics as text, now, with its job's credentials and limits. Nothing is stored.
+    pub async fn fetch_text(&self, active: &crate::ActiveTarget) -> Result<crate::client::ScrapeResponse, String> {
+        let client = self.client.get().ok_or("nothing is scraped")?;
+        client
+            .get(&active.target, &active.settings, "text/plain", &mut Default::default())
+            .await
+            .map_err(|error| error.text)
+    }
 }
 
 /// Everything that scraping needs of the gateway.
@@ -45,7 +58,7 @@ pub struct Parts<'a> {
 /// The loop over all targets on the board.
 pub fn run_scrape_loop(parts: &Parts<'_>, targets: &Targets) -> impl Future<Output = ()> + Send + use<> {
     let task = MetricsScraper {
-        client: Client::new(parts.budget.clone(), DnsResolver::system()),
+        client: targets.client.get_or_init(|| Client::new(parts.budget.clone(), DnsResolver::system())).clone(),
         intake: parts.store.clone(),
         telemetry: parts.telemetry.clone(),
         keep_created_timestamps: targets.beginnings.clone(),

@@ -31,6 +31,8 @@ pub struct LastScrape {
     pub took: Duration,
     /// None: it answered.
     pub error: Option<Arc<str>>,
+    /// The first of the scrapes that have failed in a row.
+    pub down_since_ms: Option<i64>,
     /// Why this gateway did not get round to it since: nothing that would be reported of the target.
     pub skipped: Option<Arc<str>>,
 }
@@ -120,13 +122,13 @@ impl<M: Default> TargetSet<M> {
     /// When to look at the calendar next, and the interval of the target that is due then; zero: of one that has gone.
     pub(super) fn next(&self) -> Option<(i64, Duration)> {
         let (at_ms, id) = self.calendar.next()?;
-        Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |post| post.watched.target.interval)))
+        Some((at_ms, self.by_id.get(id).map_or(Duration::ZERO, |entry| entry.watched.target.interval)))
     }
 
     /// All active targets, by job and address.
     pub(super) fn watched(&self) -> Vec<Arc<ActiveTarget>> {
         let mut all: Vec<_> =
-            self.by_id.values().filter(|post| post.removed_at.is_none()).map(|post| post.watched.clone()).collect();
+            self.by_id.values().filter(|entry| entry.removed_at.is_none()).map(|entry| entry.watched.clone()).collect();
         all.sort_unstable_by(|a, b| {
             (&a.job, &a.target.address, &a.target.path, a.target.key).cmp(&(
                 &b.job,
@@ -158,7 +160,7 @@ impl<M: Default> TargetSet<M> {
         // First all who leave, then all who come: a target may go from one job to another.
         for id in gone {
             let members = self.by_job.remove(&id).map(|job_targets| job_targets.members).unwrap_or_default();
-            members.into_values().for_each(|post| self.mark_removed(post, now_ms));
+            members.into_values().for_each(|entry| self.mark_removed(entry, now_ms));
         }
         let ours = |job: &Job, target: &Target| !job.settings.clustered || owner.owns(target.key);
         for job in &news {
@@ -166,14 +168,14 @@ impl<M: Default> TargetSet<M> {
             let listed: HashSet<u64> = job.targets.iter().map(|target| target.key).collect();
             let stays: HashSet<u64> = job.targets.iter().filter(|t| ours(job, t)).map(|target| target.key).collect();
             let out: Vec<(u64, u64)> = job_targets.members.extract_if(|key, _| !stays.contains(key)).collect();
-            for (key, post) in out {
+            for (key, entry) in out {
                 match listed.contains(&key) {
                     // Another node scrapes it now: its series continue there.
                     true => {
-                        self.by_id.remove(&post);
+                        self.by_id.remove(&entry);
                         self.tally.moved += 1;
                     }
-                    false => self.mark_removed(post, now_ms),
+                    false => self.mark_removed(entry, now_ms),
                 }
             }
         }
@@ -188,16 +190,16 @@ impl<M: Default> TargetSet<M> {
     }
 
     fn mark_removed(&mut self, id: u64, now_ms: i64) {
-        let Some(post) = self.by_id.get_mut(&id) else { return };
-        let interval = post.watched.target.interval;
-        let end_ms = next_slot(post.watched.target.key, interval, now_ms + 1);
-        post.removed_at = Some(end_ms);
-        post.due_ms = end_ms.saturating_add(i64::try_from(interval.as_millis() * 11 / 10).unwrap_or(i64::MAX));
-        self.calendar.put(post.due_ms, id);
-        self.leaving.insert(post.watched.target.labels.clone(), id);
+        let Some(entry) = self.by_id.get_mut(&id) else { return };
+        let interval = entry.watched.target.interval;
+        let end_ms = next_slot(entry.watched.target.key, interval, now_ms + 1);
+        entry.removed_at = Some(end_ms);
+        entry.due_ms = end_ms.saturating_add(i64::try_from(interval.as_millis() * 11 / 10).unwrap_or(i64::MAX));
+        self.calendar.put(entry.due_ms, id);
+        self.leaving.insert(entry.watched.target.labels.clone(), id);
     }
 
-    /// Gives every target of the job that is ours a post, with the state of its predecessor if there is one.
+    /// Gives every target of the job that is ours a entry, with the state of its predecessor if there is one.
     fn add_targets(&mut self, job: &Arc<Job>, ours: &dyn Fn(&Job, &Target) -> bool, now_ms: i64) {
         let mut members = self.by_job.remove(&job.id).map(|job_targets| job_targets.members).unwrap_or_default();
         let limit = job.settings.limits.targets;
@@ -224,7 +226,7 @@ impl<M: Default> TargetSet<M> {
                 Some((id, self.by_id.remove(&id)?))
             };
             let (id, before) = match known.or_else(successor) {
-                Some((id, post)) => (id, Some(post)),
+                Some((id, entry)) => (id, Some(entry)),
                 None => {
                     self.next_id += 1;
                     (self.next_id, None)
@@ -238,26 +240,26 @@ impl<M: Default> TargetSet<M> {
                 last,
             };
             let interval = target.interval;
-            let same_time = |post: &ScheduledTarget<M>| {
-                post.removed_at.is_none()
-                    && post.watched.target.key == target.key
-                    && post.watched.target.interval == interval
+            let same_time = |entry: &ScheduledTarget<M>| {
+                entry.removed_at.is_none()
+                    && entry.watched.target.key == target.key
+                    && entry.watched.target.interval == interval
             };
-            let post = match before {
-                Some(post) if same_time(&post) => {
-                    ScheduledTarget { watched: watched(post.watched.last.clone()).into(), ..post }
+            let entry = match before {
+                Some(entry) if same_time(&entry) => {
+                    ScheduledTarget { watched: watched(entry.watched.last.clone()).into(), ..entry }
                 }
                 before => {
                     let due_ms = next_slot(target.key, interval, now_ms + 1);
                     self.calendar.put(due_ms, id);
                     let (state, last) = match before {
-                        Some(post) => (post.state, post.watched.last.clone()),
+                        Some(entry) => (entry.state, entry.watched.last.clone()),
                         None => (Arc::new(Mutex::new(Some(M::default()))), Arc::default()),
                     };
                     ScheduledTarget { watched: watched(last).into(), state, due_ms, removed_at: None }
                 }
             };
-            self.by_id.insert(id, post);
+            self.by_id.insert(id, entry);
             members.insert(target.key, id);
         }
         self.by_job.insert(job.id.clone(), JobTargets { job: job.clone(), members });
@@ -266,42 +268,42 @@ impl<M: Default> TargetSet<M> {
     /// Writes the calendar again: the clock on the wall was set.
     pub(super) fn reset(&mut self, now_ms: i64) {
         self.calendar.clear();
-        for (id, post) in &mut self.by_id {
-            post.due_ms = match post.removed_at {
-                None => next_slot(post.watched.target.key, post.watched.target.interval, now_ms + 1),
-                Some(_) => now_ms + i64::try_from(post.watched.target.interval.as_millis()).unwrap_or(i64::MAX),
+        for (id, entry) in &mut self.by_id {
+            entry.due_ms = match entry.removed_at {
+                None => next_slot(entry.watched.target.key, entry.watched.target.interval, now_ms + 1),
+                Some(_) => now_ms + i64::try_from(entry.watched.target.interval.as_millis()).unwrap_or(i64::MAX),
             };
-            self.calendar.put(post.due_ms, *id);
+            self.calendar.put(entry.due_ms, *id);
         }
     }
 
     /// The next thing whose time has come.
     pub(super) fn due(&mut self, now_ms: i64) -> Option<DueAction<M>> {
         while let Some((at_ms, id)) = self.calendar.due(now_ms) {
-            let Some(post) = self.by_id.get_mut(&id).filter(|post| post.due_ms == at_ms) else { continue };
-            let interval = post.watched.target.interval;
-            if let Some(end_ms) = post.removed_at {
-                let Some(memory) = lock(&post.state).take() else {
+            let Some(entry) = self.by_id.get_mut(&id).filter(|entry| entry.due_ms == at_ms) else { continue };
+            let interval = entry.watched.target.interval;
+            if let Some(end_ms) = entry.removed_at {
+                let Some(memory) = lock(&entry.state).take() else {
                     // A running scrape still has the state.
-                    post.due_ms = now_ms + 1000;
-                    self.calendar.put(post.due_ms, id);
+                    entry.due_ms = now_ms + 1000;
+                    self.calendar.put(entry.due_ms, id);
                     continue;
                 };
-                let watched = post.watched.clone();
+                let watched = entry.watched.clone();
                 self.by_id.remove(&id);
                 if self.leaving.get(&watched.target.labels) == Some(&id) {
                     self.leaving.remove(&watched.target.labels);
                 }
                 return Some(DueAction::End { watched, memory, at_ms: end_ms });
             }
-            post.due_ms = next_slot(post.watched.target.key, interval, now_ms + 1);
-            self.calendar.put(post.due_ms, id);
-            if lock(&post.state).is_none() {
+            entry.due_ms = next_slot(entry.watched.target.key, interval, now_ms + 1);
+            self.calendar.put(entry.due_ms, id);
+            if lock(&entry.state).is_none() {
                 return Some(DueAction::Busy);
             }
             return Some(DueAction::Request {
-                watched: post.watched.clone(),
-                state: post.state.clone(),
+                watched: entry.watched.clone(),
+                state: entry.state.clone(),
                 tick_ms: at_ms,
             });
         }

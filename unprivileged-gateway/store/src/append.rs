@@ -31,7 +31,7 @@ pub struct Receipt {
 /// What became of a frame that was not refused. Only the first two may be acknowledged, once the receipt is synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendResult {
-    /// On the pile.
+    /// Appended, and not synced yet.
     New(Receipt),
     /// All of it is held already; nothing was stored.
     Duplicate(Receipt),
@@ -105,6 +105,7 @@ impl Store {
         };
         l.committer.wake(l.log.pending().bytes, offered.source.expects_ack());
         if let AppendResult::New(_) = appended {
+            crate::usage::count(offered, self.0.telemetry.usage());
             count(worked);
         }
         Ok(appended)
@@ -201,10 +202,12 @@ impl Store {
 
 impl Intake for Store {
     fn serves(&self, signal: Signal) -> bool {
-        let served = self.log(signal).filter(|_| self.is_served(signal));
-        // What is pushed to `/ingest` is understood by Pyroscope alone, and by a gateway that has one; OTLP has no stable form for profiles.
+        self.log(signal).is_some() && self.is_served(signal)
+    }
+
+    fn serves_ingest(&self) -> bool {
         let takes = |id: &wal::DestinationId| matches!(id.kind(), "pyroscope" | "edge");
-        served.is_some_and(|log| signal != Signal::Profiles || log.ledgers().keys().any(takes))
+        self.log_for(Signal::Profiles).is_ok_and(|log| log.ledgers().keys().any(takes))
     }
 
     async fn accept(&self, offered: IncomingFrame) -> Result<(), Refusal> {

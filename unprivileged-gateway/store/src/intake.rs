@@ -55,6 +55,11 @@ pub trait Intake: Clone + Send + Sync + 'static {
     /// False: what comes as OTLP of this signal is not taken: there is neither a destination nor a local view for it.
     fn serves(&self, signal: Signal) -> bool;
 
+    /// Whether what is pushed to `/ingest` has a destination: Pyroscope alone understands it.
+    fn serves_ingest(&self) -> bool {
+        self.serves(Signal::Profiles)
+    }
+
     /// Resolves only after the `fdatasync` that covers the frame; an error means nothing of it was kept.
     fn accept(&self, offered: IncomingFrame) -> impl Future<Output = Result<(), Refusal>> + Send;
 }

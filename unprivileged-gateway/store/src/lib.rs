@@ -19,9 +19,11 @@ mod ledger;
 pub mod log_json;
 pub mod operations;
 pub mod process;
+pub mod profiles;
 pub mod quarantine;
 pub mod reader;
 mod relay;
+mod usage;
 pub mod watch;
 
 pub use append::{AppendResult, PUSH_REFUSED_FROM, Receipt, SCRAPE_SKIPPED_FROM, SubmitResult};

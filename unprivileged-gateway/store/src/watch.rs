@@ -4,9 +4,10 @@
 //! delivery loop drops the others ([`crate::Ledger::drop_below`]) under the rule [`crate::AT_MOST`]. Limitation: a log knows its places at
 //! about every MiB, so up to that much more is given up.
 
-use crate::{Ledger, SignalLog, Store};
+use crate::{Ledger, PUSH_REFUSED_FROM, SignalLog, Store};
 use arc_swap::ArcSwap;
 use config::Config;
+use model::signal::Signal;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch::Receiver;
@@ -16,7 +17,9 @@ const EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until `stopped` turns true.
 pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Receiver<bool>) {
+    let mut refusing = [false; Signal::ALL.len()];
     while !*stopped.borrow() {
+        report_intake(&store, &mut refusing);
         let (store, config) = (store.clone(), config.load_full());
         // A place in an old segment may have to be looked up on the disk.
         let round = tokio::task::spawn_blocking(move || look(&store, &config, Instant::now()));
@@ -24,6 +27,22 @@ pub async fn watch(store: Store, config: Arc<ArcSwap<Config>>, mut stopped: Rece
             tracing::error!(error = %e, "watching the destinations failed; trying again");
         }
         let _ = tokio::time::timeout(EVERY, stopped.wait_for(|stopped| *stopped)).await;
+    }
+}
+
+/// Logs when a signal's senders begin to be refused for lack of space, and when that is over.
+fn report_intake(store: &Store, refusing: &mut [bool]) {
+    /// A WAL at its limit crosses it all the time.
+    const MARGIN: f64 = 0.05;
+    for signal in store.logs().map(|log| log.signal) {
+        let (fill, refusing) = (store.space().pressure(signal.name()).fraction, &mut refusing[signal as usize]);
+        if !*refusing && fill >= PUSH_REFUSED_FROM {
+            tracing::warn!(%signal, "senders are refused: this signal's share of storage.max is {:.0} % full; fix its destinations or raise storage.max", fill * 100.0);
+            *refusing = true;
+        } else if *refusing && fill < PUSH_REFUSED_FROM - MARGIN {
+            tracing::warn!(%signal, "senders are accepted again");
+            *refusing = false;
+        }
     }
 }
 
@@ -62,7 +81,6 @@ mod tests {
     use crate::intake::{IncomingFrame, Intake};
     use config::{FakeEnvironment, Request, load};
     use model::envelope::{IntakeMetadata, Kind};
-    use model::signal::Signal;
     use telemetry::source::Source;
     use telemetry::{Telemetry, now_ns};
 

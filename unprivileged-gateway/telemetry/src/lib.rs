@@ -20,6 +20,7 @@ pub mod scrape;
 mod snapshot;
 pub mod source;
 mod spans;
+pub mod usage;
 
 pub use alloy::memory_bytes;
 pub use destination::{Destination, DestinationInfo, ExportProtocol, FinishedRecords, Pace, Request};
@@ -107,6 +108,7 @@ struct Inner {
     scrapes: Scrapes,
     edges: Edges,
     fleet: fleet::Fleet,
+    usage: usage::Usage,
     /// When metrics were last accepted, unix milliseconds.
     newest_metrics: AtomicU64,
 }
@@ -185,6 +187,7 @@ impl Telemetry {
             scrapes: Scrapes::default(),
             edges: Edges::default(),
             fleet: fleet::Fleet::default(),
+            usage: usage::Usage::default(),
             newest_metrics: AtomicU64::default(),
         }))
     }
@@ -330,6 +333,10 @@ impl Telemetry {
 
     pub fn fleet(&self) -> &fleet::Fleet {
         &self.0.fleet
+    }
+
+    pub fn usage(&self) -> &usage::Usage {
+        &self.0.usage
     }
 
     /// Unix milliseconds.

@@ -61,6 +61,7 @@ enum Kind {
     LogBytes,
     LogDropped,
     FilesRefused,
+    RuntimeFaults,
     Parsers,
     CpuNs,
     BpfNs,
@@ -137,6 +138,7 @@ impl Probe {
         let lists = [
             (Kind::Lost, &status.lost),
             (Kind::Ends, &status.ends),
+            (Kind::RuntimeFaults, &status.runtime_faults),
             (Kind::LogDropped, &status.log_dropped),
             (Kind::FilesRefused, &status.files_refused),
         ];
@@ -234,7 +236,7 @@ impl State {
 
     fn counters(&self) -> Vec<Family> {
         let ends = UnwindEnd::ALL.map(UnwindEnd::name);
-        let table: [(Kind, &'static str, &'static str, &'static str, &[&str]); 7] = [
+        let table: [(Kind, &'static str, &'static str, &'static str, &[&str]); 8] = [
             (Kind::Samples, "bulkhead_probe_samples", "Stacks sampled by the probe.", "cpu", &[]),
             (Kind::Lost, "bulkhead_probe_samples_lost", "Lost samples, by cause.", "cause", &[RING]),
             (Kind::Ends, "bulkhead_probe_stack_end", "Stacks by the reason for which they end.", "reason", &ends),
@@ -249,6 +251,13 @@ impl State {
                 Kind::LogDropped,
                 "bulkhead_probe_log_bytes_dropped",
                 "Bytes of log files that will not be read, by reason.",
+                "reason",
+                &[],
+            ),
+            (
+                Kind::RuntimeFaults,
+                "bulkhead_probe_runtime_faults",
+                "Frames of language runtimes that could not be walked or named, by reason.",
                 "reason",
                 &[],
             ),

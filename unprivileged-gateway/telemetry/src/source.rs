@@ -46,9 +46,7 @@ impl Source {
     /// Can this signal arrive here?
     pub const fn can_carry(self, signal: Signal) -> bool {
         match self {
-            Source::OtlpGrpc => !matches!(signal, Signal::Profiles),
-            // Profiles come to `/ingest`.
-            Source::OtlpHttp | Source::Edge | Source::HandOver => true,
+            Source::OtlpGrpc | Source::OtlpHttp | Source::Edge | Source::HandOver => true,
             Source::Probe => matches!(signal, Signal::Logs | Signal::Profiles),
             Source::Journal => matches!(signal, Signal::Logs),
             Source::Host => matches!(signal, Signal::Metrics),

@@ -76,6 +76,7 @@ fn busy() -> (Telemetry, StatusSnapshot) {
     let status = ipc::Status {
         cpus: vec![ipc::CpuCount { cpu: 0, samples: 97 }],
         files_refused: one("link"),
+        runtime_faults: one("bad_frame"),
         log_dropped: one("deleted"),
         ..ipc::Status::default()
     };

@@ -46,7 +46,7 @@ fn setup(name: &str, gossip: SocketAddr, join: &[SocketAddr], key: &Path, file: 
     let (seconds, join) = (INTERVAL.as_secs(), join.iter().map(|at| format!("'{at}'")).collect::<Vec<_>>().join(", "));
     let extra = format!(
         "cluster: {{ name: c1, listen: '{gossip}', join: [ {join} ], key_file: {} }}\n\
-         scrape: {{ files: {{ street: {{ paths: [ '{}' ], interval: {seconds}s, timeout: 1s }} }} }}\nlocal_view: {{}}\n",
+         scrape: {{ files: {{ web: {{ paths: [ '{}' ], interval: {seconds}s, timeout: 1s }} }} }}\nlocal_view: {{}}\n",
         key.display(),
         file.display()
     );

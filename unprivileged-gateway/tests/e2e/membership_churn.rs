@@ -58,7 +58,7 @@ async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     let pages: Vec<SocketAddr> = (0..MEMBERS).map(|_| local(free_port())).collect();
     // Nothing listens there: only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("'127.0.0.1:{port}'")).collect();
-    let scrape = format!("scrape: {{ static: {{ street: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
+    let scrape = format!("scrape: {{ static: {{ web: {{ targets: [ {} ], interval: 60s }} }} }}\n", list.join(", "));
     let mut members: Vec<Member> = (0..MEMBERS).map(|n| start(member(n, &pages, &scrape))).collect();
     met(&members);
     let (mut killed, mut left, mut unreachable_address, mut two, mut looks) = (Vec::new(), Vec::new(), 0, 0, 0);
@@ -119,7 +119,7 @@ type Parts = Vec<(i64, &'static str)>;
 impl Tally {
     fn of(receiver: &Prometheus, interval: Duration, parts: &Parts) -> Tally {
         let (every, mut tally) = (interval.as_millis() as i64, Tally::default());
-        for (_, samples) in receiver.stored("job", "street").iter().filter(|(labels, _)| labels["__name__"] == "up") {
+        for (_, samples) in receiver.stored("job", "web").iter().filter(|(labels, _)| labels["__name__"] == "up") {
             let times: Vec<i64> = samples.keys().copied().collect();
             let steps = || times.windows(2).map(|pair| pair[1] - pair[0]);
             // By the time between the first and the last: a late sample makes one step longer and the next shorter.
@@ -166,7 +166,7 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     let to = |name: &str, at: SocketAddr| format!("{name}: {{ url: \"http://{at}/api/v1/write\" }}");
     let send = format!("send: {{ remote_write: {{ {}, {} }} }}\n", to("patient", patient.at), to("strict", strict.at));
     let more = format!(
-        "scrape: {{ files: {{ street: {{ paths: [ '{}' ], interval: {}s, timeout: 1s }} }} }}\n{send}",
+        "scrape: {{ files: {{ web: {{ paths: [ '{}' ], interval: {}s, timeout: 1s }} }} }}\n{send}",
         file.display(),
         INTERVAL.as_secs()
     );

@@ -145,7 +145,7 @@ async fn rates_are_printed_for_scripts_and_a_terminal_is_given_back() {
     drop((command, slave));
     let mut terminal = fs::File::from(master);
     let (mut seen, mut piece) = (String::new(), [0; 4096]);
-    // Two sheets, so that one was drawn over another; then the key. The terminal is gone when the program is.
+    // Two tables, so that one was drawn over another; then the key. The terminal is gone when the program is.
     while let Ok(length @ 1..) = terminal.read(&mut piece) {
         let before = seen.matches("\x1b[H").count();
         seen += &String::from_utf8_lossy(&piece[..length]);

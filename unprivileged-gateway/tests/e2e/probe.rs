@@ -125,7 +125,7 @@ async fn kill_9_of_gateway_probe_and_sandbox_loses_no_log_byte_and_no_acknowledg
     for round in 0..kills * 3 {
         // Moments spread over a commit, a save of positions and a window, the same in every run.
         tokio::time::sleep(Duration::from_millis(300 + u64::from(round) * 617 % 2_300)).await;
-        let victim = ["gateway", "probe", "nursery"][round as usize % 3];
+        let victim = ["gateway", "probe", "sandbox"][round as usize % 3];
         tokio::task::block_in_place(|| match victim {
             "gateway" => fixture.kill_gateway(),
             "probe" => fixture.kill_probe(),

@@ -63,7 +63,7 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other
     let mut setup = Setup::default();
     let file = setup.scratch.path().join("targets.json");
     std::fs::write(&file, list.to_string()).expect("a file");
-    let job = format!("street: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
+    let job = format!("web: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
     setup.extra = format!("scrape: {{ files: {{ {job} }} }}\nlocal_view: {{}}\n");
     let gateway = setup.start();
     wait_for("every target has been asked", max_wait, || Some(()).filter(|()| health(&setup) == (good, mute)));

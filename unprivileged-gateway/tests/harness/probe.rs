@@ -47,11 +47,11 @@ impl Default for ProbeSetup {
         let held = tempfile::Builder::new().prefix("bulkhead-probe-").tempdir_in("/var/tmp").expect("a folder");
         let folder = held.path().to_owned();
         let log_root = folder.join("pods");
-        for path in [&folder, &log_root, &folder.join("door"), &folder.join("state")] {
+        for path in [&folder, &log_root, &folder.join("run"), &folder.join("state")] {
             fs::create_dir_all(path).expect("a folder for the probe");
             fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("our own folder");
         }
-        for path in [folder.join("door"), folder.join("state")] {
+        for path in [folder.join("run"), folder.join("state")] {
             chown(&path, Some(UID), Some(UID)).expect("root gives folders away");
         }
         let peer_uid = nix::unistd::geteuid().as_raw();
@@ -61,7 +61,7 @@ impl Default for ProbeSetup {
 
 impl ProbeSetup {
     pub fn socket(&self) -> PathBuf {
-        self.folder.join("door/probe.sock")
+        self.folder.join("run/probe.sock")
     }
 
     /// The binary where its own uid can read it.

@@ -1,6 +1,8 @@
 """Pyroscope: profiles that it refuses, and the good ones beside them, which count once."""
 
 import json
+import subprocess
+from pathlib import Path
 
 from harness import Gateway, Json, Target, call, expect, wait_equal, wait_for
 from records import HOUR, form, now, pprof
@@ -95,3 +97,14 @@ def profiles_pushed_together_with_an_old_one_count_once(trial: Trial) -> None:
 def accepted(gateway: Gateway) -> int:
     count: int = call(gateway.http, "/api/v1/status").json()["signals"]["profiles"]["accepted"]
     return count
+
+
+@scenario("all", needs=("pyroscope", "sdk"))
+def otlp_profiles_arrive_as_pprof_and_as_otlp(trial: Trial) -> None:
+    server = trial.stage.server(Pyroscope, trial.programs["pyroscope"])
+    url = f"http://127.0.0.1:{server.port}"
+    otlp = {way: {"endpoint": url, "protocol": way, "signals": ["profiles"], "headers": {"X-Scope-OrgID": way}} for way in ("grpc", "http")}
+    gateway = trial.gateway({"pyroscope": {"p": {"url": url, "tenant": "pprof"}}, "otlp": otlp})
+    sender = Path(__file__).parents[1] / "senders/python/profile_once.py"
+    subprocess.run([trial.programs["sdk"].path, sender, f"127.0.0.1:{gateway.otlp}"], check=True)
+    wait_equal("nanoseconds of each way", lambda: [ticks(server, tenant, "shop") for tenant in ("pprof", *otlp)], [140_000_000] * 3)

@@ -1,15 +1,19 @@
 //! The local view: the last minutes of every signal in memory, for the web UI.
 //!
 //! The [`reader`] feeds frames to the [`View`], which decodes them and evicts the oldest beyond `max` bytes or the `window`. No signal
-//! pushes another below a quarter of the space. Allocator overhead is estimated.
+//! pushes another below a quarter of the space. Allocator overhead is estimated. [`stored`] answers the same queries from the WAL.
 
 mod log_line;
 mod logs;
 mod metrics;
 pub mod own_traces;
+mod patterns;
 mod profiles;
 pub mod reader;
+mod search;
+mod services;
 mod span;
+pub mod stored;
 mod text_search;
 mod traces;
 mod value;
@@ -19,9 +23,12 @@ pub use metrics::{
     BadSelector, NAMES_MAX, NameRow, NamesAnswer, POINTS_MAX, RangeAnswer, RangeQuery, RangeRow, SERIES_ANSWERED_MAX,
     Selector,
 };
+pub use patterns::PatternsAnswer;
 pub use profiles::{
-    GROUPS_MAX, Group, NODES_MAX, PROCESSES_MAX, ProcessRow, ProcessesAnswer, ProfileAnswer, ProfileQuery, Timeline,
+    ExportError, GROUPS_MAX, Group, MergedProfile, NODES_MAX, PROCESSES_MAX, ProcessRow, ProcessesAnswer,
+    ProfileAnswer, ProfileQuery, Timeline,
 };
+pub use services::{Instance, ServicesAnswer};
 pub use traces::{SPANS_MAX, ShownSpan, TRACES_MAX, TraceDetail, TraceOrder, TraceQuery, TraceRow, TracesAnswer};
 
 use log_line::Chunk;
@@ -99,6 +106,7 @@ struct SignalBuffers {
     traces: Traces,
     metrics: Metrics,
     profiles: Profiles,
+    services: services::Services,
 }
 
 impl View {
@@ -162,6 +170,14 @@ impl View {
         for chunk in chunks.into_iter().map(Arc::new) {
             // Having no subscriber is no error.
             let _ = self.0.tail.send(chunk.clone());
+            held.services.count(
+                &chunk.group.service,
+                chunk.group.instance.as_ref(),
+                received_at / 1_000_000,
+                |counts| {
+                    chunk.lines.iter().for_each(|line| counts.add_line(line.level));
+                },
+            );
             held.logs.push(chunk);
         }
         held.make_room(self.0.max);
@@ -177,6 +193,16 @@ impl View {
         let count = spans.len() as u64;
         let mut held = self.held();
         held.traces.last_seq = Some(seq);
+        for span in spans.iter().filter(|span| span.is_request()) {
+            held.services.count(
+                &span.origin.service,
+                span.origin.instance.as_ref(),
+                intake_meta.received_at / 1_000_000,
+                |counts| {
+                    counts.add_request(span.end - span.start, span.status == "error");
+                },
+            );
+        }
         held.traces.push(spans, intake_meta.received_at);
         held.make_room(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
@@ -226,16 +252,46 @@ impl View {
 
     /// Evicts what is older than the window; to be called now and then, so that silence clears the view too. `now`: unix ns.
     pub fn expire(&self, now: u64) {
-        self.held().expire(now.saturating_sub(self.0.window));
+        let mut held = self.held();
+        held.expire(now.saturating_sub(self.0.window));
+        held.services.expire(now / 1_000_000);
     }
 
     /// Walks all held lines, some milliseconds a MiB: call it where waiting is allowed. The view stays open to others meanwhile.
     pub fn search(&self, query: &LogQuery) -> LogsAnswer {
-        let (chunks, covers) = {
-            let held = self.held();
-            (held.logs.chunks.clone(), held.logs.covers())
-        };
+        let (chunks, covers) = self.held().logs.snapshot();
         logs::search(&chunks, covers, query)
+    }
+
+    /// Takes as long as two searches.
+    pub fn patterns(&self, filter: &LogFilter) -> PatternsAnswer {
+        let (chunks, covers) = self.held().logs.snapshot();
+        patterns::patterns(&chunks, covers, &CompiledFilter::new(filter))
+    }
+
+    pub fn services(&self, now_ms: u64) -> ServicesAnswer {
+        let mut answer = self.held().services.list(now_ms);
+        let (windows, _) =
+            self.windows(&ProfileQuery { from_ms: Some(now_ms.saturating_sub(60_000)), ..ProfileQuery::default() });
+        for row in &mut answer.services {
+            let (service, instances) = (row.name.clone(), row.instances.iter().cloned().collect());
+            row.cores = profiles::cores(&windows, &ProfileQuery { service, instances, ..ProfileQuery::default() });
+        }
+        answer
+    }
+
+    /// Where a service has run in the last minutes, by its logs and spans.
+    pub fn instances_of(&self, service: &str) -> Vec<Instance> {
+        self.held()
+            .services
+            .instances()
+            .filter(|(_, name)| *name == service)
+            .map(|(instance, _)| instance.clone())
+            .collect()
+    }
+
+    pub fn each_series(&self, mut each: impl FnMut(model::labels::Labels)) {
+        self.held().metrics.each_series(&mut each);
     }
 
     pub fn list_traces(&self, query: &TraceQuery) -> TracesAnswer {
@@ -286,13 +342,18 @@ impl View {
     /// Who used the processors.
     pub fn processes(&self, query: &ProfileQuery) -> ProcessesAnswer {
         let (windows, covers) = self.windows(query);
-        profiles::processes(&windows, covers)
+        let services =
+            self.held().services.instances().map(|(instance, name)| (instance.clone(), name.to_owned())).collect();
+        profiles::processes(&windows, covers, &services)
     }
 
     /// In which functions. Opens every window that is requested: call it where waiting is allowed.
-    pub fn profile(&self, query: &ProfileQuery) -> ProfileAnswer {
+    pub fn profile(&self, query: &ProfileQuery) -> MergedProfile {
         let (windows, covers) = self.windows(query);
-        profiles::flame_graph(&windows, covers, query)
+        let mut merged = MergedProfile::default();
+        merged.covers = covers;
+        windows.iter().for_each(|window| merged.add(window, query));
+        merged
     }
 
     fn windows(&self, query: &ProfileQuery) -> (Vec<Arc<profiles::Window>>, CoveredRange) {
@@ -329,7 +390,7 @@ impl View {
     pub fn tail(&self, filter: LogFilter) -> Tail {
         let held = self.held();
         let (chunks, next) = (self.0.tail.subscribe(), held.logs.seen);
-        Tail { chunks, next, filter }
+        Tail { chunks, next, filter: CompiledFilter::new(&filter) }
     }
 }
 
@@ -344,7 +405,6 @@ trait SignalBuffer {
     fn evict_oldest(&mut self);
 }
 
-/// The shelves share their words, so that a further one is a line here.
 macro_rules! buffer {
     ($($buffer:ty),*) => {$(
         impl SignalBuffer for $buffer {
@@ -401,7 +461,7 @@ pub struct Tail {
     chunks: broadcast::Receiver<Arc<Chunk>>,
     /// Number of the line that comes next, if none is missed.
     next: u64,
-    filter: LogFilter,
+    filter: CompiledFilter,
 }
 
 /// What came since the last look.
@@ -429,8 +489,7 @@ impl Tail {
     fn take(&mut self, chunk: &Chunk) -> Tailed {
         let skipped = chunk.first_number.saturating_sub(self.next);
         self.next = chunk.first_number + chunk.lines.len() as u64;
-        let compiled = CompiledFilter::new(&self.filter);
-        let passing = chunk.lines.iter().enumerate().filter(|(_, line)| compiled.passes(&chunk.group, line));
+        let passing = chunk.lines.iter().enumerate().filter(|(_, line)| self.filter.passes(&chunk.group, line));
         Tailed { lines: passing.filter_map(|(place, _)| logs::shown(chunk, place)).collect(), skipped }
     }
 }

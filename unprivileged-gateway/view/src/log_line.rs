@@ -2,6 +2,7 @@
 //!
 //! Lines of one resource and scope share their labels and common metadata. A line is cut at [`LINE_BYTES_MAX`].
 
+use crate::services::{Instance, is_loopback};
 use crate::value::{VALUE_BYTES_MAX, cut, head, hex, metadata_name, text};
 use model::ansi;
 use model::chunk::{FileLabels, join};
@@ -30,8 +31,20 @@ pub(super) type Pairs = Vec<(String, String)>;
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) service: String,
+    pub(super) instance: Option<Instance>,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) metadata: BTreeMap<String, String>,
+}
+
+impl Group {
+    fn with_instance(self, peer: &str) -> Group {
+        let label = |name| self.labels.get(name).map(String::as_str);
+        let pid = self
+            .metadata
+            .get("process_pid")
+            .filter(|_| is_loopback(peer) && !self.metadata.contains_key("container_id"));
+        Group { instance: Instance::of(label("namespace"), label("pod"), pid.and_then(|pid| pid.parse().ok())), ..self }
+    }
 }
 
 #[derive(Debug)]
@@ -77,11 +90,11 @@ fn pairs_bytes<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> usi
     pairs.map(|(name, value)| each + name.len() + value.len()).sum()
 }
 
-fn group_bytes(group: &Group) -> usize {
+pub(super) fn group_bytes(group: &Group) -> usize {
     size_of::<Group>() + group.service.len() + pairs_bytes(group.labels.iter()) + pairs_bytes(group.metadata.iter())
 }
 
-fn line_bytes(line: &Line) -> usize {
+pub(super) fn line_bytes(line: &Line) -> usize {
     let own = size_of::<Line>() + 2 * ALLOCATION_BYTES + line.line.len();
     own + pairs_bytes(line.metadata.iter().map(|(name, value)| (name, value)))
 }
@@ -100,8 +113,8 @@ pub(super) fn decode(
         let resource = resource_logs.resource.map(|resource| resource.attributes).unwrap_or_default();
         for scope_logs in resource_logs.scope_logs {
             let scope = scope_logs.scope.unwrap_or_default();
-            let group =
-                Arc::new(group(&resource, &scope, intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name))));
+            let group = group(&resource, &scope, intake_meta.known_of(i).filter(|(name, _)| is_on_lines(name)));
+            let group = Arc::new(group.with_instance(&intake_meta.peer));
             for records in scope_logs.log_records.chunks(CHUNK_LINES_MAX) {
                 let lines: Box<[Line]> = records.iter().map(|record| line(record, intake_meta)).collect();
                 let bytes = size_of::<Chunk>()
@@ -159,15 +172,19 @@ fn file_group(line: &join::Line<'_>, files: &FileLabels) -> Group {
     let service =
         line.source.service().or_else(|| labels.get("job").map(String::as_str)).unwrap_or_default().to_owned();
     let metadata = metadata.into_iter().map(|(n, v)| (metadata_name(&n), cut(&v, VALUE_BYTES_MAX))).collect();
-    Group { service, labels, metadata }
+    Group { service, instance: None, labels, metadata }.with_instance("")
+}
+
+pub(super) fn file_level(text: &[u8]) -> &'static str {
+    model::chunk::level::detect(text).unwrap_or(UNKNOWN)
 }
 
 fn file_line(line: &join::Line<'_>) -> Line {
-    let level = model::chunk::level::detect(&line.text);
-    let metadata = level.map(|level| ("detected_level".to_owned(), level.to_owned()));
+    let level = file_level(&line.text);
+    let metadata = (level != UNKNOWN).then(|| ("detected_level".to_owned(), level.to_owned()));
     Line {
         at: line.at,
-        level: level.unwrap_or(UNKNOWN),
+        level,
         line: cut(&String::from_utf8_lossy(&ansi::strip(&line.text)), LINE_BYTES_MAX).into(),
         metadata: metadata.into_iter().collect(),
         trace_id: Default::default(),

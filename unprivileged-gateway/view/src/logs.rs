@@ -4,7 +4,8 @@
 
 use crate::CoveredRange;
 use crate::log_line::{Chunk, Group, Line};
-use crate::text_search::Needle;
+use crate::search::{Search, Searchable};
+use crate::value::metadata_name;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const COLUMNS: u64 = 90;
 /// Which lines; the default is all of them.
 #[derive(Clone, Debug, Default)]
 pub struct LogFilter {
-    /// Found anywhere in the line, its trace id or its span id, in any case.
+    /// See [`crate::search`].
     pub q: String,
     /// Any of these; empty means all.
     pub levels: Vec<String>,
@@ -35,7 +36,12 @@ pub struct LogFilter {
     pub to_ms: Option<u64>,
 }
 
-/// A question of the page.
+impl LogFilter {
+    pub(super) fn has_service(&self, service: &str) -> bool {
+        self.services.is_empty() || self.services.iter().any(|wanted| wanted == service)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct LogQuery {
     pub filter: LogFilter,
@@ -138,6 +144,10 @@ impl Logs {
         self.chunks.front().map(|chunk| chunk.received_at)
     }
 
+    pub(super) fn snapshot(&self) -> (VecDeque<Arc<Chunk>>, CoveredRange) {
+        (self.chunks.clone(), self.covers())
+    }
+
     pub(super) fn covers(&self) -> CoveredRange {
         let ms = |chunk: Option<&Arc<Chunk>>| chunk.map_or(0, |chunk| chunk.received_at / 1_000_000);
         CoveredRange { from_ms: ms(self.chunks.front()), to_ms: ms(self.chunks.back()), evicted: self.evicted }
@@ -145,20 +155,20 @@ impl Logs {
 }
 
 /// A filter made ready for many lines.
-pub(super) struct CompiledFilter<'a> {
-    filter: &'a LogFilter,
-    needle: Needle,
+pub(super) struct CompiledFilter {
+    filter: LogFilter,
+    search: Search,
     trace_id: Option<[u8; 16]>,
     from: u64,
     to: u64,
 }
 
-impl<'a> CompiledFilter<'a> {
-    pub(super) fn new(filter: &'a LogFilter) -> CompiledFilter<'a> {
+impl CompiledFilter {
+    pub(super) fn new(filter: &LogFilter) -> CompiledFilter {
         let ns = |ms: u64| ms.saturating_mul(1_000_000);
         CompiledFilter {
-            filter,
-            needle: Needle::new(&filter.q),
+            filter: filter.clone(),
+            search: Search::new(&filter.q),
             trace_id: crate::text_search::trace_id(&filter.trace_id),
             from: filter.from_ms.map_or(0, ns),
             to: filter.to_ms.map_or(u64::MAX, |ms| ns(ms).saturating_add(999_999)),
@@ -169,40 +179,57 @@ impl<'a> CompiledFilter<'a> {
         (self.from..=self.to).contains(&line.at)
     }
 
-    fn level(&self, line: &Line) -> bool {
-        self.filter.levels.is_empty() || self.filter.levels.iter().any(|level| level == line.level)
-    }
-
-    fn service(&self, group: &Group) -> bool {
-        self.filter.services.is_empty() || self.filter.services.contains(&group.service)
+    pub(super) fn has_level(&self, level: impl Fn() -> &'static str) -> bool {
+        self.filter.levels.is_empty() || self.filter.levels.iter().any(|wanted| wanted == level())
     }
 
     /// Everything but time, level and service.
     fn rest(&self, group: &Group, line: &Line) -> bool {
         let trace = self.filter.trace_id.is_empty() || self.trace_id.is_some_and(|id| id == line.trace_id);
-        let pairs = || self.filter.pairs.iter().all(|(name, value)| has(group, line, name, value));
-        let text = || {
-            self.needle.is_in(&line.line)
-                || (self.needle.is_hex()
-                    && (self.needle.is_in(&line.trace_hex()) || self.needle.is_in(&line.span_hex())))
-        };
-        trace && pairs() && text()
+        let pairs = || self.filter.pairs.iter().all(|(name, value)| label(group, line, name).as_ref() == Some(value));
+        trace && pairs() && self.search.matches(&(group, line))
+    }
+
+    /// False only if no line within these encoded bytes passes.
+    pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
+        self.trace_id.is_none_or(|id| memchr::memmem::find(encoded, &id).is_some()) && self.search.may_be_in(encoded)
     }
 
     pub(super) fn passes(&self, group: &Group, line: &Line) -> bool {
-        self.in_time(line) && self.level(line) && self.service(group) && self.rest(group, line)
+        self.in_time(line)
+            && self.has_level(|| line.level)
+            && self.filter.has_service(&group.service)
+            && self.rest(group, line)
     }
 }
 
 /// The record wins over scope and resource, metadata over labels.
-fn has(group: &Group, line: &Line, name: &str, value: &str) -> bool {
+fn label(group: &Group, line: &Line, name: &str) -> Option<String> {
     match name {
-        "trace_id" => return line.trace_hex() == value,
-        "span_id" => return line.span_hex() == value,
+        "trace_id" => return Some(line.trace_hex()),
+        "span_id" => return Some(line.span_hex()),
         _ => {}
     }
     let own = line.metadata.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
-    own.or_else(|| group.metadata.get(name)).or_else(|| group.labels.get(name)).is_some_and(|held| held == value)
+    own.or_else(|| group.metadata.get(name)).or_else(|| group.labels.get(name)).cloned()
+}
+
+impl Searchable for (&Group, &Line) {
+    fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        test(&self.1.line) || self.1.metadata.iter().any(|(name, value)| name != "detected_level" && test(value))
+    }
+
+    fn ids(&self) -> [String; 2] {
+        [self.1.trace_hex(), self.1.span_hex()]
+    }
+
+    fn field(&self, key: &str) -> Option<String> {
+        match key {
+            "level" => Some(self.1.level.to_owned()),
+            "service" => Some(self.0.service.clone()),
+            _ => label(self.0, self.1, key).or_else(|| label(self.0, self.1, &metadata_name(key))),
+        }
+    }
 }
 
 pub(super) fn shown(chunk: &Chunk, place: usize) -> Option<ShownLine> {
@@ -240,13 +267,13 @@ pub(super) fn search(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, query:
     };
     let mut bytes = 0;
     for chunk in chunks.iter().rev() {
-        let service = compiled.service(&chunk.group);
+        let service = query.filter.has_service(&chunk.group.service);
         for (place, line) in chunk.lines.iter().enumerate().rev() {
             if !compiled.in_time(line) {
                 continue;
             }
             answer.total += 1;
-            let level = compiled.level(line);
+            let level = compiled.has_level(|| line.level);
             if !(level || service) || !compiled.rest(&chunk.group, line) {
                 continue;
             }

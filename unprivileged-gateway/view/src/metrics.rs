@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 /// Series that are held; further ones are counted as evicted.
 const SERIES_MAX: usize = 50_000;
 /// Names of one answer.
-pub const NAMES_MAX: usize = 2000;
+pub const NAMES_MAX: usize = 10_000;
 /// Series of one answer; how many more there were is reported in it.
 pub const SERIES_ANSWERED_MAX: usize = 200;
 /// Values of one label that an answer names.
@@ -30,7 +30,7 @@ const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
 /// Different times of one request; samples at further ones are counted as evicted. A scrape has one.
 const MOMENTS_MAX: usize = 1000;
-/// Fewer new places are never made at a time when a strip grows.
+/// Fewer new places are never made at a time when a series grows.
 const GROWTH_MIN: usize = 8;
 
 /// Names of series that match a search.
@@ -39,6 +39,8 @@ pub struct NamesAnswer {
     pub covers: CoveredRange,
     /// Names that match, whatever the limit.
     pub total: u64,
+    /// Of all matching names, listed or not.
+    pub series: u64,
     pub names: Vec<NameRow>,
 }
 
@@ -93,7 +95,7 @@ pub struct RangeRow {
 /// Labels without the name, sorted.
 type Labels = Box<[(Box<str>, Box<str>)]>;
 
-/// One strip: of each sample the scrape's number and the value.
+/// Of each sample the scrape's number and the value.
 #[derive(Default)]
 struct SeriesSamples {
     moments: VecDeque<u32>,
@@ -136,7 +138,7 @@ impl Metrics {
                 Part::Family(family) => self.learn(family.name, family.kind, family.help),
                 Part::Series(series) => {
                     let name = series.name();
-                    // A strip holds numbers: of a native histogram it shows what classic ones show beside their buckets, unless they do.
+                    // A series holds numbers: of a native histogram it shows what classic ones show beside their buckets, unless they do.
                     let [bucket, count, sum] = match series.histograms.is_empty() {
                         true => Default::default(),
                         false => ["bucket", "count", "sum"].map(|end| format!("{name}_{end}")),
@@ -194,17 +196,17 @@ impl Metrics {
             self.bytes += name_bytes(name);
             self.names.insert(name.into(), BTreeMap::new());
         }
-        let Some(strips) = self.names.get_mut(name) else { return };
-        if !strips.contains_key(&labels) {
+        let Some(by_labels) = self.names.get_mut(name) else { return };
+        if !by_labels.contains_key(&labels) {
             if self.series >= SERIES_MAX {
                 self.evicted += 1;
                 return;
             }
             self.series += 1;
             self.bytes += labels_bytes(&labels);
-            strips.insert(labels.clone(), SeriesSamples::default());
+            by_labels.insert(labels.clone(), SeriesSamples::default());
         }
-        if let Some(strip) = strips.get_mut(&labels) {
+        if let Some(strip) = by_labels.get_mut(&labels) {
             self.bytes -= strip.bytes();
             strip.push(moment, value);
             self.bytes += strip.bytes();
@@ -220,10 +222,10 @@ impl Metrics {
         let moment = self.first;
         self.first = self.first.wrapping_add(1);
         let (mut samples, mut series, mut bytes) = (0, 0, size_of::<SampleTime>());
-        self.names.retain(|name, strips| {
-            strips.retain(|labels, strip| {
+        self.names.retain(|name, by_labels| {
+            by_labels.retain(|labels, strip| {
                 bytes += strip.bytes();
-                samples += strip.tear(moment);
+                samples += strip.remove_front(moment);
                 bytes -= strip.bytes();
                 if strip.moments.is_empty() {
                     series += 1;
@@ -231,10 +233,10 @@ impl Metrics {
                 }
                 !strip.moments.is_empty()
             });
-            if strips.is_empty() {
+            if by_labels.is_empty() {
                 bytes += name_bytes(name);
             }
-            !strips.is_empty()
+            !by_labels.is_empty()
         });
         if self.names.is_empty() {
             bytes += self.meanings.drain().map(|(name, meaning)| meaning_bytes(&name, &meaning.help)).sum::<usize>();
@@ -276,27 +278,38 @@ impl Metrics {
     /// Names that hold `q` in themselves or in their help, in any case.
     pub(super) fn list(&self, q: &str, limit: usize) -> NamesAnswer {
         let needle = Needle::new(q);
-        let mut answer = NamesAnswer { covers: self.covers(), total: 0, names: Vec::new() };
-        for (name, strips) in &self.names {
+        let mut answer = NamesAnswer { covers: self.covers(), total: 0, series: 0, names: Vec::new() };
+        for (name, by_labels) in &self.names {
             let (kind, help) = self.meaning(name);
             if !needle.is_in(name) && !needle.is_in(help) {
                 continue;
             }
             answer.total += 1;
+            answer.series += by_labels.len() as u64;
             if answer.names.len() >= limit.min(NAMES_MAX) {
                 continue;
             }
             let mut labels: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-            for (label, value) in strips.keys().flat_map(|labels| labels.iter()) {
+            for (label, value) in by_labels.keys().flat_map(|labels| labels.iter()) {
                 let values = labels.entry(label.to_string()).or_default();
                 if values.len() < VALUES_MAX {
                     values.insert(value.to_string());
                 }
             }
-            let (name, help, series) = (name.to_string(), help.to_owned(), strips.len() as u64);
+            let (name, help, series) = (name.to_string(), help.to_owned(), by_labels.len() as u64);
             answer.names.push(NameRow { name, kind, help, series, labels });
         }
         answer
+    }
+
+    pub(super) fn each_series(&self, each: &mut dyn FnMut(model::labels::Labels)) {
+        for (name, labels) in
+            self.names.iter().flat_map(|(name, series)| series.keys().map(move |labels| (name, labels)))
+        {
+            each(model::labels::Labels::new(
+                labels.iter().map(|(name, value)| (&**name, &**value)).chain([("__name__", &**name)]),
+            ));
+        }
     }
 
     /// Points of the series that a selector names.
@@ -304,8 +317,8 @@ impl Metrics {
         let covers = self.covers();
         let name = query.selector.name.as_str();
         let (kind, _) = self.meaning(name);
-        let strips = self.names.get(name);
-        let matching = strips.into_iter().flatten().filter(|(labels, _)| {
+        let by_labels = self.names.get(name);
+        let matching = by_labels.into_iter().flatten().filter(|(labels, _)| {
             query.selector.holds(|label| {
                 if label == NAME {
                     return name;
@@ -346,14 +359,14 @@ impl SeriesSamples {
     }
 
     /// Removes what belongs to a moment from the front; gives how much.
-    fn tear(&mut self, moment: u32) -> u64 {
-        let mut torn = 0;
+    fn remove_front(&mut self, moment: u32) -> u64 {
+        let mut removed = 0;
         while self.moments.front() == Some(&moment) {
             self.moments.pop_front();
             self.values.pop_front();
-            torn += 1;
+            removed += 1;
         }
-        torn
+        removed
     }
 
     fn bytes(&self) -> usize {

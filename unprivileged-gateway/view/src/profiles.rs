@@ -3,19 +3,21 @@
 //! Each window is kept gzipped, a tenth of its size, with a summary for the list of processes. A flame graph decodes its windows
 //! outside the lock into one [`tree`], some milliseconds for a minute of a busy machine.
 
+mod export;
 mod tree;
 
-use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
+use crate::{CoveredRange, Instance};
 use ipc::stacks::UnwindEnd;
 use model::Malformed;
 use model::envelope::IntakeMetadata;
-use model::pprof::{self, PROFILE_BYTES_MAX, Profile};
+use model::pprof::{self, Kind, Profile};
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Read;
 use std::sync::Arc;
+use store::profiles::inflate;
 
+pub use export::ExportError;
 pub use tree::NODES_MAX;
 use tree::Tree;
 
@@ -32,9 +34,17 @@ const WINDOW_NS_MAX: u64 = 3_600 * 1_000_000_000;
 /// Which windows and stacks; the default is all of them.
 #[derive(Clone, Debug, Default)]
 pub struct ProfileQuery {
-    /// Exact; empty: any.
+    /// Of the profile, or of the logs and spans of its process; empty: any.
     pub service: String,
     pub pid: Option<u32>,
+    /// `NAMESPACE/POD`; empty: any.
+    pub pod: String,
+    /// Time asleep instead of CPU time.
+    pub off_cpu: bool,
+    /// Calls from different lines stay apart.
+    pub with_lines: bool,
+    /// Where `service` is known to run: [`crate::View::instances_of`].
+    pub instances: Vec<Instance>,
     pub from_ms: Option<u64>,
     pub to_ms: Option<u64>,
 }
@@ -72,6 +82,9 @@ pub struct Group {
 pub struct ProcessRow {
     pub pid: u32,
     pub comm: Arc<str>,
+    /// The script that it runs, and its `service.name`; empty if unknown.
+    pub script: Arc<str>,
+    pub service: String,
     pub samples: u64,
 }
 
@@ -88,7 +101,6 @@ pub struct Timeline {
 pub struct ProfileAnswer {
     pub covers: CoveredRange,
     pub samples: u64,
-    /// Of the newest window.
     pub period_ns: u64,
     /// Samples by the reason for which their stack ends.
     pub ends: BTreeMap<&'static str, u64>,
@@ -109,12 +121,22 @@ struct ProfileLabels {
     pod: Arc<str>,
 }
 
+impl ProfileLabels {
+    fn runs(&self, instance: &Instance, process: u32) -> bool {
+        match instance {
+            Instance::Pod { namespace, pod } => (&**namespace, &**pod) == (&*self.namespace, &*self.pod),
+            Instance::Process { pid } => *pid == process && self.container.is_empty(),
+        }
+    }
+}
+
 /// One profile of the log.
 pub(super) struct Window {
     received_at: u64,
     from_ns: u64,
     to_ns: u64,
     period_ns: u64,
+    off_cpu: bool,
     who: ProfileLabels,
     processes: Box<[ProcessRow]>,
     samples: u64,
@@ -122,7 +144,6 @@ pub(super) struct Window {
     bytes: usize,
 }
 
-/// The text of all names.
 #[derive(Default)]
 pub(super) struct Profiles {
     windows: VecDeque<Arc<Window>>,
@@ -142,13 +163,14 @@ impl Window {
         };
         let first_of = |names: [&str; 2]| names.into_iter().map(label).find(|v| !v.is_empty()).unwrap_or_default();
         let processes = summary(&profile);
-        let names: usize = processes.iter().map(|p| p.comm.len() + ALLOCATION_BYTES).sum();
+        let names: usize = processes.iter().map(|p| p.comm.len() + p.script.len() + 2 * ALLOCATION_BYTES).sum();
         let duration = profile.duration_ns.min(WINDOW_NS_MAX);
         Ok(Window {
             received_at: intake_meta.received_at,
             from_ns: profile.time_ns,
             to_ns: profile.time_ns.saturating_add(duration),
             period_ns: profile.period_ns,
+            off_cpu: *label("__name__") == *pprof::OFF_CPU,
             who: ProfileLabels {
                 service: label("service_name"),
                 container: first_of(["container", "container_id"]),
@@ -170,38 +192,52 @@ impl Window {
         self.samples
     }
 
-    fn is_within(&self, query: &ProfileQuery) -> bool {
+    fn has_process(&self, query: &ProfileQuery, pid: u32) -> bool {
+        let is_service = query.service.is_empty()
+            || *query.service == *self.who.service
+            || query.instances.iter().any(|instance| self.who.runs(instance, pid));
+        is_service && query.pid.is_none_or(|wanted| wanted == pid)
+    }
+
+    pub(super) fn is_within(&self, query: &ProfileQuery) -> bool {
         let ms = |ns: u64| ns / 1_000_000;
-        let service = query.service.is_empty() || *query.service == *self.who.service;
-        let pid = query.pid.is_none_or(|pid| self.processes.iter().any(|p| p.pid == pid));
-        service
-            && pid
+        self.off_cpu == query.off_cpu
+            && (query.pod.is_empty() || query.pod.split_once('/') == Some((&self.who.namespace, &self.who.pod)))
+            && self.processes.iter().any(|process| self.has_process(query, process.pid))
             && query.from_ms.is_none_or(|from| ms(self.to_ns) > from)
             && query.to_ms.is_none_or(|to| ms(self.from_ns) < to)
     }
 }
 
-fn inflate(gzip: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let bad = |what| Malformed { part: "profile", what, at: 0 };
-    let mut out = Vec::new();
-    let most = PROFILE_BYTES_MAX as u64;
-    let inflated = flate2::read::GzDecoder::new(gzip).take(most + 1).read_to_end(&mut out);
-    match inflated {
-        Ok(length) if length as u64 <= most => Ok(out),
-        Ok(_) => Err(bad("larger than 16 MiB once it is opened")),
-        Err(_) => Err(bad("it is not gzip")),
-    }
+/// The file of a stack's outermost interpreted frame that is not the runtime's own.
+fn script<'a>(profile: &Profile<'a>, sample: &pprof::Sample) -> Option<&'a str> {
+    const OF_RUNTIMES: [&str; 6] = ["node:", "<", "[", "/lib/python", "/lib/ruby/", "node_modules/"];
+    let mut frames = sample.frames.iter().rev().filter_map(|frame| profile.frames.get(*frame as usize));
+    let is_own = |frame: &&pprof::Frame<'_>| match frame.kind {
+        Kind::User | Kind::Kernel | Kind::Truncated => false,
+        Kind::Java => frame.name.ends_with(".main") && !frame.file.starts_with('['),
+        Kind::Python | Kind::JavaScript | Kind::Php | Kind::Ruby => {
+            !OF_RUNTIMES.iter().any(|part| frame.file.contains(part))
+        }
+    };
+    frames.find(is_own)?.file.rsplit('/').next()
 }
 
 /// Samples a process, most first.
 fn summary(profile: &Profile<'_>) -> Vec<ProcessRow> {
-    let mut samples: BTreeMap<u32, u64> = BTreeMap::new();
+    let mut samples: BTreeMap<u32, (u64, Option<&str>)> = BTreeMap::new();
     for sample in &profile.samples {
-        let sum = samples.entry(sample.pid).or_default();
-        *sum = sum.saturating_add(sample.count);
+        let (sum, file) = samples.entry(sample.pid).or_default();
+        (*sum, *file) = (sum.saturating_add(sample.count), file.or_else(|| script(profile, sample)));
     }
     let names: BTreeMap<u32, &str> = profile.processes.iter().copied().collect();
-    let row = |(pid, samples)| ProcessRow { pid, comm: names.get(&pid).copied().unwrap_or_default().into(), samples };
+    let row = |(pid, (samples, script)): (u32, (u64, Option<&str>))| ProcessRow {
+        pid,
+        script: script.unwrap_or_default().into(),
+        service: String::new(),
+        comm: names.get(&pid).copied().unwrap_or_default().into(),
+        samples,
+    };
     let mut rows: Vec<ProcessRow> = samples.into_iter().map(row).collect();
     rows.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
     rows
@@ -245,12 +281,16 @@ impl Profiles {
 }
 
 /// Who ran.
-pub(super) fn processes(windows: &[Arc<Window>], covers: CoveredRange) -> ProcessesAnswer {
+pub(super) fn processes(
+    windows: &[Arc<Window>],
+    covers: CoveredRange,
+    services: &BTreeMap<Instance, String>,
+) -> ProcessesAnswer {
     #[derive(Default)]
     struct Sum {
         samples: u64,
         ns: u64,
-        processes: BTreeMap<(u32, Arc<str>), u64>,
+        processes: BTreeMap<(u32, Arc<str>), (u64, Arc<str>)>,
     }
     let mut sums: BTreeMap<&ProfileLabels, Sum> = BTreeMap::new();
     for window in windows {
@@ -258,12 +298,23 @@ pub(super) fn processes(windows: &[Arc<Window>], covers: CoveredRange) -> Proces
         sum.samples = sum.samples.saturating_add(window.samples);
         sum.ns = sum.ns.saturating_add(window.samples.saturating_mul(window.period_ns));
         for process in &window.processes {
-            let count = sum.processes.entry((process.pid, process.comm.clone())).or_default();
+            let (count, script) = sum.processes.entry((process.pid, process.comm.clone())).or_default();
             *count = count.saturating_add(process.samples);
+            if script.is_empty() {
+                *script = process.script.clone();
+            }
         }
     }
     let group = |(who, sum): (&ProfileLabels, Sum)| {
-        let row = |((pid, comm), samples)| ProcessRow { pid, comm, samples };
+        let pod = Instance::Pod { namespace: who.namespace.to_string(), pod: who.pod.to_string() };
+        let service = |pid| {
+            services
+                .get(&pod)
+                .or(services.get(&Instance::Process { pid }).filter(|_| who.container.is_empty()))
+                .cloned()
+                .unwrap_or_default()
+        };
+        let row = |((pid, comm), (samples, script))| ProcessRow { pid, comm, script, service: service(pid), samples };
         let mut processes: Vec<ProcessRow> = sum.processes.into_iter().map(row).collect();
         processes.sort_by_key(|p| (std::cmp::Reverse(p.samples), p.pid));
         let cut = processes.len().saturating_sub(PROCESSES_MAX);
@@ -320,32 +371,56 @@ fn timeline(windows: &[Arc<Window>]) -> Timeline {
     Timeline { t0_ms, step_ms, cores: cores.into_iter().map(|c: f64| (c * 1000.0).round() / 1000.0).collect() }
 }
 
-/// Where they ran.
-pub(super) fn flame_graph(windows: &[Arc<Window>], covers: CoveredRange, query: &ProfileQuery) -> ProfileAnswer {
-    let mut tree = Tree::default();
-    let mut ends: BTreeMap<&'static str, u64> = BTreeMap::new();
-    for window in windows {
-        // It was opened once before; what cannot be opened now is skipped.
-        let Ok(inflated) = inflate(&window.gzip) else { continue };
-        let Ok(profile) = pprof::read(&inflated) else { continue };
-        let steps = tree.steps(&profile);
-        for sample in profile.samples.iter().filter(|s| query.pid.is_none_or(|pid| s.pid == pid)) {
+/// Processors that the processes of a query used, on average over all `windows`. `None`: they have no sample.
+pub(super) fn cores(windows: &[Arc<Window>], query: &ProfileQuery) -> Option<f64> {
+    let elapsed = windows.iter().map(|w| w.to_ns).max()? - windows.iter().map(|w| w.from_ns).min()?;
+    let used = windows.iter().flat_map(|w| {
+        w.processes.iter().filter(|p| w.has_process(query, p.pid)).map(|p| p.samples as f64 * w.period_ns as f64)
+    });
+    used.reduce(|a, b| a + b).map(|ns| ns / elapsed.max(1) as f64)
+}
+
+/// The stacks of many windows. Counts are in the period of the first; a window at another rate is converted.
+#[derive(Default)]
+pub struct MergedProfile {
+    pub(super) covers: CoveredRange,
+    tree: Tree,
+    ends: BTreeMap<&'static str, u64>,
+    header: pprof::ProfileHeader<'static>,
+}
+
+impl MergedProfile {
+    pub(super) fn add(&mut self, window: &Window, query: &ProfileQuery) {
+        // It was opened once before.
+        let Ok(inflated) = inflate(&window.gzip) else { return };
+        let Ok(mut profile) = pprof::read(&inflated) else { return };
+        let header = &mut self.header;
+        if header.period_ns == 0 {
+            (header.time_ns, header.period_ns, header.off_cpu) = (window.from_ns, window.period_ns, window.off_cpu);
+        }
+        header.duration_ns = header.duration_ns.max(window.to_ns.saturating_sub(header.time_ns));
+        let steps = self.tree.steps(&profile, query.with_lines);
+        for sample in profile.samples.iter_mut().filter(|sample| window.has_process(query, sample.pid)) {
+            sample.count = (sample.count as f64 * window.period_ns as f64 / header.period_ns as f64).round() as u64;
             let end = u8::try_from(sample.end).ok().and_then(UnwindEnd::from_number).map_or("unknown", UnwindEnd::name);
-            let sum = ends.entry(end).or_default();
+            let sum = self.ends.entry(end).or_default();
             *sum = sum.saturating_add(sample.count);
-            tree.add(&steps, sample);
+            self.tree.add(&steps, sample);
         }
     }
-    let drawn = tree.prune(NODES_MAX);
-    ProfileAnswer {
-        covers,
-        samples: drawn.samples,
-        period_ns: windows.last().map_or(0, |w| w.period_ns),
-        ends,
-        names: drawn.names,
-        files: drawn.files,
-        nodes: drawn.nodes,
-        cut: drawn.cut,
+
+    pub fn flame_graph(self) -> ProfileAnswer {
+        let tree::FlameGraph { samples, names, files, nodes, cut } = self.tree.prune(NODES_MAX);
+        ProfileAnswer {
+            covers: self.covers,
+            samples,
+            period_ns: self.header.period_ns,
+            ends: self.ends,
+            names,
+            files,
+            nodes,
+            cut,
+        }
     }
 }
 

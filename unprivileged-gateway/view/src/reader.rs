@@ -119,8 +119,7 @@ impl ViewReader {
             Kind::OtlpTraces => self.view.traces(frame.seq, &intake_meta, &raw),
             Kind::OtlpMetrics => self.view.otlp_metrics(frame.seq, &intake_meta, &raw),
             Kind::Series => self.view.series(frame.seq, &intake_meta, &raw),
-            // Flame graphs are of processor time.
-            Kind::Pprof if !is_cpu(&intake_meta) => return,
+            Kind::Pprof if !is_of_time(&intake_meta) => return,
             Kind::Pprof => self.view.profiles(frame.seq, &intake_meta, &raw),
             Kind::LogChunk => return self.show_lines(frame),
             // What SDKs push has many forms, and most of them carry too little to be shown beside the rest.
@@ -168,13 +167,17 @@ impl ViewReader {
     }
 }
 
-fn is_cpu(intake_meta: &IntakeMetadata) -> bool {
-    !intake_meta.enrichment.iter().any(|(name, value)| name == "__name__" && value != "process_cpu")
+/// Flame graphs are not drawn of memory and locks.
+pub(super) fn is_of_time(intake_meta: &IntakeMetadata) -> bool {
+    !intake_meta
+        .enrichment
+        .iter()
+        .any(|(name, value)| name == "__name__" && ![model::pprof::CPU, model::pprof::OFF_CPU].contains(&&**value))
 }
 
 /// The first held frame that was appended at or after `since` (unix ns), found by halving: times grow with seqs, give or take a clock
 /// that was set back, in which case the window begins a little early or late.
-fn first_since(log: &Log, since: u64) -> u64 {
+pub(super) fn first_since(log: &Log, since: u64) -> u64 {
     let stats = log.stats();
     let (mut low, mut high) = (stats.oldest_seq, stats.synced_seq);
     while low < high {

@@ -1,9 +1,11 @@
 //! One OTLP trace request, as spans ready to be shown.
 //!
-//! Each span is translated once, at arrival, into the JSON that the page will get: the view holds text, not trees. Limitation: a
-//! search inside attributes would have to parse that text again; the page searches names.
+//! Each span is translated once, at arrival, into the JSON that the page will get: the view holds text, not trees. A search for
+//! `key=value` parses it again.
 
 use crate::log_line::ALLOCATION_BYTES;
+use crate::search::Searchable;
+use crate::services::{Instance, is_loopback};
 use crate::value::{DEPTH_MAX, VALUE_BYTES_MAX, cut, hex, object};
 use model::envelope::IntakeMetadata;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -22,6 +24,7 @@ const _: () = assert!(DEPTH_MAX < 100, "prost itself stops at 100");
 #[derive(Debug)]
 pub(super) struct Origin {
     pub(super) service: Arc<str>,
+    pub(super) instance: Option<Instance>,
     pub(super) resource: Box<RawValue>,
 }
 
@@ -43,7 +46,40 @@ pub(super) struct HeldSpan {
     pub(super) origin: Arc<Origin>,
 }
 
+impl Searchable for HeldSpan {
+    fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        [&*self.name, &self.origin.service, &self.status_message, self.attributes.get(), self.events.get()]
+            .into_iter()
+            .any(test)
+    }
+
+    fn ids(&self) -> [String; 2] {
+        [hex(&self.trace_id), self.span_id.to_string()]
+    }
+
+    fn field(&self, key: &str) -> Option<String> {
+        match key {
+            "service" => Some(self.origin.service.to_string()),
+            "status" => Some(self.status.to_owned()),
+            "kind" => Some(self.kind.to_owned()),
+            _ => [self.attributes.get(), self.origin.resource.get()]
+                .into_iter()
+                .filter(|json| json.contains(key))
+                .find_map(|json| serde_json::from_str::<Value>(json).ok()?.get(key).map(plain)),
+        }
+    }
+}
+
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
 impl HeldSpan {
+    /// Whether its service began some work with it.
+    pub(super) fn is_request(&self) -> bool {
+        self.parent_id.is_empty() || matches!(self.kind, "server" | "consumer")
+    }
+
     /// What this span holds on the heap; its own place is counted by the trace, [`origin_bytes`] once a trace and request.
     pub(super) fn bytes(&self) -> usize {
         let texts = [&self.span_id, &self.parent_id, &self.name, &self.status_message];
@@ -68,7 +104,7 @@ pub(super) fn decode(intake_meta: &IntakeMetadata, bytes: &[u8]) -> Result<Vec<H
     let mut held = Vec::new();
     for (i, resource_spans) in request.resource_spans.into_iter().enumerate() {
         let attributes = resource_spans.resource.map(|resource| resource.attributes).unwrap_or_default();
-        let origin = Arc::new(origin(&attributes, intake_meta.known_of(i)));
+        let origin = Arc::new(origin(&attributes, intake_meta.known_of(i), &intake_meta.peer));
         for scope_spans in resource_spans.scope_spans {
             let name = scope_spans.scope.map(|scope| scope.name).unwrap_or_default();
             let scope: Arc<str> = cut(&name, VALUE_BYTES_MAX).into();
@@ -78,14 +114,18 @@ pub(super) fn decode(intake_meta: &IntakeMetadata, bytes: &[u8]) -> Result<Vec<H
     Ok(held)
 }
 
-fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a str)>) -> Origin {
+fn origin<'a>(attributes: &[KeyValue], known: impl Iterator<Item = (&'a str, &'a str)>, peer: &str) -> Origin {
     let sent = object(attributes, 0);
     // Enrichment never overwrites what the sender wrote.
     let mut all: serde_json::Map<String, Value> =
         known.map(|(name, value)| (name.to_owned(), Value::from(cut(value, VALUE_BYTES_MAX)))).collect();
     all.extend(sent);
     let service = all.get("service.name").and_then(Value::as_str).unwrap_or_default().into();
-    Origin { service, resource: raw(Value::Object(all)) }
+    let text = |name| all.get(name).and_then(Value::as_str);
+    let pid = all.get("process.pid").filter(|_| is_loopback(peer) && !all.contains_key("container.id"));
+    let instance =
+        Instance::of(text("k8s.namespace.name"), text("k8s.pod.name"), pid.and_then(|pid| plain(pid).parse().ok()));
+    Origin { service, instance, resource: raw(Value::Object(all)) }
 }
 
 fn held_span(span: &Span, scope: &Arc<str>, origin: &Arc<Origin>) -> Option<HeldSpan> {

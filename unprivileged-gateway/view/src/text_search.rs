@@ -10,11 +10,6 @@ impl Needle {
         Needle { lower: text.to_lowercase() }
     }
 
-    /// Could it be part of a trace or span id?
-    pub(super) fn is_hex(&self) -> bool {
-        !self.lower.is_empty() && self.lower.bytes().all(|byte| byte.is_ascii_hexdigit())
-    }
-
     /// An empty needle is in everything.
     pub(super) fn is_in(&self, text: &str) -> bool {
         if !self.lower.is_ascii() {

@@ -5,8 +5,8 @@
 
 use crate::CoveredRange;
 use crate::log_line::ALLOCATION_BYTES;
+use crate::search::Search;
 use crate::span::{HeldSpan, Origin, origin_bytes};
-use crate::text_search::Needle;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -33,14 +33,26 @@ pub enum TraceOrder {
 pub struct TraceQuery {
     /// A service that took part.
     pub service: String,
-    /// Found in the root's name, the id or a service's name, in any case.
+    /// Holds for some span; see [`crate::search`].
     pub q: String,
     /// Only traces with a failed span.
     pub failed: bool,
     pub min_ms: f64,
+    /// Only traces that overlap this time.
+    pub from_ms: Option<u64>,
+    pub to_ms: Option<u64>,
+    /// Leave out those of the gateway itself.
+    pub without_own: bool,
     pub order: TraceOrder,
     /// At most [`TRACES_MAX`].
     pub limit: usize,
+}
+
+impl TraceQuery {
+    pub(super) fn overlaps(&self, start_ns: u64, end_ns: u64) -> bool {
+        self.from_ms.is_none_or(|from| from <= end_ns / 1_000_000)
+            && self.to_ms.is_none_or(|to| start_ns / 1_000_000 <= to)
+    }
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -76,6 +88,9 @@ pub struct TraceDetail {
 
 #[derive(Debug, Serialize)]
 pub struct ShownSpan {
+    pub trace_id: String,
+    /// Where its CPU profile is.
+    pub instance: Option<crate::Instance>,
     pub span_id: Box<str>,
     pub parent_id: Box<str>,
     pub service: Arc<str>,
@@ -104,7 +119,6 @@ struct Trace {
     root: usize,
 }
 
-/// All pigeon holes.
 #[derive(Default)]
 pub(super) struct Traces {
     held: HashMap<[u8; 16], Trace>,
@@ -178,7 +192,7 @@ impl Traces {
     }
 
     pub(super) fn list(&self, query: &TraceQuery) -> TracesAnswer {
-        let needle = Needle::new(&query.q);
+        let search = Search::new(&query.q);
         let mut services = BTreeSet::new();
         let mut rows = Vec::new();
         for id in self.by_arrival.values().rev() {
@@ -186,7 +200,7 @@ impl Traces {
             if services.len() < SERVICES_LISTED_MAX {
                 services.extend(trace.services.iter().cloned());
             }
-            if trace.matches(id, query, &needle) {
+            if trace.matches(id, query, &search) {
                 rows.push((id, trace));
             }
         }
@@ -253,14 +267,17 @@ impl Trace {
         self.spans.get(self.root).map_or(("", "".into()), |span| (&span.name, span.origin.service.clone()))
     }
 
-    fn matches(&self, id: &[u8; 16], query: &TraceQuery, needle: &Needle) -> bool {
+    fn matches(&self, id: &[u8; 16], query: &TraceQuery, search: &Search) -> bool {
         let service = query.service.is_empty() || self.services.iter().any(|name| **name == *query.service);
-        let text = || {
-            needle.is_in(self.root().0)
-                || needle.is_in(&crate::value::hex(id))
-                || self.services.iter().any(|name| needle.is_in(name))
-        };
-        service && (!query.failed || self.errors > 0) && self.duration_ms() >= query.min_ms && text()
+        let is_id = || crate::value::hex(id).starts_with(&query.q.to_ascii_lowercase());
+        let text = || self.spans.iter().any(|span| search.matches(span)) || is_id();
+        let is_hidden = query.without_own && self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE);
+        service
+            && !is_hidden
+            && query.overlaps(self.start, self.end)
+            && (!query.failed || self.errors > 0)
+            && self.duration_ms() >= query.min_ms
+            && text()
     }
 
     fn row(&self, id: &[u8; 16]) -> TraceRow {
@@ -278,8 +295,10 @@ impl Trace {
     }
 }
 
-fn shown(span: &HeldSpan) -> ShownSpan {
+pub(super) fn shown(span: &HeldSpan) -> ShownSpan {
     ShownSpan {
+        trace_id: crate::value::hex(&span.trace_id),
+        instance: span.origin.instance.clone(),
         span_id: span.span_id.clone(),
         parent_id: span.parent_id.clone(),
         service: span.origin.service.clone(),

@@ -8,6 +8,7 @@ use std::io::Write as _;
 
 fn show(view: &View, at_ms: u64) {
     let shape = ProfileHeader {
+        off_cpu: false,
         time_ns: at_ms * 1_000_000,
         duration_ns: 15_000_000_000,
         period_ns: period_ns(97).unwrap(),
@@ -36,7 +37,7 @@ async fn processes_and_flame_graphs_come_in_the_shape_the_page_expects() {
         "covers": covers, "total_samples": 5, "period_ns": 10_309_278, "cut": 0,
         "groups": [{
             "service": "ebpf/init", "comm": "init", "container": "", "namespace": "", "pod": "", "samples": 5,
-            "cpu_ms": 51.54639, "processes": [{ "pid": 1, "comm": "init", "samples": 5 }], "cut": 0,
+            "cpu_ms": 51.54639, "processes": [{ "pid": 1, "comm": "init", "script": "", "service": "", "samples": 5 }], "cut": 0,
         }],
         "timeline": { "t0_ms": at_ms, "step_ms": 15_000, "cores": [0.003] },
     });

@@ -25,6 +25,7 @@ pub(super) fn fake() -> Targets {
         ..Job::new("serviceMonitor/x/y/0", Settings::default(), vec![])
     };
     let at = |error: Option<&str>| LastScrape {
+        down_since_ms: None,
         begun_ms: Some(1_700_000_000_500),
         took: Duration::from_millis(20),
         error: error.map(Into::into),

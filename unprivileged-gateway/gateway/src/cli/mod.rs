@@ -6,6 +6,7 @@ mod alloy;
 mod config_commands;
 mod convert;
 mod man_pages;
+pub mod query;
 
 pub use config_commands::{check, config_print, config_schema, refuse};
 pub use man_pages::{completions, man};
@@ -18,6 +19,7 @@ use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand,
 use config::{Finding, Layer, Override, OverrideValue, Request};
 use model::labels::Labels;
 use model::quantity::parse_duration;
+use query::{FormatArgs, Query, QueryArgs};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -66,6 +68,8 @@ pub enum Invocation {
     Top { request: Request, pace: RefreshOptions },
     Cluster { request: Request, verb: ClusterCommand },
     Leave { request: Request },
+    Query { request: Request, query: Query },
+    Diff { request: Request, format: Format },
     Convert(ConvertRequest),
     LogLevel { request: Request, level: String },
     Support { request: Request, output: Option<PathBuf> },
@@ -99,6 +103,16 @@ struct Cli {
 enum CliCommand {
     /// Run the gateway; the default, so the word may be left out.
     Run(RunArgs),
+    /// List services with their requests, errors and latency; what changed comes first.
+    Services(QueryArgs<FormatArgs>),
+    /// Print or search the stored log lines.
+    Logs(QueryArgs<query::LogsQuery>),
+    /// List the stored requests, or print one trace as a tree.
+    Traces(QueryArgs<query::TracesQuery>),
+    /// Show which functions used the CPU, or save that as pprof.
+    Profile(QueryArgs<query::ProfileQuery>),
+    /// Show what the configuration of -c would change in the running gateway.
+    Diff(QueryArgs<FormatArgs>),
     /// Report everything that is wrong with a configuration.
     ///
     /// Without --offline also whether its folder can be written, its files read and its backends reached.
@@ -136,13 +150,11 @@ enum CliCommand {
     /// Collect diagnostics into one file, secrets masked.
     Support(SupportArgs),
     /// Write the manual pages into a folder.
-    #[command(hide = true)]
     Man {
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
     /// Print the completions for a shell.
-    #[command(hide = true)]
     Completions { shell: clap_complete::Shell },
 }
 
@@ -314,14 +326,20 @@ pub struct ShownTargets {
 
 #[derive(Args)]
 struct TopArgs {
-    #[command(flatten)]
-    config: ConfigArgs,
     /// Time from one table to the next, such as 1s.
     #[arg(long, value_name = "TIME", env = "BULKHEAD_INTERVAL", hide_env_values = true, default_value = "1s", value_parser = interval)]
     interval: Duration,
     /// End after so many tables.
     #[arg(long, value_name = "N", env = "BULKHEAD_COUNT", hide_env_values = true, value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    /// Print once who sends most.
+    #[arg(long, value_name = "WHAT", env = "BULKHEAD_BY", hide_env_values = true, value_parser = telemetry::usage::DIMENSIONS)]
+    by: Option<String>,
+    /// Text for users, or the counters once as JSON.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
+    format: Format,
+    #[command(flatten, next_help_heading = CONFIGURATION)]
+    config: ConfigArgs,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
@@ -529,6 +547,23 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, cla
         }
         CliCommand::Wal(args) => Invocation::Wal { request: request(args.config), verb: args.verb },
         CliCommand::Targets(args) => Invocation::Targets { request: request(args.config), shown: args.shown },
+        CliCommand::Services(args) => {
+            Invocation::Query { request: request(args.config), query: Query::Services(args.query) }
+        }
+        CliCommand::Logs(args) => Invocation::Query { request: request(args.config), query: Query::Logs(args.query) },
+        CliCommand::Traces(args) => {
+            Invocation::Query { request: request(args.config), query: Query::Traces(args.query) }
+        }
+        CliCommand::Profile(args) => {
+            Invocation::Query { request: request(args.config), query: Query::Profile(args.query) }
+        }
+        CliCommand::Diff(args) => Invocation::Diff { request: request(args.config), format: args.query.format },
+        CliCommand::Top(TopArgs { by: Some(by), format, config, .. }) => {
+            Invocation::Query { request: request(config), query: Query::Usage { by, format } }
+        }
+        CliCommand::Top(TopArgs { format: Format::Json, config, .. }) => {
+            Invocation::Query { request: request(config), query: Query::Status }
+        }
         CliCommand::Top(args) => {
             let pace = RefreshOptions { interval: args.interval, count: args.count };
             Invocation::Top { request: request(args.config), pace }

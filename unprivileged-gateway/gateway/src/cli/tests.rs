@@ -178,7 +178,7 @@ fn help_never_shows_what_a_variable_holds() {
 }
 
 #[test]
-fn the_first_screen_of_help_fits_a_terminal() {
+fn the_short_help_has_one_line_a_command_and_little_else() {
     let help = Cli::command().render_help().to_string();
-    assert!(help.lines().count() <= 24, "{help}");
+    assert!(help.lines().count() <= Cli::command().get_subcommands().count() + 10, "{help}");
 }

@@ -6,7 +6,7 @@
 use admin::TOKEN_FILE;
 use config::{Auth, Config, Secret};
 use http::{HeaderValue, Method, Request, header};
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -95,16 +95,22 @@ impl Client {
 
     /// A whole path, and the text that is there.
     pub(crate) fn page(&self, path: &str, wait: Duration) -> Result<String, ClientError> {
-        self.fetch(Method::GET, path, wait).map(|text| String::from_utf8_lossy(&text).into_owned())
+        self.fetch(Method::GET, path, String::new(), wait).map(|text| String::from_utf8_lossy(&text).into_owned())
     }
 
     fn send_request(&self, method: Method, path: &str, wait: Duration) -> Result<Value, ClientError> {
-        let text = self.fetch(method, &format!("/api/v1/{path}"), wait)?;
+        let text = self.fetch(method, &format!("/api/v1/{path}"), String::new(), wait)?;
         serde_json::from_slice(&text).map_err(|_| self.unreachable("what answers there is no gateway"))
     }
 
-    fn fetch(&self, method: Method, path: &str, wait: Duration) -> Result<bytes::Bytes, ClientError> {
-        let mut request = Request::new(Empty::<bytes::Bytes>::new());
+    pub(crate) fn fetch(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+        wait: Duration,
+    ) -> Result<bytes::Bytes, ClientError> {
+        let mut request = Request::new(Full::new(bytes::Bytes::from(body)));
         let impossible = |e: &dyn std::fmt::Display| ClientError::Impossible(format!("{path}: {e}"));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().map_err(|e| impossible(&e))?;
@@ -125,7 +131,7 @@ impl Client {
         ClientError::Unreachable { address: self.address, why: why.to_string() }
     }
 
-    async fn call(&self, request: Request<Empty<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
+    async fn call(&self, request: Request<Full<bytes::Bytes>>) -> Result<bytes::Bytes, ClientError> {
         let socket = match timeout(CONNECT, TcpStream::connect(self.address)).await {
             Ok(connected) => connected.map_err(|e| self.unreachable(e))?,
             Err(_) => return Err(self.unreachable(format!("no connection within {} s", CONNECT.as_secs()))),
@@ -139,7 +145,7 @@ impl Client {
     async fn talk(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        request: Request<Empty<bytes::Bytes>>,
+        request: Request<Full<bytes::Bytes>>,
     ) -> Result<bytes::Bytes, ClientError> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|e| self.unreachable(e))?;
@@ -158,8 +164,17 @@ impl Client {
             return Ok(body);
         }
         let value: Option<Value> = serde_json::from_slice(&body).ok();
-        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("without a word");
-        Err(ClientError::Refused { address: self.address, status: status.as_u16(), message: reported.to_owned() })
+        let reported = value.as_ref().and_then(|v| v["error"].as_str()).unwrap_or("no reason is given");
+        let help = if status == 401 {
+            "; name its configuration with -c, or its folder, such as --storage /var/lib/bulkhead"
+        } else {
+            ""
+        };
+        Err(ClientError::Refused {
+            address: self.address,
+            status: status.as_u16(),
+            message: format!("{reported}{help}"),
+        })
     }
 }
 

@@ -5,8 +5,8 @@
 
 use crate::cli::{Exit, Format};
 use config::{Findings, read_rules};
-use model::labels::{Labels, LabelsBuilder};
-use model::relabel::{Rule, Rules};
+use model::labels::Labels;
+use model::relabel::Rule;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -27,7 +27,7 @@ pub fn run(path: &Path, labels: &Labels, format: Format, out: &mut dyn Write, er
     };
     match read_rules(&name, &text) {
         Ok((rules, compiled)) => {
-            let steps = steps(&compiled, labels);
+            let steps = compiled.steps(labels);
             match format {
                 Format::Json => writeln!(out, "{:#}", as_json(&rules, labels, &steps))?,
                 Format::Text => as_text(&rules, labels, &steps, out)?,
@@ -48,20 +48,6 @@ fn refuse(findings: &Findings, format: Format, out: &mut dyn Write, err: &mut dy
         Format::Text => write!(err, "{}", findings.render())?,
     }
     Ok(Exit::Config)
-}
-
-/// The labels after each rule; the last one is none if a rule dropped them.
-fn steps(rules: &Rules, labels: &Labels) -> Vec<Option<Labels>> {
-    let mut editor: LabelsBuilder = labels.edit();
-    let mut steps = Vec::new();
-    for at in 0..rules.len() {
-        let kept = rules.apply_one(at, &mut editor);
-        steps.push(kept.then(|| editor.finish()));
-        if !kept {
-            break;
-        }
-    }
-    steps
 }
 
 fn as_json(rules: &[Rule], labels: &Labels, steps: &[Option<Labels>]) -> Value {

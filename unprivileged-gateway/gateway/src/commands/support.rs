@@ -32,7 +32,7 @@ const PAGES: [(&str, &str, &str); 9] = [
     ("log.txt", "/api/v1/log", "the newest lines that the gateway wrote"),
 ];
 
-/// One sheet.
+/// One file of the archive.
 struct ArchiveEntry {
     name: &'static str,
     about: &'static str,

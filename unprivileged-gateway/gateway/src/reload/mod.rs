@@ -5,7 +5,6 @@
 
 mod component;
 mod files;
-mod restart_only;
 mod supervisor;
 
 use admin::reloads::{Answer, Refused, ReloadHandle, ReloadRequests};
@@ -83,7 +82,7 @@ impl Reloader {
             Ok(Err(findings)) => return Err(self.refuse(who, findings.to_string())),
             Err(e) => return Err(self.refuse(who, format!("the configuration could not be read, by a bug: {e}"))),
         };
-        let (config, needs_restart) = restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
+        let (config, needs_restart) = config::restart_only::retain_fixed(&self.config.load(), loaded.config.clone());
         let change = match self.supervisor.apply(&config).await {
             Ok(change) => change,
             Err(why) => return Err(self.refuse(who, format!("error: {why}\nconfiguration not loaded"))),

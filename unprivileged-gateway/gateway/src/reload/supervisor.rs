@@ -307,7 +307,7 @@ impl Supervisor {
             let mut ended = self.services.stopped.clone();
             let until = async move {
                 tokio::select! {
-                    patience = stopped.wait_for(Option::is_some) => patience.ok().and_then(|patience| *patience),
+                    timeout = stopped.wait_for(Option::is_some) => timeout.ok().and_then(|timeout| *timeout),
                     _ = ended.wait_for(|ended| *ended) => None,
                 }
                 .unwrap_or(otlp::DRAIN)

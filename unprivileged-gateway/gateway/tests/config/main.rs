@@ -53,6 +53,7 @@ fn without_a_file_everything_stays_on_this_machine() -> Test {
     assert!(loaded.built_in() && loaded.findings.is_empty());
     let Config {
         fleet: _,
+        usage: _,
         node,
         storage,
         memory,

@@ -131,7 +131,7 @@ fn kind(schema: &Json, node: &Json) -> String {
         (Some("string"), Some("address-or-off")) => "address or `off`".to_owned(),
         (Some("string"), Some(format)) => format.to_owned(),
         (Some("string"), None) => "text".to_owned(),
-        (Some("integer"), _) => "number".to_owned(),
+        (Some("integer" | "number"), _) => "number".to_owned(),
         (Some("boolean"), _) => "`true`, `false`".to_owned(),
         (Some("array"), _) => format!("list of {}", kind(schema, resolve(schema, &node["items"]))),
         (Some("object"), _) if node.get("properties").is_some() => "map".to_owned(),

@@ -89,7 +89,7 @@ async fn a_bad_endpoint_or_monitor_is_rejected_alone_and_gives_the_reason() {
 async fn credentials_are_read_when_used_and_again_when_they_change() {
     let Some(stage) = TestCluster::open("credentials", Installed).await else { return };
     stage.app("shop", json!({ "app": "shop" }), &["10.1.0.1"]).await;
-    let key = |key: &str| format!("{{ name: door, key: {key} }}");
+    let key = |key: &str| format!("{{ name: login, key: {key} }}");
     let endpoints =
         format!("[ {{ port: web, basicAuth: {{ username: {}, password: {} }} }} ]", key("user"), key("password"));
     stage.monitor("shop", &format!("{{ selector: {{ }}, endpoints: {endpoints} }}")).await;
@@ -99,12 +99,12 @@ async fn credentials_are_read_when_used_and_again_when_they_change() {
     };
     let missing = |stage: &TestCluster| stage.job("shop", 0)?.problem.clone();
     let why = stage.until("the missing Secret is told", missing).await;
-    assert!(why.contains("door"), "{why}");
+    assert!(why.contains("login"), "{why}");
     for secret in ["one", "two"] {
         let data = json!({ "user": "anna", "password": secret });
         let data: std::collections::BTreeMap<&str, String> =
             data.as_object().unwrap().iter().map(|(k, v)| (k.as_str(), base64(v.as_str().unwrap()))).collect();
-        stage.put(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "door" }, "data": data })).await;
+        stage.put(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "login" }, "data": data })).await;
         let what = format!("the password is {secret}");
         stage.until(&what, |stage| password(stage).filter(|known| *known == ("anna".into(), secret.into()))).await;
     }

@@ -1,6 +1,6 @@
 //! Folded stacks to pprof.
 
-use super::{END, KERNEL, Kind, PID, PROCESS, PYTHON, TRUNCATED, UNKNOWN};
+use super::{END, Kind, OFF_CPU, PID, PROCESS, TRUNCATED, UNKNOWN};
 use crate::Malformed;
 use crate::wire::{put_bytes, put_varint, varint_len};
 use std::collections::HashMap;
@@ -59,6 +59,8 @@ pub struct ProfileHeader<'a> {
     pub duration_ns: u64,
     /// See [`super::period_ns`].
     pub period_ns: u64,
+    /// The values are time asleep, not time on a processor.
+    pub off_cpu: bool,
     /// Number and name of each process.
     pub processes: Vec<(u32, &'a str)>,
 }
@@ -184,7 +186,8 @@ impl<'a> ProfileBuilder<'a> {
             scratch: Vec::new(),
         };
         it.put_string("");
-        let (cpu, nanoseconds) = (it.put_string("cpu"), it.put_string("nanoseconds"));
+        let (cpu, nanoseconds) =
+            (it.put_string(if shape.off_cpu { OFF_CPU } else { "cpu" }), it.put_string("nanoseconds"));
         (it.pid, it.end) = (it.put_string(PID), it.put_string(END));
         let mut value_type = Vec::new();
         number(&mut value_type, 1, cpu);
@@ -226,7 +229,8 @@ impl<'a> ProfileBuilder<'a> {
             let mapping = self.mapping(location, at)?;
             indices.extend([mapping.file, mapping.build_id]);
         }
-        let own = KERNEL.len() + PYTHON.len() + UNKNOWN.len() + TRUNCATED.len() + 4 * STRING_OVERHEAD_BYTES;
+        let own =
+            location.kind.mapping().map_or(0, str::len) + UNKNOWN.len() + TRUNCATED.len() + 4 * STRING_OVERHEAD_BYTES;
         indices.into_iter().try_fold(own, |sum, i| {
             let text = self.tables.strings.get(i as usize).ok_or(bad("a name is not in the strings", at))?;
             let new = self.string_ids[i as usize] == 0;
@@ -272,11 +276,10 @@ impl<'a> ProfileBuilder<'a> {
             Some(_) => {}
         }
         let location = *self.tables.locations.get(i).ok_or(missing)?;
-        let mapping = match location.kind {
-            Kind::Kernel => self.own_mapping(KERNEL),
-            Kind::Python => self.own_mapping(PYTHON),
-            Kind::User if location.mapping > 0 => self.given_mapping(&location, i)?,
-            Kind::User | Kind::Truncated => 0,
+        let mapping = match location.kind.mapping() {
+            Some(name) => self.own_mapping(name),
+            None if location.kind == Kind::User && location.mapping > 0 => self.given_mapping(&location, i)?,
+            None => 0,
         };
         let name = match (location.function, location.kind) {
             (0, Kind::Truncated) => self.own_string("[truncated: unknown]"),

@@ -159,7 +159,7 @@ impl<'a> ExternalProfile<'a> {
         mut values: impl FnMut(usize, &mut Vec<i64>) -> Result<(), Malformed>,
     ) -> Result<Vec<Vec<u8>>, Malformed> {
         let mut parts = Vec::new();
-        let mut van = PartWriter::new(self)?;
+        let mut writer = PartWriter::new(self)?;
         let mut own = Vec::new();
         for (at, sample) in self.samples.iter().enumerate() {
             self.values(at, &mut own)?;
@@ -167,14 +167,14 @@ impl<'a> ExternalProfile<'a> {
             if own.iter().all(|value| *value == 0) {
                 continue;
             }
-            let full = van.samples >= limits.samples || van.bytes() + van.cost(sample)? > limits.bytes;
-            if full && van.samples > 0 {
-                parts.push(std::mem::replace(&mut van, PartWriter::new(self)?).close());
+            let full = writer.samples >= limits.samples || writer.bytes() + writer.cost(sample)? > limits.bytes;
+            if full && writer.samples > 0 {
+                parts.push(std::mem::replace(&mut writer, PartWriter::new(self)?).close());
             }
-            van.sample(sample, &own)?;
+            writer.sample(sample, &own)?;
         }
-        if van.samples > 0 {
-            parts.push(van.close());
+        if writer.samples > 0 {
+            parts.push(writer.close());
         }
         Ok(parts)
     }
@@ -222,7 +222,7 @@ const STRINGS: usize = 4;
 
 impl<'f, 'a> PartWriter<'f, 'a> {
     fn new(of: &'f ExternalProfile<'a>) -> Result<PartWriter<'f, 'a>, Malformed> {
-        let mut van = PartWriter {
+        let mut writer = PartWriter {
             of,
             samples: 0,
             head: Vec::new(),
@@ -233,18 +233,18 @@ impl<'f, 'a> PartWriter<'f, 'a> {
             strings: vec![0; of.strings.len()],
             taken: [0; 4],
         };
-        put_bytes(&mut van.sections[STRINGS], 6, b"");
+        put_bytes(&mut writer.sections[STRINGS], 6, b"");
         for value_type in &of.types {
-            let renamed = van.renamed(value_type, &[1, 2])?;
-            put_bytes(&mut van.head, 1, &renamed);
+            let renamed = writer.renamed(value_type, &[1, 2])?;
+            put_bytes(&mut writer.head, 1, &renamed);
         }
         for (field, value) in &of.head {
-            van.head_field(*field, *value)?;
+            writer.head_field(*field, *value)?;
         }
         if let Some(program) = of.mappings.entries.first() {
-            van.mapping(number(program, 1)?)?;
+            writer.mapping(number(program, 1)?)?;
         }
-        Ok(van)
+        Ok(writer)
     }
 
     /// Which strings a field of the profile names, if any.

@@ -1,6 +1,6 @@
 //! pprof to frames and counts, for display.
 
-use super::{END, KERNEL, Kind, PID, PROCESS, PYTHON, TRUNCATED, bad, fault, repeated};
+use super::{END, Kind, MAPPINGS, PID, PROCESS, TRUNCATED, bad, fault, repeated};
 use crate::Malformed;
 use crate::wire::{Fields, Value};
 use std::collections::HashMap;
@@ -18,6 +18,8 @@ pub struct Frame<'a> {
     pub name: &'a str,
     /// The source file, or the mapped file where there is none.
     pub file: &'a str,
+    /// 0: unknown.
+    pub line: u32,
     pub kind: Kind,
 }
 
@@ -111,6 +113,7 @@ struct RawLocation {
     id: u64,
     mapping: u64,
     function: u64,
+    line: u64,
 }
 
 impl<'a> Raw<'a> {
@@ -166,12 +169,15 @@ impl<'a> Raw<'a> {
             None => (super::UNKNOWN, ""),
         };
         let kind = match mapped {
-            KERNEL => Kind::Kernel,
-            PYTHON => Kind::Python,
             "" if name.starts_with(TRUNCATED) => Kind::Truncated,
-            _ => Kind::User,
+            _ => MAPPINGS.iter().find(|(_, name)| *name == mapped).map_or(Kind::User, |(kind, _)| *kind),
         };
-        Ok(Frame { name, file: if file.is_empty() { mapped } else { file }, kind })
+        Ok(Frame {
+            name,
+            file: if file.is_empty() { mapped } else { file },
+            line: location.line.try_into().unwrap_or(0),
+            kind,
+        })
     }
 }
 
@@ -182,7 +188,7 @@ fn location(b: &[u8]) -> Result<RawLocation, Malformed> {
             (1, Value::Varint(v)) => out.id = v,
             (2, Value::Varint(v)) => out.mapping = v,
             // Of several lines the first is the innermost one.
-            (4, Value::Bytes(line)) if out.function == 0 => [out.function] = numbers(line, [1])?,
+            (4, Value::Bytes(line)) if out.function == 0 => [out.function, out.line] = numbers(line, [1, 2])?,
             _ => {}
         }
     }

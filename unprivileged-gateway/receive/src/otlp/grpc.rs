@@ -30,6 +30,7 @@ fn signal_of(path: &str) -> Option<Signal> {
         "/opentelemetry.proto.collector.logs.v1.LogsService/Export" => Some(Signal::Logs),
         "/opentelemetry.proto.collector.trace.v1.TraceService/Export" => Some(Signal::Traces),
         "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export" => Some(Signal::Metrics),
+        "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export" => Some(Signal::Profiles),
         _ => None,
     }
 }

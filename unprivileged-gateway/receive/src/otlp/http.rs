@@ -32,6 +32,7 @@ fn signal_of(path: &str) -> Option<Signal> {
         "/v1/logs" => Some(Signal::Logs),
         "/v1/traces" => Some(Signal::Traces),
         "/v1/metrics" => Some(Signal::Metrics),
+        "/v1development/profiles" => Some(Signal::Profiles),
         _ => None,
     }
 }

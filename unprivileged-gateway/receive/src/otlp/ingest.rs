@@ -32,7 +32,7 @@ where
     B::Error: Display,
 {
     let mut call = Call::start(shared, Source::OtlpHttp, Some(Signal::Profiles));
-    let response = match admit(shared, &request, Some(Signal::Profiles), &call) {
+    let response = match admit(shared, &request, shared.intake.serves_ingest().then_some(Signal::Profiles), &call) {
         Err(response) => *response,
         Ok(_) => match take(shared, peer, request, &mut call).await {
             Ok(()) => respond(StatusCode::OK, "text/plain", Bytes::new()),

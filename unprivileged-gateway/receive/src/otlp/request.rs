@@ -7,6 +7,7 @@ use super::body::RequestMemory;
 use super::counters::{Counters, FinishedCall, reason};
 use super::errors::RequestError;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use model::envelope::{IntakeMetadata, Kind};
 use model::otlp::{Repair, RequestKind, check, repaired};
 use model::signal::Signal;
@@ -14,10 +15,11 @@ use model::wire::{put_bytes, put_varint};
 use pods::PodIndex;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 use store::budget::Budget;
-use store::enrich;
 use store::intake::{IncomingFrame, Intake};
+use store::{enrich, profiles};
+use telemetry::now_ns;
 use telemetry::source::Source;
 
 /// What was taken of a request: all of it, or all but some records that no backend can store.
@@ -103,15 +105,20 @@ impl<I: Intake> ReceiverContext<I> {
         repair: Option<Repair>,
         mut meter: RequestMemory,
     ) -> Result<Taken, RequestError> {
-        let Validated { kind, items, bytes, repair } =
-            evaluate(signal, bytes, repair, self.max_request, &mut meter).await?;
+        let (kind, request) = match signal {
+            Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
+            Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
+            Signal::Metrics => (Kind::OtlpMetrics, RequestKind::Metrics),
+            Signal::Profiles => return self.offer_profiles(source, peer, &bytes, meter).await,
+        };
+        let Validated { items, bytes, repair } = evaluate(request, bytes, repair, self.max_request, &mut meter).await?;
         let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
             return Ok(taken); // nothing to keep: fine at once, as other receivers say it
         }
         let length = bytes.len() as u64;
         meter.shrink_to(length);
-        let received_at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64);
+        let received_at = now_ns();
         self.pods.listed().await;
         let resources = enrich::otlp::resources(&self.pods, signal, peer, &bytes);
         let intake_meta = IntakeMetadata {
@@ -130,6 +137,40 @@ impl<I: Intake> ReceiverContext<I> {
         }
     }
 
+    /// Each profile is a frame of its own; if one is refused, the sender repeats those before it too.
+    async fn offer_profiles(
+        &self,
+        source: Source,
+        peer: IpAddr,
+        request: &[u8],
+        mut meter: RequestMemory,
+    ) -> Result<Taken, RequestError> {
+        meter.grow(profiles::memory_to_convert(request) as u64).await?;
+        let converted = profiles::from_otlp(request)
+            .map_err(|error| RequestError::Malformed(format!("OTLP profiles: {}", error.what)))?;
+        let (signal, items) = (Signal::Profiles, converted.len() as u32);
+        let accept = |profile: profiles::LabelledProfile| {
+            let (received_at, peer) = (now_ns(), peer.to_canonical().to_string());
+            let intake_meta =
+                IntakeMetadata { received_at, peer, enrichment: profile.labels, ..IntakeMetadata::default() };
+            let body = vec![profile.gzip.into()];
+            self.intake.accept(IncomingFrame {
+                signal,
+                kind: Kind::Pprof,
+                items: 1,
+                intake_meta,
+                body,
+                source,
+                origin: None,
+            })
+        };
+        try_join_all(converted.into_iter().map(accept))
+            .await
+            .map_err(|refusal| RequestError::Refused(refusal, items))?;
+        self.counters.accepted(source, signal, items, request.len() as u64);
+        Ok(Taken::default())
+    }
+
     /// Counts the records that were left out, and words it for the sender.
     fn report(&self, source: Source, signal: Signal, repair: Repair) -> Taken {
         self.counters.repaired(source);
@@ -146,7 +187,6 @@ impl<I: Intake> ReceiverContext<I> {
 
 /// A request that can be kept.
 struct Validated {
-    kind: Kind,
     items: u32,
     bytes: Bytes,
     repair: Option<Repair>,
@@ -154,18 +194,12 @@ struct Validated {
 
 /// Is this an export request of its signal, and how many records does it hold? What a backend would refuse it for is repaired.
 async fn evaluate(
-    signal: Signal,
+    request: RequestKind,
     mut bytes: Bytes,
     mut repair: Option<Repair>,
     max: usize,
     meter: &mut RequestMemory,
 ) -> Result<Validated, RequestError> {
-    let (kind, request) = match signal {
-        Signal::Logs => (Kind::OtlpLogs, RequestKind::Logs),
-        Signal::Traces => (Kind::OtlpTraces, RequestKind::Traces),
-        Signal::Metrics => (Kind::OtlpMetrics, RequestKind::Metrics),
-        Signal::Profiles => return Err(RequestError::Unserved("profiles are not taken here".into())),
-    };
     let mut checked = check(request, &bytes);
     if !checked.as_ref().is_ok_and(|counts| !counts.odd_ids) {
         meter.shrink_to(bytes.len() as u64);
@@ -182,6 +216,6 @@ async fn evaluate(
         Some(repair) if items == 0 && repair.malformed > 0 => {
             Err(RequestError::Malformed(format!("not an OTLP request: {}", repair.first_error)))
         }
-        repair => Ok(Validated { kind, items, bytes, repair }),
+        repair => Ok(Validated { items, bytes, repair }),
     }
 }

@@ -12,9 +12,9 @@ use model::envelope::{IntakeMetadata, Kind};
 use model::pprof::{self, Limits, Location, Mapping, ProfileHeader, Stack, Tables};
 use model::signal::Signal;
 use pods::PodIndex;
-use std::io::Write;
 use store::enrich;
 use store::intake::IncomingFrame;
+use store::profiles::gzip;
 use telemetry::source::Source;
 use wal::Origin;
 
@@ -48,6 +48,7 @@ pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits
         time_ns: head.from_ns,
         duration_ns: head.to_ns.saturating_sub(head.from_ns),
         period_ns,
+        off_cpu: head.off_cpu,
         processes: head.processes.iter().map(|p| (p.tgid, p.comm.as_str())).collect(),
     };
     let pieces = build(&shape, head, &table, limits)?;
@@ -110,15 +111,12 @@ fn kind(kind: stacks::Kind) -> pprof::Kind {
         stacks::Kind::User => pprof::Kind::User,
         stacks::Kind::Kernel => pprof::Kind::Kernel,
         stacks::Kind::Python => pprof::Kind::Python,
+        stacks::Kind::Java => pprof::Kind::Java,
+        stacks::Kind::JavaScript => pprof::Kind::JavaScript,
+        stacks::Kind::Php => pprof::Kind::Php,
+        stacks::Kind::Ruby => pprof::Kind::Ruby,
         stacks::Kind::Truncated => pprof::Kind::Truncated,
     }
-}
-
-/// The same bytes for the same profile: no time and no name in the header.
-fn gzip(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut out = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 3), flate2::Compression::default());
-    out.write_all(bytes)?;
-    out.finish()
 }
 
 /// Series labels of a window. Every backend's service is the container, or the program on a bare node.
@@ -133,7 +131,11 @@ fn labels(head: &Stacks, from: &From<'_>) -> Vec<(String, String)> {
         (None, comm, "") => format!("ebpf/{comm}"),
         (None, _, id) => format!("ebpf/container/{id}"),
     };
-    let mut labels = vec![("__name__", "process_cpu"), ("service_name", &service), ("node", from.node)];
+    let mut labels = vec![
+        ("__name__", if head.off_cpu { pprof::OFF_CPU } else { pprof::CPU }),
+        ("service_name", &service),
+        ("node", from.node),
+    ];
     match &known {
         Some(known) => labels.extend([
             ("namespace", &*known.namespace),

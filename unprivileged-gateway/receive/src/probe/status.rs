@@ -110,7 +110,13 @@ impl ProbeState {
     pub(super) fn status(&self, status: &Status) {
         let mut status = status.clone();
         status.cpus.truncate(LISTED_MAX);
-        for list in [&mut status.lost, &mut status.ends, &mut status.files_refused, &mut status.log_dropped] {
+        for list in [
+            &mut status.lost,
+            &mut status.ends,
+            &mut status.runtime_faults,
+            &mut status.files_refused,
+            &mut status.log_dropped,
+        ] {
             list.truncate(LISTED_MAX);
         }
         status.groups.truncate(LISTED_MAX);

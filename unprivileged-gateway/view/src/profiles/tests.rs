@@ -22,6 +22,7 @@ fn locations() -> Vec<Location> {
 /// Stacks by pid, count, end and locations from the leaf on, as a record of 15 s.
 fn record(at_s: u64, stacks: &[(u32, u64, UnwindEnd, &[u32])]) -> Vec<u8> {
     let shape = ProfileHeader {
+        off_cpu: false,
         time_ns: at_s * SECOND_NS,
         duration_ns: 15 * SECOND_NS,
         period_ns: period_ns(97).unwrap(),
@@ -99,7 +100,7 @@ fn nodes(answer: &ProfileAnswer) -> Vec<(&str, &str, u64, u64, u64)> {
 fn stacks_with_the_same_beginning_become_one_branch() {
     let view = minute();
     let app = ProfileQuery { service: "ebpf/app".into(), ..ProfileQuery::default() };
-    let answer = view.profile(&app);
+    let answer = view.profile(&app).flame_graph();
     assert_eq!((answer.samples, answer.cut), (440, 0));
     assert_eq!(answer.ends, [("complete", 400), ("gap", 40)].into());
     let expected = [
@@ -114,9 +115,13 @@ fn stacks_with_the_same_beginning_become_one_branch() {
     assert_eq!(nodes(&answer), expected);
     let handler = answer.nodes.last().unwrap();
     assert_eq!(answer.files[handler[2] as usize], "/srv/app.py");
-    let helper = view.profile(&ProfileQuery { pid: Some(8), ..ProfileQuery::default() });
+    let helper = view.profile(&ProfileQuery { pid: Some(8), ..ProfileQuery::default() }).flame_graph();
     assert_eq!((helper.samples, helper.ends), (40, [("gap", 40)].into()));
-    assert_eq!(view.profile(&ProfileQuery { service: "nobody".into(), ..app }).nodes.len(), 1, "a root alone");
+    assert_eq!(
+        view.profile(&ProfileQuery { service: "nobody".into(), ..app }).flame_graph().nodes.len(),
+        1,
+        "a root alone"
+    );
 }
 
 #[test]
@@ -133,7 +138,7 @@ fn a_tree_that_is_too_large_loses_its_thinnest_twigs_and_no_branch() {
     let profile = pprof::read(&inflated).unwrap();
     for most in 1..8 {
         let mut tree = Tree::default();
-        let steps = tree.steps(&profile);
+        let steps = tree.steps(&profile, false);
         profile.samples.iter().for_each(|s| tree.add(&steps, s));
         let drawn = tree.prune(most);
         assert_eq!((drawn.samples, drawn.nodes.len(), drawn.cut), (61, most.min(6), 6usize.saturating_sub(most)));
@@ -170,7 +175,7 @@ fn what_is_no_profile_is_left_out_and_reported() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     assert!(view.profiles(1, &IntakeMetadata::default(), b"no gzip").is_err());
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    bomb.write_all(&vec![0; PROFILE_BYTES_MAX + 1]).unwrap();
+    bomb.write_all(&vec![0; pprof::PROFILE_BYTES_MAX + 1]).unwrap();
     let error = view.profiles(2, &IntakeMetadata::default(), &bomb.finish().unwrap()).unwrap_err();
     assert!(error.to_string().contains("16 MiB"), "{error}");
     assert_eq!(view.stats().bytes, 0);

@@ -3,7 +3,7 @@
 //! A tree that is too large loses its smallest nodes, which never orphans a child. While it is built it holds at most [`GROWN_MAX`]
 //! nodes; beyond that a stack ends at its last known frame.
 
-use model::pprof::{Frame, Kind, Profile, Sample};
+use model::pprof::{Frame, Kind, Profile, Sample, UNKNOWN};
 use std::collections::HashMap;
 
 /// Nodes of one answer.
@@ -16,14 +16,17 @@ const ROOT: &str = "";
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Key {
     parent: u32,
-    name: u32,
-    file: u32,
-    kind: u8,
+    step: Step,
 }
 
-/// Name, file and kind of a frame.
-#[derive(Clone, Copy)]
-pub(super) struct Step(u32, u32, u8);
+/// A frame, with its texts as numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Step {
+    pub(super) name: u32,
+    pub(super) file: u32,
+    pub(super) line: u32,
+    pub(super) kind: Kind,
+}
 
 #[derive(Clone, Copy)]
 struct Node {
@@ -44,6 +47,9 @@ impl Texts {
         if let Some(&number) = self.by_text.get(text) {
             return number;
         }
+        if self.list.len() >= GROWN_MAX && text != UNKNOWN {
+            return self.number(UNKNOWN);
+        }
         let number = self.list.len() as u32;
         self.by_text.insert(text.to_owned(), number);
         self.list.push(text.to_owned());
@@ -53,8 +59,7 @@ impl Texts {
 
 /// The tree while it grows.
 pub(super) struct Tree {
-    names: Texts,
-    files: Texts,
+    texts: Texts,
     /// The root first; parents before children.
     nodes: Vec<Node>,
     places: HashMap<Key, u32>,
@@ -73,25 +78,32 @@ pub(super) struct FlameGraph {
 
 impl Default for Tree {
     fn default() -> Tree {
-        let (mut names, mut files) = (Texts::default(), Texts::default());
-        let key = Key { parent: 0, name: names.number(ROOT), file: files.number(""), kind: Kind::User as u8 };
-        Tree { names, files, nodes: vec![Node { key, own: 0, total: 0 }], places: HashMap::new(), refused: 0 }
+        let mut texts = Texts::default();
+        let empty = texts.number(ROOT);
+        let key = Key { parent: 0, step: Step { name: empty, file: empty, line: 0, kind: Kind::User } };
+        Tree { texts, nodes: vec![Node { key, own: 0, total: 0 }], places: HashMap::new(), refused: 0 }
     }
 }
 
 impl Tree {
     /// The frames of a profile in the tree's own numbers: each name is looked up once a profile, not once a stack.
-    pub(super) fn steps(&mut self, profile: &Profile<'_>) -> Vec<Step> {
-        let step =
-            |frame: &Frame<'_>| Step(self.names.number(frame.name), self.files.number(frame.file), number(frame.kind));
+    pub(super) fn steps(&mut self, profile: &Profile<'_>, with_lines: bool) -> Vec<Step> {
+        let step = |frame: &Frame<'_>| {
+            // Addresses without a name add up by library.
+            let library =
+                frame.name.rsplit_once("+0x").filter(|_| !with_lines).map(|(library, _)| format!("[{library}]"));
+            let (name, file) =
+                (self.texts.number(library.as_deref().unwrap_or(frame.name)), self.texts.number(frame.file));
+            Step { name, file, line: if with_lines { frame.line } else { 0 }, kind: frame.kind }
+        };
         profile.frames.iter().map(step).collect()
     }
 
     pub(super) fn add(&mut self, steps: &[Step], sample: &Sample) {
         let mut at = 0;
         self.add_samples(at, sample.count);
-        for &Step(name, file, kind) in sample.frames.iter().rev().filter_map(|f| steps.get(*f as usize)) {
-            let key = Key { parent: at, name, file, kind };
+        for &step in sample.frames.iter().rev().filter_map(|f| steps.get(*f as usize)) {
+            let key = Key { parent: at, step };
             let next = match self.places.get(&key) {
                 Some(&next) => next,
                 None if self.nodes.len() >= GROWN_MAX => {
@@ -119,6 +131,18 @@ impl Tree {
         }
     }
 
+    pub(super) fn texts(&self) -> &[String] {
+        &self.texts.list
+    }
+
+    /// Each stack with its count, leaf first.
+    pub(super) fn stacks(&self) -> impl Iterator<Item = (Vec<Step>, u64)> {
+        let parent = |node: &&Node| (node.key.parent != 0).then(|| &self.nodes[node.key.parent as usize]);
+        let leaves = self.nodes.iter().skip(1).filter(|node| node.own > 0);
+        leaves
+            .map(move |leaf| (std::iter::successors(Some(leaf), parent).map(|node| node.key.step).collect(), leaf.own))
+    }
+
     /// The thickest `most` nodes, in the order in which they grew.
     pub(super) fn prune(self, most: usize) -> FlameGraph {
         let mut thickest: Vec<u32> = (0..self.nodes.len() as u32).collect();
@@ -128,13 +152,20 @@ impl Tree {
         thickest.truncate(most);
         thickest.sort_unstable();
         let mut place = vec![0u64; self.nodes.len()];
-        let (mut names, mut files) = (Shown::new(&self.names), Shown::new(&self.files));
+        let (mut names, mut files) = (Shown::new(&self.texts), Shown::new(&self.texts));
         let mut nodes = Vec::with_capacity(thickest.len());
         for i in thickest {
             let Node { key, own, total } = self.nodes[i as usize];
             place[i as usize] = nodes.len() as u64;
             let parent = place[key.parent as usize];
-            nodes.push([parent, names.number(key.name), files.number(key.file), key.kind.into(), own, total]);
+            nodes.push([
+                parent,
+                names.number(key.step.name),
+                files.number(key.step.file),
+                number(key.step.kind).into(),
+                own,
+                total,
+            ]);
         }
         let samples = self.nodes.first().map_or(0, |root| root.total);
         FlameGraph { samples, names: names.list, files: files.list, nodes, cut: cut + self.refused }
@@ -147,6 +178,10 @@ fn number(kind: Kind) -> u8 {
         Kind::Kernel => 1,
         Kind::Python => 2,
         Kind::Truncated => 3,
+        Kind::Java => 4,
+        Kind::JavaScript => 5,
+        Kind::Php => 6,
+        Kind::Ruby => 7,
     }
 }
 

@@ -75,7 +75,7 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
                 document = format!("{}\n{document}", words(&Value::from(format!("no answer: {trouble}")), width));
             }
             screen.draw(&document, height, out)?;
-            // The first sheet has no rates yet; it is for the eye only.
+            // The first table has no rates yet; it is for the eye only.
             shown += u64::from(before.is_some());
         }
         if pace.count.is_some_and(|count| shown >= count) {

@@ -48,7 +48,9 @@ fn read(
         Signal::Logs => &schema::EXPORT_LOGS_SERVICE_REQUEST,
         Signal::Traces => &schema::EXPORT_TRACE_SERVICE_REQUEST,
         Signal::Metrics => &schema::EXPORT_METRICS_SERVICE_REQUEST,
-        Signal::Profiles => return Err(RequestError::Unserved("profiles have no JSON form here".into())),
+        Signal::Profiles => {
+            return Err(RequestError::Malformed("profiles are not taken as JSON; send application/x-protobuf".into()));
+        }
     };
     let mut out = Out { bytes: Vec::with_capacity(text.len().min(max)), max, full: false, repair };
     let mut json = serde_json::Deserializer::from_slice(text);

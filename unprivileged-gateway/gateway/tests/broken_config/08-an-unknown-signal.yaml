@@ -4,4 +4,4 @@ scrape:
   self: { interval: 15s }
 storage: { retain: { metrics: 1h } }
 send:
-  otlp: { tempo: { endpoint: "http://tempo:4317", signals: [ traces, profiles ] } }
+  otlp: { tempo: { endpoint: "http://tempo:4317", signals: [ traces, events ] } }

@@ -2,10 +2,10 @@
 //!
 //! Where a new setting would be unsafe with a kept one, it is kept too ([`retain_fixed`]).
 
-use config::Config;
+use crate::Config;
 
 /// The new configuration with the old restart-only settings, and the keys that wait for a restart.
-pub(super) fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
+pub fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'static str>) {
     let mut waiting = Vec::new();
     let mut hold = |key, same: bool| {
         if !same {
@@ -41,7 +41,7 @@ pub(super) fn retain_fixed(old: &Config, mut new: Config) -> (Config, Vec<&'stat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use config::{Auth, Loki, Otlp};
+    use crate::{Auth, Loki, Otlp};
 
     #[test]
     fn walls_stay_and_are_named_and_everything_else_is_new() {

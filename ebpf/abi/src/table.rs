@@ -1,0 +1,82 @@
+//! The blocks of the table that the BPF program reads; `abi.h` describes their layout.
+
+use crate::{Language, MAPPINGS_MAX, UnwindRow};
+use std::collections::HashMap;
+
+/// 1 keeps every sample, 5 one in five, 0 none.
+pub const CELL_KEEP_ONE_OF: usize = 0;
+/// When it changes, all symbols are sent again.
+pub const CELL_GENERATION: usize = 1;
+pub const CELL_DIRECTORY: usize = 8;
+pub const BUCKETS: usize = 4096;
+pub const BUCKET_CELLS: usize = 8;
+/// The first cell behind the directory.
+pub const CELL_BLOCKS: usize = CELL_DIRECTORY + BUCKETS * BUCKET_CELLS;
+pub const RUNTIME_WORDS: usize = 48;
+
+/// One executable mapping of a process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mapping {
+    pub start: u64,
+    pub end: u64,
+    /// Run-time address minus ELF virtual address.
+    pub bias: u64,
+    /// The first cell of the file's block; 0: it has no rows.
+    pub file: u32,
+}
+
+/// `mappings` must be sorted; those past [`MAPPINGS_MAX`] are left out.
+pub fn process_block(space: u64, mappings: &[Mapping], runtime: Option<(Language, Vec<u64>)>) -> Vec<u64> {
+    let mappings = &mappings[..mappings.len().min(MAPPINGS_MAX)];
+    let mut cells = vec![space, mappings.len() as u64, runtime.as_ref().map_or(0, |(language, _)| *language as u64)];
+    cells.extend(mappings.iter().flat_map(|m| [m.start, m.end, m.bias, m.file.into()]));
+    if let Some((_, mut words)) = runtime {
+        words.resize(RUNTIME_WORDS, 0);
+        cells.extend(words);
+    }
+    cells
+}
+
+/// Packs ascending rows into 4 bytes each. `None`: there are none, or they have more than 65,536 different rules.
+///
+/// Each file has its own rules, so that no file can use up those of the others.
+pub fn file_block(rows: &[UnwindRow]) -> Option<Vec<u64>> {
+    let (first_page, last_page) = (rows.first()?.pc >> 16, rows.last()?.pc >> 16);
+    let pages = last_page.checked_sub(first_page)? + 1;
+    let first_row = 3 + pages + 1;
+    let mut words = vec![first_page, pages, first_row + rows.len() as u32];
+    words.extend(
+        (first_page..=last_page + 1).map(|page| first_row + rows.partition_point(|row| row.pc >> 16 < page) as u32),
+    );
+    let (mut numbers, mut rules) = (HashMap::new(), Vec::new());
+    for row in rows {
+        let number = *numbers.entry(row.rule()).or_insert_with(|| {
+            rules.push(row.rule());
+            rules.len() - 1
+        });
+        words.push(u32::from(u16::try_from(number).ok()?) << 16 | row.pc & 0xffff);
+    }
+    words.extend(rules);
+    words.resize(words.len().next_multiple_of(2), 0);
+    Some(words.as_chunks().0.iter().map(|[low, high]| u64::from(*high) << 32 | u64::from(*low)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_share_rules_and_an_empty_page_has_no_rows() {
+        let row = |pc, cfa| UnwindRow { pc, cfa, kind: 1, rbp: 0 };
+        let cells = file_block(&[row(0x2_0010, 1), row(0x2_ffff, 2), row(0x4_0000, 1)]).unwrap();
+        let words: Vec<u32> = cells.iter().flat_map(|cell| [*cell as u32, (cell >> 32) as u32]).collect();
+        assert_eq!(words, [2, 3, 10, 7, 9, 9, 10, 0x10, 0x1_ffff, 0, 0x1_0001, 0x1_0002]);
+    }
+
+    #[test]
+    fn a_file_with_too_many_rules_has_no_block() {
+        let rows: Vec<_> =
+            (0..=1 << 16).map(|pc| UnwindRow { pc, cfa: pc as i16, kind: 1, rbp: (pc >> 16) as u8 }).collect();
+        assert!(file_block(&rows).is_none() && file_block(&rows[1..]).is_some());
+    }
+}

@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: MIT OR GPL-2.0-only
+ *
+ * Unwinds and names the frames of HotSpot 8 to 25, inlined methods included.
+ *
+ * An address in a code heap leads to its code blob by the heap's segment map. Compiled methods keep no frame pointer; their blob has
+ * the size of the frame, and a sorted list from addresses to the chains of inlined methods.
+ */
+#pragma once
+#include "native.h"
+
+#define SEGMENT_HOPS_MAX 64
+#define INLINED_MAX 24
+#define JVM_STATICS 3
+
+/* The twin is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets when it starts, so user space gives
+ * the address of each entry and jvm_begin reads it. What a version lacks is 0. */
+struct jvm {
+	__u64 heaps, only_heap, major_version;
+	__u64 array_length, array_data, heap_memory, heap_segment_map, heap_segment_shift, space_low, space_high, block_size;
+	__u64 blob_name, blob_frame_size, blob_frame_complete, blob_code_begin, blob_code_offset, blob_data_offset;
+	__u64 blob_mutable_data, blob_relocation_size;
+	__u64 method, stub_offset, original_pc_offset, immutable_data, scopes_begin, scopes_offset, pcs_offset, pcs_end_offset, metadata_offset;
+	__u64 pc_size, pc_offset, pc_scope;
+	__u64 const_method, constants, name_index, pool_size, pool_holder, pool_file_index, class_name, symbol_length, symbol_body;
+};
+
+#define JVM(w) ((struct jvm *)(w)->runtime)
+#define LETTERS(a, b, c, d) ((a) | (b) << 8 | (c) << 16 | (d) << 24)
+enum { JVM_FRAME_SENDER_SP = -8, JVM_FRAME_METHOD = -24, JVM_FREE_SEGMENT = 255 };
+
+/* Returns 1 once the JVM has created its code heaps. */
+VERIFIED_ALONE int jvm_begin(void)
+{
+	WALK(w, 0);
+	struct jvm *jvm = JVM(w);
+	__u64 heaps = 0, length = 1;
+
+	REPEAT(i, sizeof(*jvm) / 8) {
+		if (w->runtime[i])
+			w->runtime[i] = peek(w->runtime[i], i < JVM_STATICS ? 8 : 2);
+	}
+	jvm->major_version = jvm->heaps ? peek(jvm->major_version, 4) : 8;
+	heaps = jvm->only_heap;
+	if (jvm->heaps) {
+		length = peek(word(jvm->heaps) + jvm->array_length, 4);
+		heaps = word(word(jvm->heaps) + jvm->array_data);
+	}
+	__builtin_memset(w->heaps, 0, sizeof(w->heaps));
+	for (int i = 0; i < HEAPS_MAX; i++) {
+		__u64 heap = i < length ? word(heaps + 8 * i) : 0;
+
+		if (!heap)
+			break;
+		w->heaps[i].low = word(heap + jvm->heap_memory + jvm->space_low);
+		w->heaps[i].high = word(heap + jvm->heap_memory + jvm->space_high);
+		w->heaps[i].segment_map = word(heap + jvm->heap_segment_map + jvm->space_low);
+		w->heaps[i].segment_shift = peek(heap + jvm->heap_segment_shift, 4) & 31;
+	}
+	return w->heaps[0].low != 0;
+}
+
+/* The code blob around an address, or 0. Each byte of the segment map is the distance to a segment nearer to the blob's start. */
+VERIFIED_ALONE __u64 jvm_blob(__u64 address)
+{
+	WALK(w, 0);
+	struct code_heap *heap = 0;
+	__u64 segment;
+
+	for (int i = 0; i < HEAPS_MAX; i++)
+		if (w->heaps[i].low <= address && address < w->heaps[i].high)
+			heap = &w->heaps[i];
+	if (!heap)
+		return 0;
+	segment = (address - heap->low) >> heap->segment_shift;
+	REPEAT(i, SEGMENT_HOPS_MAX) {
+		__u64 back = peek(heap->segment_map + segment, 1);
+
+		if (!back)
+			return heap->low + (segment << heap->segment_shift) + JVM(w)->block_size;
+		if (back == JVM_FREE_SEGMENT)
+			break;
+		segment -= back;
+	}
+	count(COUNT_BAD_FRAME);
+	return 0;
+}
+
+static __always_inline int jvm_text(struct jvm *jvm, __u64 which, __u64 pointer)
+{
+	__u64 symbol = word(pointer) & ~1ull, length = peek(symbol + jvm->symbol_length, 2);
+
+	return length && copy_text(which, symbol + jvm->symbol_body, length, ENCODING_UTF8);
+}
+
+VERIFIED_ALONE int jvm_push_method(__u64 method)
+{
+	WALK(w, DONE);
+	struct jvm *jvm = JVM(w);
+	__u64 constant = word(method + jvm->const_method), id = symbol_frame(w, method, constant);
+
+	if (begin_symbol(id)) {
+		__u64 pool = word(constant + jvm->constants), entries = pool + jvm->pool_size;
+
+		if (jvm->pool_file_index)
+			jvm_text(jvm, TEXT_FILE, entries + 8 * peek(pool + jvm->pool_file_index, 2));
+		send_symbol(jvm_text(jvm, TEXT_CLASS, word(pool + jvm->pool_holder) + jvm->class_name) &&
+			    jvm_text(jvm, TEXT_NAME, entries + 8 * peek(constant + jvm->name_index, 2)));
+	}
+	return push(id);
+}
+
+/* The number at the cursor: digits of base 64, of which one below 192 is the last. From JDK 20 on each is stored plus one. */
+VERIFIED_ALONE __u64 jvm_number(void)
+{
+	WALK(w, 0);
+	__u64 digits = peek(w->cursor, 5), excess = JVM(w)->major_version >= 20, number = 0;
+
+	for (int i = 0; i < 5; i++, digits >>= 8) {
+		w->cursor += 1;
+		number += ((__u8)digits - excess) << 6 * i;
+		if ((__u8)digits < 192)
+			break;
+	}
+	return number;
+}
+
+/* The offset of the innermost scope at an offset of the code, or 0. The first entry at or behind it describes it. */
+VERIFIED_ALONE __u64 jvm_scope(__u64 pcs, __u64 bytes, __s64 offset)
+{
+	WALK(w, 0);
+	struct jvm *jvm = JVM(w);
+	__u64 entries = bytes / jvm->pc_size, low = 0, high = entries;
+
+	bounded(low);
+	REPEAT(i, 17) {
+		__u64 middle = (low + high) / 2;
+
+		if (low >= high)
+			break;
+		if ((__s32)peek(pcs + middle * jvm->pc_size + jvm->pc_offset, 4) < offset)
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low < entries ? peek(pcs + low * jvm->pc_size + jvm->pc_scope, 4) : 0;
+}
+
+VERIFIED_ALONE int jvm_push_inlined(__u64 blob, __u64 offset)
+{
+	WALK(w, DONE);
+	struct jvm *jvm = JVM(w);
+	/* JDK 23 moved the scopes out of the blob, and 25 the methods too. */
+	__u64 base = jvm->immutable_data ? word(blob + jvm->immutable_data) : blob;
+	__u64 scopes = jvm->scopes_begin ? word(blob + jvm->scopes_begin) : base + peek(blob + jvm->scopes_offset, 4);
+	__u64 pcs = base + peek(blob + jvm->pcs_offset, 4);
+	__u64 pcs_end = jvm->immutable_data ? scopes : blob + peek(blob + jvm->pcs_end_offset, 4);
+	__u64 scope = jvm_scope(pcs, pcs_end - pcs, offset), methods;
+
+	if (jvm->blob_mutable_data)
+		methods = word(blob + jvm->blob_mutable_data) + peek(blob + jvm->blob_relocation_size, 4);
+	else if (jvm->immutable_data)
+		methods = blob + peek(blob + jvm->blob_data_offset, 4) + peek(blob + jvm->metadata_offset, 2);
+	else
+		methods = blob + peek(blob + jvm->metadata_offset, 4);
+	REPEAT(i, INLINED_MAX) {
+		if (!scope)
+			break;
+		w->cursor = scopes + scope;
+		scope = jvm_number();
+		/* The outermost scope is the compiled method itself, which the caller pushes. */
+		if (scope && jvm_push_method(word(methods + 8 * (jvm_number() - 1))))
+			return DONE;
+	}
+	return CONTINUE;
+}
+
+/* Whether one of the last 40 bytes begins a `sub rsp, N`. */
+VERIFIED_ALONE int has_allocated_frame(__u64 ip)
+{
+	REPEAT(i, 37) {
+		if ((peek(ip - 4 - i, 3) | 0x200) == 0xec8348)
+			return 1;
+	}
+	return 0;
+}
+
+/* How much of its frame an interrupted method has on the stack, with the return address. */
+VERIFIED_ALONE __u64 jvm_leaf_frame_size(__u64 ip, __u64 frame_complete, __u64 size)
+{
+	enum { PUSH_RBP = 0x55, POP_RBP = 0x5d, RET = 0xc3 };
+	__u64 code = word(ip), first = code & 0xff, two = code & 0xffff, three = code & 0xffffff;
+
+	if (ip < frame_complete)
+		return has_allocated_frame(ip) ? size : peek(ip - 1, 1) == PUSH_RBP ? 16 : 8;
+	if (first == POP_RBP)
+		return 16;
+	/* The safepoint poll between `pop rbp` and `ret`: `cmp rsp, [r15+N]; ja` from JDK 16 on, a `test` before. */
+	if (first == RET || three == 0xa73b49 || three == 0x673b49 || (__u32)code == 0xc3028541)
+		return 8;
+	if ((two == 0x870f || two == 0x0585) && (__u8)(code >> 48) == RET)
+		return 8;
+	return three == 0x978b4d && peek(ip + 10, 1) == RET ? 8 : size;
+}
+
+static __always_inline int jvm_pop(struct walk *w, __u64 size, int has_saved_bp)
+{
+	w->sp += size;
+	w->ip = word(w->sp - 8);
+	if (has_saved_bp)
+		w->bp = word(w->sp - 16);
+	return w->ip < PAGE_ZERO ? stop(w, END_BAD_PC) : CONTINUE;
+}
+
+static __always_inline int jvm_step_compiled(struct walk *w, __u64 blob, __u64 size, int exact, int has_scopes)
+{
+	struct jvm *jvm = JVM(w);
+	__u64 code = jvm->blob_code_begin ? word(blob + jvm->blob_code_begin) : blob + peek(blob + jvm->blob_code_offset, 4);
+	__u64 ip = w->ip, complete = code;
+
+	if (exact) {
+		complete += (__s16)peek(blob + jvm->blob_frame_complete, 2);
+		size = jvm_leaf_frame_size(ip, complete, size);
+	} else if (has_scopes && ip >= blob + peek(blob + jvm->stub_offset, 4)) {
+		/* A deoptimised frame returns to a handler, and keeps its own address in a slot. */
+		ip = word(w->sp + peek(blob + jvm->original_pc_offset, 4));
+	}
+	if ((has_scopes && jvm_push_inlined(blob, ip - code)) || jvm_push_method(word(blob + jvm->method)))
+		return DONE;
+	return jvm_pop(w, size, size >= 16 && w->ip >= complete);
+}
+
+/* Pushes the frames at `ip`, which is within `blob`, and goes to the caller. */
+VERIFIED_ALONE int jvm_step(__u64 blob, int exact)
+{
+	WALK(w, DONE);
+	__u64 name = word(blob + JVM(w)->blob_name), kind = peek(name, 4), frame = w->bp, id;
+	__s64 size = (__s64)(__s32)peek(blob + JVM(w)->blob_frame_size, 4) * 8;
+
+	if (kind == LETTERS('n', 'm', 'e', 't') || kind == LETTERS('n', 'a', 't', 'i'))
+		return jvm_step_compiled(w, blob, size, exact, kind == LETTERS('n', 'm', 'e', 't'));
+	if (kind == LETTERS('I', 'n', 't', 'e')) {
+		/* A leaf that is still building its frame has not stored its method. */
+		int is_built = frame + JVM_FRAME_METHOD >= w->sp;
+
+		if ((is_built && jvm_push_method(word(frame + JVM_FRAME_METHOD))) || step_by_frame_pointer(w, 1))
+			return DONE;
+		/* The interpreter extends a compiled caller's frame, and records where that ended. */
+		if (is_built)
+			w->sp = word(frame + JVM_FRAME_SENDER_SP);
+		return CONTINUE;
+	}
+	id = symbol_frame(w, name, 0);
+	if (begin_symbol(id))
+		send_symbol(copy_text(TEXT_NAME, name, 48, ENCODING_UTF8));
+	if (push(id))
+		return DONE;
+	/* Dispatch stubs have no frame, and other stubs none yet or any more while a return address is on top of the stack. */
+	if (exact && jvm_blob(word(w->sp)))
+		return jvm_pop(w, 8, 0);
+	return size > 0 ? jvm_pop(w, size, 1) : step_by_frame_pointer(w, 1);
+}

@@ -1,0 +1,237 @@
+/* SPDX-License-Identifier: MIT OR GPL-2.0-only
+ *
+ * The maps, the state of one walk, and what the unwinders of all languages share.
+ *
+ * Functions marked VERIFIED_ALONE are global: the verifier checks each once, for any arguments, so calling one in a loop costs it
+ * next to nothing. That replaces bpf_loop (5.17) and tail calls. They take no pointers, and find the state with WALK().
+ * Most kernels allow 8 levels of calls, and Java and Python use them all; `make kernels` finds a ninth.
+ *
+ * User space reaches all maps through shared memory, because before 5.19 kernel.unprivileged_bpf_disabled refuses every bpf(2)
+ * call of a process that has dropped CAP_BPF.
+ */
+#pragma once
+#include "abi.h"
+
+#define VERIFIED_ALONE __attribute__((noinline))
+#define REPEAT(i, times) _Pragma("nounroll") for (int i = 0; i < (times); i++)
+/* Hides where a number came from, so that the check that follows is made on the register that is used: clang would otherwise
+ * check a copy and leave the verifier with an unbounded original. */
+#define bounded(number) asm volatile("" : "+r"(number))
+
+#define FRAMES_MAX (KERNEL_FRAMES_MAX + USER_FRAMES_MAX)
+#define NATIVE_FRAMES_MAX 384
+#define INTERPRETED_FRAMES_MAX 256
+#define NEW_SYMBOLS_MAX 32 /* in one sample; the rest follow with the next ones */
+#define ANNOUNCED_BITS 16
+#define HEAPS_MAX 4
+#define BOUNDARY (1ull << BOUNDARY_SHIFT)
+#define VALUE_MASK (BOUNDARY - 1)
+
+/* Results of one step of a loop. */
+enum { CONTINUE, DONE };
+
+struct code_heap {
+	__u64 low, high, segment_map, segment_shift;
+};
+
+struct walk {
+	__u64 ip, sp, bp;
+	__u64 process;       /* its first cell in the table */
+	__u64 exact;         /* ip is where execution is, not a return address */
+	__u64 new_symbols;
+	__u64 language;
+	__u64 runtime[RUNTIME_WORDS];
+	__u64 runtime_space; /* the address space that `runtime` and `heaps` were read from */
+	struct code_heap heaps[HEAPS_MAX];
+	__u64 cursor;        /* within a line table or a list of scopes */
+	__u64 line_steps;
+	__u64 sleep_second, sleeps_walked;
+	__u64 stack_tops[NATIVE_FRAMES_MAX]; /* where each native frame ends */
+	struct symbol symbol;
+	struct sample sample;
+};
+
+#define CELLS(name, entries, flags)               \
+	struct {                                  \
+		__uint(type, BPF_MAP_TYPE_ARRAY); \
+		__uint(max_entries, entries);     \
+		__uint(map_flags, flags);         \
+		__type(key, __u32);               \
+		__type(value, __u64);             \
+	} name SEC(".maps")
+
+/* The loader sets the sizes of these two. */
+CELLS(table, 1, BPF_F_MMAPABLE);
+CELLS(counters, 1, BPF_F_MMAPABLE);
+/* Symbols that were sent, by hash. A collision only sends one again. */
+CELLS(announced, 1 << ANNOUNCED_BITS, 0);
+
+struct {
+	__uint(type, BPF_MAP_TYPE_RINGBUF);
+	__uint(max_entries, 1 << 20); /* the loader sets max(1 MiB, 64 KiB x CPUs) */
+} samples SEC(".maps");
+
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct walk);
+} walks SEC(".maps");
+
+static __always_inline void *element(void *map, __u32 index)
+{
+	return bpf_map_lookup_elem(map, &index);
+}
+
+#define WALK(w, otherwise)                   \
+	struct walk *w = element(&walks, 0); \
+	if (!w)                              \
+		return otherwise
+
+VERIFIED_ALONE __u64 cell(__u64 index)
+{
+	__u64 *value = element(&table, index);
+
+	return value ? *value : 0;
+}
+
+/* Each CPU has its own cells, and both programs run with interrupts off: a plain add is exact. */
+VERIFIED_ALONE __u64 count(__u32 which)
+{
+	__u64 *value = element(&counters, bpf_get_smp_processor_id() * COUNTERS + which);
+
+	return value ? ++*value : 0;
+}
+
+/* Up to 8 bytes of the sampled process; 0 if they are not resident. */
+VERIFIED_ALONE __u64 peek(__u64 address, __u64 bytes)
+{
+	__u64 value = 0;
+
+	if (bytes <= sizeof(value))
+		bpf_probe_read_user(&value, bytes, (void *)address);
+	return value;
+}
+
+static __always_inline __u64 word(__u64 address)
+{
+	return peek(address, 8);
+}
+
+static __always_inline __u64 mix(__u64 a, __u64 b)
+{
+	__u64 mixed = a ^ (b * 0x9e3779b97f4a7c15ull);
+
+	mixed ^= mixed >> 32;
+	mixed *= 0xd6e8feb86659fd93ull;
+	return mixed ^ (mixed >> 32);
+}
+
+static __always_inline int stop(struct walk *w, enum end end)
+{
+	w->sample.end = end;
+	return DONE;
+}
+
+static __always_inline int fault(enum counter why)
+{
+	count(why);
+	return DONE;
+}
+
+VERIFIED_ALONE int push(__u64 frame)
+{
+	WALK(w, DONE);
+	__u64 slot = (__u64)w->sample.kernel_frames + w->sample.user_frames;
+
+	bounded(slot);
+	if (slot >= FRAMES_MAX || w->sample.user_frames >= USER_FRAMES_MAX)
+		return stop(w, END_DEPTH);
+	w->sample.frames[slot] = frame;
+	w->sample.user_frames += 1;
+	return CONTINUE;
+}
+
+VERIFIED_ALONE int mark_boundary(__u64 user_frame)
+{
+	WALK(w, 0);
+	__u64 slot = w->sample.kernel_frames + user_frame;
+
+	bounded(slot);
+	if (slot < FRAMES_MAX)
+		w->sample.frames[slot] |= BOUNDARY;
+	return 0;
+}
+
+/* The number of the native frame that contains an address of the C stack, or `native_frames`. */
+VERIFIED_ALONE __u64 frame_around(__u64 address, __u64 native_frames)
+{
+	WALK(w, 0);
+
+	REPEAT(i, NATIVE_FRAMES_MAX) {
+		if (i >= native_frames || address < w->stack_tops[i])
+			return i;
+	}
+	return native_frames;
+}
+
+/* `check` is something that differs when the object's address is reused for another function. */
+static __always_inline __u64 symbol_frame(struct walk *w, __u64 object, __u64 check)
+{
+	return w->language << LANGUAGE_SHIFT | (mix(mix(object, w->sample.space), check) & VALUE_MASK);
+}
+
+static __always_inline __u64 *announcement(__u64 frame)
+{
+	return element(&announced, mix(frame, 0) >> (64 - ANNOUNCED_BITS));
+}
+
+/* Returns 1 if user space lacks this symbol; the caller then copies its texts and calls send_symbol. */
+VERIFIED_ALONE int begin_symbol(__u64 frame)
+{
+	WALK(w, 0);
+	__u64 *sent = announcement(frame);
+
+	if (!sent || *sent == mix(frame, cell(CELL_GENERATION)) || w->new_symbols >= NEW_SYMBOLS_MAX)
+		return 0;
+	w->new_symbols += 1;
+	w->symbol.frame = frame;
+	w->symbol.line = 0;
+	for (int i = 0; i < TEXTS; i++)
+		w->symbol.texts[i].bytes = w->symbol.texts[i].encoding = 0;
+	return 1;
+}
+
+/* Returns 1 on success. A long name keeps its beginning, a long file name its end. */
+VERIFIED_ALONE int copy_text(__u64 which, __u64 address, __u64 bytes, __u64 encoding)
+{
+	WALK(w, 0);
+	struct text *text;
+
+	if (which >= TEXTS || bytes > 0xffff)
+		return 0;
+	text = &w->symbol.texts[which];
+	if (which == TEXT_FILE && bytes > TEXT_BYTES)
+		address += bytes - TEXT_BYTES;
+	bounded(bytes);
+	if (bytes > TEXT_BYTES)
+		bytes = TEXT_BYTES;
+	if (bpf_probe_read_user(text->data, bytes, (void *)address))
+		return 0;
+	text->bytes = bytes;
+	text->encoding = encoding;
+	return 1;
+}
+
+/* A symbol without a readable name is tried again at its next sample. */
+VERIFIED_ALONE int send_symbol(int has_name)
+{
+	WALK(w, DONE);
+	__u64 *sent = announcement(w->symbol.frame);
+
+	if (!has_name)
+		return fault(COUNT_BAD_NAME);
+	if (sent && !bpf_ringbuf_output(&samples, &w->symbol, sizeof(w->symbol), BPF_RB_NO_WAKEUP))
+		*sent = mix(w->symbol.frame, cell(CELL_GENERATION));
+	return CONTINUE;
+}

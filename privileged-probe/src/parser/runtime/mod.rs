@@ -1,0 +1,100 @@
+//! Recognises a language runtime by the symbols that its file defines, and describes its structures to the BPF program.
+//!
+//! Each runtime has a file here and a header in `ebpf/programs`, whose struct has the same fields in the same order.
+
+mod hotspot;
+mod php;
+mod python;
+mod ruby;
+mod v8;
+
+use super::{Elf, Runtime, SECTION_BYTES_MAX};
+use object::elf::PT_LOAD;
+use object::read::elf::{ProgramHeader, Sym};
+use object::{LittleEndian, Object, ObjectSection, ReadRef};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+const PREFIXES: [&str; 8] =
+    ["_PyRuntime", "_PyEval_EvalFrameDefault", "Py", "gHotSpotVM", "v8dbg_", "execut", "zend_execute", "ruby_version"];
+
+/// A file as its process sees it before relocation.
+struct Image<'a, 'd, R: ReadRef<'d>> {
+    elf: &'a Elf<'d, R>,
+    /// The defined ones that begin with one of [`PREFIXES`].
+    symbols: BTreeMap<&'d str, Range<u64>>,
+}
+
+/// Errors: the file has a runtime of a version or build that cannot be walked.
+pub(super) fn recognise<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<Runtime>, String> {
+    let image = Image::of(elf);
+    let (runtime, supported) = if image.has("_PyRuntime") && image.has("_PyEval_EvalFrameDefault") {
+        (python::describe(&image), "CPython 3.8 to 3.14 with the GIL")
+    } else if image.has("gHotSpotVMStructs") {
+        (hotspot::describe(&image), "HotSpot 8 to 25")
+    } else if image.has("v8dbg_FirstNonstringType") {
+        (v8::describe(&image), "V8 without pointer compression, as in node 18 to 26")
+    } else if image.has("zend_execute") {
+        (php::describe(&image), "PHP 8.0 to 8.5 without thread safety")
+    } else if image.has("ruby_version") {
+        (ruby::describe(&image), "CRuby 3.1 to 4.0")
+    } else {
+        return Ok(None);
+    };
+    runtime.map(Some).ok_or_else(|| format!("the probe supports {supported}"))
+}
+
+impl<'a, 'd, R: ReadRef<'d>> Image<'a, 'd, R> {
+    fn of(elf: &'a Elf<'d, R>) -> Self {
+        let mut image = Image { elf, symbols: BTreeMap::new() };
+        for (table, strings) in [(elf.elf_dynamic_symbol_table(), ".dynstr"), (elf.elf_symbol_table(), ".strtab")] {
+            let strings = image.section(strings).unwrap_or_default();
+            for symbol in table.iter().filter(|symbol| !symbol.is_undefined(LittleEndian)) {
+                let name = strings.get(symbol.st_name(LittleEndian) as usize..).unwrap_or_default();
+                if PREFIXES.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+                    && let Some(name) = c_string(name)
+                {
+                    let start = symbol.st_value(LittleEndian);
+                    image.symbols.insert(name, start..start.saturating_add(symbol.st_size(LittleEndian)));
+                }
+            }
+        }
+        image
+    }
+
+    fn section(&self, name: &str) -> Option<&'d [u8]> {
+        self.elf.section_by_name(name).filter(|section| section.size() <= SECTION_BYTES_MAX)?.data().ok()
+    }
+
+    fn has(&self, symbol: &str) -> bool {
+        self.symbols.contains_key(symbol)
+    }
+
+    fn address(&self, symbol: &str) -> Option<u64> {
+        self.symbols.get(symbol).map(|range| range.start)
+    }
+
+    /// Up to `length` bytes; none in `.bss`.
+    fn bytes(&self, address: u64, length: u64) -> &'d [u8] {
+        let mut loaded = self.elf.elf_program_headers().iter().filter(|header| header.p_type(LittleEndian) == PT_LOAD);
+        let found = loaded.find_map(|header| {
+            let offset = address.checked_sub(header.p_vaddr(LittleEndian))?;
+            let left = header.p_filesz(LittleEndian).checked_sub(offset).filter(|left| *left > 0)?;
+            self.elf.data().read_bytes_at(header.p_offset(LittleEndian).checked_add(offset)?, length.min(left)).ok()
+        });
+        found.unwrap_or_default()
+    }
+
+    fn number(&self, address: u64, length: u64) -> u64 {
+        self.bytes(address, length).iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+    }
+}
+
+fn c_string(bytes: &[u8]) -> Option<&str> {
+    std::ffi::CStr::from_bytes_until_nul(bytes).ok()?.to_str().ok()
+}
+
+/// `None`: one of the values does not fit.
+fn narrow<T: TryFrom<u64>>(values: &[u64]) -> Option<Vec<T>> {
+    values.iter().map(|value| T::try_from(*value).ok()).collect()
+}

@@ -1,0 +1,128 @@
+//! Has parsers name the native addresses of a window: one request a file, for at most [`NAMING_AT_MOST`].
+//!
+//! Names come from the file, or from its debug file if the process's root has one. Code without a file is named by the process's `/tmp/perf-PID.map`.
+
+use super::files::Executable;
+use super::open::{Key, Opener};
+use super::shared::{Program, Shared};
+use super::window::{ProcessKey, RawStack};
+use crate::parser::{ADDRESSES_MAX, ParseReply, ParseRequest};
+use crate::parser_sandbox::{ParseFailure, ParserSandbox};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Longest time one window's names may take.
+const NAMING_AT_MOST: Duration = Duration::from_secs(8);
+
+/// Files per batch of requests.
+const FILES_AT_ONCE: usize = 16;
+
+/// The names from each process's map file, for as long as the file is unchanged and the process is sampled.
+pub(super) type PerfMaps = HashMap<ProcessKey, Arc<Executable>>;
+
+type Job = (Arc<Executable>, Arc<File>, ParseRequest);
+
+pub(super) fn resolve(
+    raws: &[RawStack],
+    programs: &HashMap<ProcessKey, Arc<Program>>,
+    perf_maps: &mut PerfMaps,
+    shared: &Shared,
+    sandbox: &ParserSandbox,
+) {
+    let mut in_files: BTreeMap<Key, (&Arc<Executable>, u32, BTreeSet<u64>)> = BTreeMap::new();
+    let mut generated: BTreeMap<ProcessKey, BTreeSet<u64>> = BTreeMap::new();
+    for raw in raws {
+        let Some(program) = programs.get(&raw.who) else { continue };
+        for address in raw.user.iter().filter(|frame| frame.language.is_none()).map(|frame| frame.value) {
+            match program.part(address).map(|(_, part)| &part.code) {
+                Some(Some((executable, bias))) => {
+                    in_files
+                        .entry(executable.key)
+                        .or_insert((executable, raw.who.0, BTreeSet::new()))
+                        .2
+                        .insert(address.wrapping_sub(*bias));
+                }
+                Some(None) => drop(generated.entry(raw.who).or_default().insert(address)),
+                None => {}
+            }
+        }
+    }
+    perf_maps.retain(|who, _| generated.contains_key(who));
+    let files = in_files.into_values().filter_map(|(executable, tgid, addresses)| {
+        let request = ParseRequest::Names(unnamed(executable, addresses)?);
+        Some((executable.clone(), debug_file(tgid, executable).or_else(|| executable.file())?, request))
+    });
+    let maps = generated.into_iter().filter_map(|(who, addresses)| {
+        let (file, key) = perf_map(who.0, shared)?;
+        let names = perf_maps
+            .get(&who)
+            .filter(|known| known.key == key)
+            .cloned()
+            .unwrap_or_else(|| Arc::new(Executable::names_only(key)));
+        perf_maps.insert(who, names.clone());
+        let request = ParseRequest::PerfMap(unnamed(&names, addresses)?);
+        Some((names, Arc::new(file), request))
+    });
+    run(files.chain(maps), shared, sandbox);
+}
+
+/// `None`: there is nothing to request.
+fn unnamed(executable: &Executable, addresses: BTreeSet<u64>) -> Option<Vec<u64>> {
+    let unnamed: Vec<u64> =
+        addresses.into_iter().filter(|address| executable.function(*address).is_none()).take(ADDRESSES_MAX).collect();
+    (!unnamed.is_empty() && executable.can_take_request()).then_some(unnamed)
+}
+
+fn proc(tgid: u32) -> PathBuf {
+    format!("/proc/{tgid}").into()
+}
+
+fn debug_file(tgid: u32, executable: &Executable) -> Option<Arc<File>> {
+    // All containers share the vdso's names, so none of them may supply these.
+    let (folder, name) = executable.build_id.split_at_checked(2).filter(|_| executable.key != Key::VDSO)?;
+    let path = format!("/usr/lib/debug/.build-id/{folder}/{name}.debug");
+    Some(Arc::new(Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()).ok()?.0))
+}
+
+/// The file has the pid that the process sees, and must belong to its user or to root, since any user can create it.
+fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
+    let status = String::from_utf8_lossy(&std::fs::read(proc(tgid).join("status")).ok()?).into_owned();
+    let last =
+        |key| status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().last()?.parse::<u32>().ok();
+    let (path, user) = (format!("/tmp/perf-{}.map", last("NStgid:").unwrap_or(tgid)), last("Uid:")?);
+    match Opener::new(&proc(tgid)).ok()?.open_path(path.as_bytes()) {
+        Ok((file, key)) if file.metadata().is_ok_and(|meta| [0, user].contains(&meta.uid())) => {
+            return Some((file, key));
+        }
+        Err("gone") => {}
+        _ => shared.refuse("perf_map"),
+    }
+    None
+}
+
+fn run(mut jobs: impl Iterator<Item = Job>, shared: &Shared, sandbox: &ParserSandbox) {
+    let begun = Instant::now();
+    while begun.elapsed() < NAMING_AT_MOST {
+        let batch: Vec<Job> = jobs.by_ref().take(FILES_AT_ONCE).collect();
+        if batch.is_empty() {
+            return;
+        }
+        let requests: Vec<(&File, ParseRequest)> =
+            batch.iter().map(|(_, file, request)| (&**file, request.clone())).collect();
+        for ((executable, _, request), reply) in batch.iter().zip(sandbox.submit(&requests)) {
+            match reply {
+                Ok(ParseReply::Names(functions)) => executable.add_functions(functions),
+                Err(ParseFailure::SandboxGone) => return,
+                Ok(_) | Err(ParseFailure::ParserDied | ParseFailure::Rejected(_)) => {
+                    shared.refuse(if matches!(request, ParseRequest::PerfMap(_)) { "perf_map" } else { "no_names" });
+                    executable.disable_names();
+                }
+            }
+        }
+    }
+    tracing::warn!("naming functions takes too long; the rest of this window keeps addresses");
+}

@@ -1,0 +1,90 @@
+//! The table's space through the lifetimes of processes, with a file in place of the kernel's memory.
+
+use super::*;
+use crate::parser::Segment;
+use crate::profiler::cells::Cells;
+use ebpf_abi::UnwindRow;
+use ebpf_abi::table::CELL_BLOCKS;
+
+/// Above the kernel's largest pid, so the process has ended at the next sweep.
+const ENDED: u32 = 5_000_000;
+
+/// Its table has space for two files of [`parsed`].
+fn scanner() -> (ProcessScanner, Arc<Table>) {
+    let (file, cells) = (tempfile::tempfile().unwrap(), CELL_BLOCKS + 1_200);
+    file.set_len(cells as u64 * 8).unwrap();
+    let table = Table::new(Cells::map(&file, cells).unwrap());
+    (ProcessScanner::new(Some(table.clone()), Arc::default(), Arc::new(ParserSandbox::disconnected()), 100), table)
+}
+
+/// A process with one file of its own, which is not parsed yet.
+fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> Key {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file_mut().set_len(tgid.into()).unwrap();
+    let (file, key) =
+        Opener::new(Path::new("/proc/self")).unwrap().open_path(file.path().as_os_str().as_encoded_bytes()).unwrap();
+    let mapped = maps::executable(&b"1000-2000 r-xp 00000000 08:01 7 /bin/work\n"[..]).unwrap().remove(0);
+    let (who, files) = ((tgid, 1), vec![(mapped, Some(scanner.known(key, file, b"/bin/work")))]);
+    scanner.live.insert(
+        tgid,
+        KnownProcess { who, next: Instant::now(), pause: PAUSE_FIRST, files: Vec::new(), published: None },
+    );
+    scanner.pending.push(PendingProcess { who, cgroup: 1, home: ContainerRef::default(), files });
+    key
+}
+
+/// Files with the same `content` have the same rows. Returns whether the rows are in the table.
+fn parsed(scanner: &mut ProcessScanner, key: Key, content: i16, now: Instant) -> bool {
+    let UnparsedFile { file, path, .. } = scanner.unknown.remove(&key).unwrap();
+    let rows = (0..1_000).map(|pc| UnwindRow { pc, cfa: content, kind: 1, rbp: 0 }).collect();
+    let layout = Layout { segments: vec![Segment { offset: 0, size: 0x1000, address: 0 }], rows, ..Layout::default() };
+    scanner.cache_executable(key, file, path, layout, now);
+    scanner.finish_ready();
+    scanner.executables[&key].rows.is_some()
+}
+
+fn started(scanner: &mut ProcessScanner, tgid: u32, content: i16, now: Instant) -> bool {
+    let key = sampled(scanner, tgid);
+    parsed(scanner, key, content, now)
+}
+
+#[test]
+fn a_process_that_ends_before_its_file_is_parsed_leaves_nothing() {
+    let ((mut scanner, table), now) = (scanner(), Instant::now());
+    let key = sampled(&mut scanner, ENDED);
+    scanner.sweep(now);
+    assert!(parsed(&mut scanner, key, 1, now));
+    assert!(scanner.shared.program((ENDED, 1)).is_some(), "its last window needs the names");
+    scanner.sweep(now + IDLE_AFTER);
+    assert_eq!((scanner.shared.running(), table.free_cells()), (0, table.capacity()));
+}
+
+#[test]
+fn equal_files_share_their_rows_until_the_last_process_has_ended() {
+    let ((mut scanner, table), now) = (scanner(), Instant::now());
+    assert!((0..10).all(|n| started(&mut scanner, ENDED + n, 1, now)));
+    assert!(scanner.live.values().all(|live| live.published.is_some()));
+    scanner.sweep(now + IDLE_AFTER);
+    assert_eq!(table.free_cells(), table.capacity());
+}
+
+#[test]
+fn a_full_table_takes_rows_from_idle_processes_only() {
+    let ((mut scanner, _), now) = (scanner(), Instant::now());
+    assert!(started(&mut scanner, ENDED, 1, now) && started(&mut scanner, ENDED + 1, 2, now));
+    assert!(!started(&mut scanner, ENDED + 2, 3, now));
+    assert!(started(&mut scanner, ENDED + 3, 4, Instant::now() + IDLE_AFTER));
+    assert!(scanner.live[&ENDED].published.is_none());
+}
+
+#[test]
+fn a_file_that_found_the_table_full_is_tried_again() {
+    let ((mut scanner, _), now, own) = (scanner(), Instant::now(), std::process::id());
+    assert!(
+        started(&mut scanner, ENDED, 1, now)
+            && started(&mut scanner, ENDED + 1, 2, now)
+            && !started(&mut scanner, own, 3, now)
+    );
+    scanner.sweep(now + IDLE_AFTER);
+    assert!(scanner.executables.is_empty() && scanner.live[&own].published.is_none());
+}

@@ -1,0 +1,75 @@
+#!/usr/bin/env python3
+"""`make bench-probe`: what the probe costs beside four busy runtimes, and whether its table returns to its size after many short processes."""
+import argparse
+import contextlib
+import os
+import re
+import tempfile
+import time
+from pathlib import Path
+
+from node import Node, running, until
+from programs import HERE, build, programs
+from run import INCOMPLETE, count
+
+BPF_STATS = Path("/proc/sys/kernel/bpf_stats_enabled")
+
+
+def cost(node, seconds):
+    def used():
+        return node.usage()[0], node.report()["bpf_ns"] / 1e9
+
+    before = used()
+    time.sleep(seconds)
+    probe, bpf = ((now - then) / seconds / os.cpu_count() for now, then in zip(used(), before, strict=True))
+    return f"probe {probe:.2%} and BPF {bpf:.2%} of {os.cpu_count()} cores, {node.usage()[1]:.0f} MiB, lost {node.counts('lost')}"
+
+
+def mixed(node, folder, seconds):
+    chosen = [program for program in programs(folder) if re.search(r"^Go|^/usr/bin/(python3|java|node)$", program[0])]
+    with contextlib.ExitStack() as stack:
+        processes = [stack.enter_context(running(command)) for _, command, *_ in chosen]
+        until("the first window", lambda: node.stacks(processes[0].pid))
+        since = time.time()
+        print(f"four runtimes, {seconds} s: {cost(node, seconds)}")
+        for (name, _, _, pattern), process in zip(chosen, processes, strict=True):
+            stacks = node.stacks(process.pid, since)
+            print(f"  {name}: {count(stacks)} samples, {1 - count(stacks, INCOMPLETE) / count(stacks):.2%} whole and named, "
+                  f"{count(stacks, pattern) / count(stacks):.2%} with the expected calls")
+
+
+def churn(node, seconds):
+    def table():
+        return {key: node.report()[key] for key in ("rows_used", "processes")}
+
+    def forks():
+        return int(re.search(r"processes (\d+)", Path("/proc/stat").read_text())[1])
+
+    time.sleep(20)
+    before, started = table(), forks()
+    with running(["sh", "-c", "while :; do /bin/true; done"]), running(["sh", "-c", f"while :; do gcc -O2 -o /dev/null {HERE}/chain.c; done"]):
+        print(f"compiling, {seconds} s: {cost(node, seconds)}; {(forks() - started) * 60 // seconds} processes a minute")
+        during = table()
+    # Rows stay for a minute after their last process.
+    time.sleep(75)
+    print(f"  before {before}, during {during}, after {table()}, refused {node.counts('files_refused')}")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binaries", type=Path)
+    parser.add_argument("--seconds", type=int, default=120)
+    options = parser.parse_args()
+    with contextlib.ExitStack() as stack:
+        stack.callback(BPF_STATS.write_text, BPF_STATS.read_text())
+        BPF_STATS.write_text("1")
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
+        build(folder)
+        with Node(options.binaries) as node:
+            mixed(node, folder, options.seconds)
+        with Node(options.binaries) as node:
+            churn(node, options.seconds)
+
+
+if __name__ == "__main__":
+    main()

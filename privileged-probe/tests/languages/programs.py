@@ -1,0 +1,63 @@
+"""The programs that are profiled, each with the calls that its stacks must show, outermost first."""
+import glob
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+NATIVE = r"^_start;.*;main;middle\S*;leaf"
+JAVA = r"Chain.main;Chain.top;Chain\$\$Lambda.run;Chain.lambda\$top\$0;Chain.middle;Chain.leaf"
+# The output, the tool that it needs, and how it is made.
+BUILDS = [
+    ("c", "gcc", "gcc -O2 -fomit-frame-pointer -o c $SOURCE/chain.c"),
+    ("c++", "g++", "g++ -O2 -fomit-frame-pointer -o c++ $SOURCE/chain.c"),
+    ("liar", "gcc", "gcc -O1 -o liar $SOURCE/liar.c"),
+    ("jit", "gcc", "gcc -o jit $SOURCE/jit.c"),
+    ("debugdata", "xz", "objcopy --only-keep-debug c names && xz names && objcopy -S --add-section .gnu_debugdata=names.xz c debugdata"),
+    ("root/stripped", "gcc", "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
+                             " && objcopy -S $D/cdef01.debug root/stripped"),
+    ("go", "go", "go build -ldflags=-s -o go $SOURCE/chain.go"),
+    ("Chain.class", "javac", "javac -nowarn -Xlint:-options --release 8 -d . $SOURCE/Chain.java"),
+]
+
+
+def build(folder):
+    folder.chmod(0o755)
+    for output, tool, script in BUILDS:
+        if not (folder / output).exists() and shutil.which(tool):
+            subprocess.run(script, shell=True, cwd=folder, check=True, env={**os.environ, "SOURCE": str(HERE)})
+
+
+def runtimes(name):
+    """The system's, and those in the folders that BULKHEAD_RUNTIMES matches. The probe's user must be able to read them."""
+    folders = glob.glob(os.environ["BULKHEAD_RUNTIMES"]) if "BULKHEAD_RUNTIMES" in os.environ else []
+    found = [shutil.which(name, path=path) for path in ["/usr/bin:/usr/local/bin", *sorted(folders)]]
+    return list(filter(None, found)) or [name]
+
+
+def programs(folder):
+    """Name, command, the file that it needs, and the pattern."""
+    for name, command, pattern in [
+        ("C", ["c"], NATIVE),
+        ("C in system calls", ["c", "1"], NATIVE),
+        ("C++", ["c++"], NATIVE),
+        ("C with .gnu_debugdata", ["debugdata"], NATIVE),
+        ("Go, stripped", ["go"], "runtime.main;main.main;main.middle;main.leaf"),
+    ]:
+        yield name, [folder / command[0], *command[1:]], folder / command[0], pattern
+    yield "C with a debug file", ["/usr/sbin/chroot", folder / "root", "/stripped"], folder / "root/stripped", NATIVE
+    for runtime, flags, script, pattern in [
+        ("python3", [], "chain.py", r"<module> \S+:20\);.*top \S+:16\);.+;\S*<lambda> .*;mittlere_größe \S+/chain.py:12\);.*leaf \S+:2\);.*sum_up"),
+        ("java", [], None, JAVA),
+        ("java", ["-Xint"], None, JAVA),
+        # Inlined functions count as their caller.
+        ("node", [], "chain.js", r"_compile;.*\(anonymous\)"),
+        ("node", ["--jitless"], "chain.js", r"\(anonymous\);top;.*\(anonymous\);middle;leaf"),
+        ("php", ["-n"], "chain.php", r"{main} \S+:17\);top \S+:14\);array_map;.*middle \S+:10\);Work::leaf"),
+        ("ruby", ["--disable-gems"], "chain.rb", r"^<main>.*;top \S+/chain.rb:9\);.*block in top .*;middle .*;leaf"),
+    ]:
+        for path in runtimes(runtime):
+            arguments = [HERE / script] if script else ["-cp", folder, "Chain"]
+            yield " ".join([path, *flags]), [path, *flags, *arguments], Path(path) if script else folder / "Chain.class", pattern
+    yield "Erlang with a map file", ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"], Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/1"

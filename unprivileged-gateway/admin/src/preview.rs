@@ -1,0 +1,219 @@
+//! `POST /api/v1/config/diff`: what another configuration would change. Nothing is applied and no host is contacted.
+//!
+//! Variables come with the request; this process's own could otherwise be read through any key. Limitation: targets are predicted from those that
+//! are discovered now, and rules are tried on recent records, which the rules in force have let through.
+
+use crate::api_error::{ApiError, json};
+use crate::{AdminContext, App, blocking};
+use axum::extract::State;
+use axum::response::Response;
+use config::{Config, Environment, Explained, Request, SystemEnvironment};
+use discovery::{Jobs, dry_run};
+use http::StatusCode;
+use model::labels::Labels;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use store::intake::IncomingFrame;
+use store::{Store, frame_codec};
+use telemetry::source::Source;
+
+/// The newest bytes of each WAL that `process` is tried on.
+const SAMPLE_BYTES: usize = 4 << 20;
+/// They decide defaults.
+const PUBLIC_VARIABLES: [&str; 7] =
+    ["HOSTNAME", "K8S_NODE_NAME", "HOME", "PATH", "STATE_DIRECTORY", "XDG_STATE_HOME", "BULKHEAD_PROBE_SOCKET"];
+
+#[derive(Deserialize)]
+struct Candidate {
+    /// Name and text.
+    files: Vec<(String, String)>,
+    #[serde(default)]
+    variables: BTreeMap<String, String>,
+}
+
+impl Environment for Candidate {
+    fn variable(&self, name: &str) -> Option<String> {
+        if PUBLIC_VARIABLES.contains(&name) {
+            SystemEnvironment.variable(name)
+        } else {
+            self.variables.get(name).cloned()
+        }
+    }
+
+    fn host_name(&self) -> Option<String> {
+        SystemEnvironment.host_name()
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        SystemEnvironment.memory_limit()
+    }
+
+    fn exists(&self, path: &std::path::Path) -> bool {
+        SystemEnvironment.exists(path)
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct KeyChange {
+    path: String,
+    old: Option<String>,
+    new: Option<String>,
+    pub(super) needs_restart: bool,
+}
+
+#[derive(Serialize)]
+struct DroppedShare {
+    /// Which rules, and what they were tried on.
+    by: String,
+    dropped: u64,
+    of: u64,
+}
+
+#[derive(Serialize)]
+struct Preview {
+    changes: Vec<KeyChange>,
+    /// Nothing changes, not even a secret.
+    is_same: bool,
+    needs_restart: Vec<&'static str>,
+    targets_won: Vec<String>,
+    targets_lost: Vec<String>,
+    drops: Vec<DroppedShare>,
+    notes: Vec<&'static str>,
+}
+
+pub(super) async fn diff(State(app): State<Arc<App>>, body: axum::body::Bytes) -> Result<Response, ApiError> {
+    let candidate = serde_json::from_slice(&body)
+        .map_err(|e| ApiError::bad(format!(r#"send {{"files": [[NAME, TEXT]]}}: {e}"#)))?;
+    let _permit = app.wal_searches.clone().acquire_owned().await;
+    blocking(move || Ok(json(StatusCode::OK, &preview(&app.parts, &candidate)?))).await?
+}
+
+fn refused(why: impl ToString) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, why.to_string())
+}
+
+fn preview(parts: &AdminContext, candidate: &Candidate) -> Result<Preview, ApiError> {
+    let ((store, old), status) = (parts.wal.store()?, parts.reloads.shown());
+    let request = Request { overrides: status.overrides.clone(), ..Request::default() };
+    let loaded = config::load_with_texts(&request, &candidate.files, candidate).map_err(refused)?;
+    let new = &loaded.config;
+    let (_, needs_restart) = config::restart_only::retain_fixed(&old, new.clone());
+    let found = discovered(&parts.targets.registry.jobs());
+    let [before, after] = [&*old, new].map(|config| {
+        dry_run::jobs(&config.scrape.clone().unwrap_or_default(), &found, &Default::default()).map_err(refused)
+    });
+    let (before, after) = (urls(&before?), after?);
+    let changes = changes(&status.page.explain, &loaded.explain(), &needs_restart);
+    let is_discovery = |change: &KeyChange| {
+        ["scrape.files", "scrape.servicemonitors", "scrape.annotated_pods"]
+            .iter()
+            .any(|key| change.path.starts_with(key))
+    };
+    let mut drops = dropped_series(parts, &after);
+    if old.process != new.process {
+        drops.extend(dropped_records(&store, new)?);
+    }
+    Ok(Preview {
+        notes: changes
+            .iter()
+            .any(is_discovery)
+            .then_some("targets of monitors, and of files and pods that are not discovered yet, are not predicted")
+            .into_iter()
+            .collect(),
+        changes,
+        is_same: *old == *new,
+        needs_restart,
+        targets_won: urls(&after).difference(&before).cloned().collect(),
+        targets_lost: before.difference(&urls(&after)).cloned().collect(),
+        drops,
+    })
+}
+
+/// Values are as shown, with secrets masked. The defaults of a new section are left out.
+pub(super) fn changes(old: &[Explained], new: &[Explained], needs_restart: &[&str]) -> Vec<KeyChange> {
+    let mut values: BTreeMap<&str, [Option<&Explained>; 2]> = BTreeMap::new();
+    for (side, list) in [old, new].into_iter().enumerate() {
+        list.iter().for_each(|key| values.entry(&key.path).or_default()[side] = Some(key));
+    }
+    let change = |(path, sides): (&str, [Option<&Explained>; 2])| {
+        let needs_restart = needs_restart.iter().flat_map(|keys| keys.split(" or ")).any(|key| path.starts_with(key));
+        let is_written = sides.iter().flatten().any(|key| key.layer != "default");
+        let [old, new] = sides.map(|key| key.map(|key| key.value.clone()));
+        (old != new && (is_written || old.is_some())).then(|| KeyChange {
+            path: path.to_owned(),
+            old,
+            new,
+            needs_restart,
+        })
+    };
+    values.into_iter().filter_map(change).collect()
+}
+
+fn discovered(jobs: &Jobs) -> Vec<Labels> {
+    let all = jobs.values().flat_map(|job| {
+        job.targets.iter().map(|target| &target.discovered).chain(job.dropped.iter().map(|dropped| &dropped.discovered))
+    });
+    // Without the job's defaults, which would win over the new ones.
+    all.map(|target| {
+        let mut labels = Default::default();
+        target.source.describe(&mut labels);
+        labels.finish()
+    })
+    .collect()
+}
+
+fn urls(jobs: &Jobs) -> BTreeSet<String> {
+    jobs.values().flat_map(|job| job.targets.iter().map(|target| format!("{} ({})", target.url(), job.id))).collect()
+}
+
+fn dropped_series(parts: &AdminContext, jobs: &Jobs) -> Vec<DroppedShare> {
+    let identity = |labels: &Labels| ["job", "instance"].map(|name| labels.get(name).to_owned());
+    let with_rules = jobs.values().filter(|job| !job.settings.metric_relabel.is_empty());
+    let by_target: HashMap<_, _> =
+        with_rules.flat_map(|job| job.targets.iter().map(move |target| (identity(&target.labels), job))).collect();
+    let mut counts = BTreeMap::<_, (u64, u64)>::new();
+    parts.view.iter().filter(|_| !by_target.is_empty()).for_each(|view| {
+        view.each_series(|labels| {
+            // A scrape's own series are not relabelled.
+            let is_own = labels.get("__name__") == "up" || labels.get("__name__").starts_with("scrape_");
+            if let Some(job) = by_target.get(&identity(&labels)).filter(|_| !is_own) {
+                let (dropped, of) = counts.entry(&job.id).or_default();
+                (*dropped, *of) =
+                    (*dropped + u64::from(!job.settings.metric_relabel.apply(&mut labels.edit())), *of + 1);
+            }
+        });
+    });
+    counts
+        .into_iter()
+        .map(|(job, (dropped, of))| DroppedShare { by: format!("metric_relabel of {job}, on its series"), dropped, of })
+        .collect()
+}
+
+fn dropped_records(store: &Store, config: &Config) -> Result<Vec<DroppedShare>, ApiError> {
+    let Some(stages) = store::process::Stages::new(config, &Default::default()).map_err(refused)? else {
+        return Ok(Vec::new());
+    };
+    let mut shares = Vec::new();
+    for wal in store.logs() {
+        let from = wal.log.newest(SAMPLE_BYTES as u64).map_err(|e| ApiError::busy(e.to_string()))?;
+        let mut share = DroppedShare { by: format!("process, on the newest {}", wal.signal), dropped: 0, of: 0 };
+        for frame in wal.log.reader(from).read(SAMPLE_BYTES).map_err(|e| ApiError::busy(e.to_string()))?.frames {
+            let Ok(frame_codec::DecodedFrame { kind, intake_meta, raw }) = frame_codec::open(&frame) else { continue };
+            let stored = IncomingFrame {
+                signal: wal.signal,
+                kind,
+                items: frame.items,
+                intake_meta,
+                body: vec![raw],
+                source: Source::OtlpHttp,
+                origin: None,
+            };
+            let Ok(processed) = stages.apply(&stored) else { continue };
+            share.dropped += u64::from(processed.offered.map_or(0, |kept| frame.items.saturating_sub(kept.items)));
+            share.of += u64::from(frame.items);
+        }
+        shares.extend((share.of > 0).then_some(share));
+    }
+    Ok(shares)
+}

@@ -1,0 +1,64 @@
+//! `/api/v1/stored/logs`, `spans` and `profile`: the queries of [`crate::explore`] over everything on the disk.
+
+use crate::api_error::{ApiError, json};
+use crate::explore::{encode_profile, filter, profile_query, trace_query};
+use crate::query_string::Query;
+use crate::{App, blocking};
+use axum::extract::State;
+use axum::response::Response;
+use config::Config;
+use http::{StatusCode, Uri};
+use model::signal::Signal;
+use std::sync::Arc;
+use view::stored::{self, ReadError};
+use wal::Log;
+
+type Answer = Result<Response, ApiError>;
+
+async fn read(app: &App, signal: Signal, query: impl FnOnce(&Log, &Config) -> Answer + Send + 'static) -> Answer {
+    let (store, config) = app.parts.wal.store()?;
+    let unserved =
+        || ApiError::missing(format!("this gateway stores no {signal}: configure a destination or the local view"));
+    let log = store.log(signal).ok_or_else(unserved)?.log.clone();
+    let permit = app.wal_searches.clone().acquire_owned().await;
+    blocking(move || {
+        // Held by the work, which outlives a client that hangs up.
+        let _permit = permit;
+        query(&log, &config)
+    })
+    .await?
+}
+
+fn unreadable(error: ReadError) -> ApiError {
+    ApiError::new(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        format!("the WAL cannot be read: {error}; see `gateway wal verify`"),
+    )
+}
+
+pub(super) async fn logs(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let query = Query::parse(uri.query());
+    read(&app, Signal::Logs, move |log, config| {
+        let page = stored::lines(log, config, &filter(&query)?, query.number("cursor")?);
+        Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
+    })
+    .await
+}
+
+pub(super) async fn spans(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let query = Query::parse(uri.query());
+    read(&app, Signal::Traces, move |log, _| {
+        let page = stored::spans(log, &trace_query(&query)?, query.text("trace_id"), query.number("cursor")?);
+        Ok(json(StatusCode::OK, &page.map_err(unreadable)?))
+    })
+    .await
+}
+
+pub(super) async fn profile(State(app): State<Arc<App>>, uri: Uri) -> Answer {
+    let query = Query::parse(uri.query());
+    let requested = profile_query(&app, &query)?;
+    read(&app, Signal::Profiles, move |log, _| {
+        encode_profile(stored::profile(log, &requested).map_err(unreadable)?, query.text("format"))
+    })
+    .await
+}

@@ -1,0 +1,138 @@
+//! Arguments of the commands that query what a running gateway has stored.
+
+use super::{CONFIGURATION, ConfigArgs, Format};
+use clap::builder::FalseyValueParser;
+use clap::{Args, ValueEnum};
+use model::quantity::parse_duration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Clone, Debug)]
+pub enum Query {
+    Logs(LogsQuery),
+    Traces(TracesQuery),
+    Profile(ProfileQuery),
+    Services(FormatArgs),
+    Usage { by: String, format: Format },
+    Status,
+}
+
+#[derive(Args)]
+pub(super) struct QueryArgs<T: Args> {
+    #[command(flatten)]
+    pub(super) query: T,
+    #[command(flatten, next_help_heading = CONFIGURATION)]
+    pub(super) config: ConfigArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct Selection {
+    /// Only this service.
+    #[arg(long, value_name = "NAME", env = "BULKHEAD_SERVICE", hide_env_values = true)]
+    pub service: Option<String>,
+    /// From so long ago (2h), this time (2026-03-01T03:10Z), or `all` [default: 15m; for one trace: all].
+    #[arg(long, value_name = "TIME", env = "BULKHEAD_SINCE", hide_env_values = true, value_parser = unix_ms)]
+    pub since: Option<u64>,
+    /// Up to so long ago, or this time.
+    #[arg(long, value_name = "TIME", env = "BULKHEAD_UNTIL", hide_env_values = true, value_parser = unix_ms)]
+    pub until: Option<u64>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct Listing {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// Words in any order, "a phrase", -without, key=value, /regex/.
+    #[arg(long, value_name = "SEARCH", env = "BULKHEAD_GREP", hide_env_values = true, allow_hyphen_values = true)]
+    pub grep: Option<String>,
+    /// Keep printing what arrives.
+    #[arg(short, long, env = "BULKHEAD_FOLLOW", hide_env_values = true, value_parser = FalseyValueParser::new(), conflicts_with = "until")]
+    pub follow: bool,
+    /// Text for users, or one JSON object a line.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
+    pub format: Format,
+}
+
+pub const LEVELS: [&str; 7] = ["trace", "debug", "info", "warn", "error", "critical", "fatal"];
+
+#[derive(Args, Clone, Debug)]
+pub struct LogsQuery {
+    #[command(flatten)]
+    pub listing: Listing,
+    /// This level and the more severe ones.
+    #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = LEVELS)]
+    pub level: Option<String>,
+    /// Only the lines of this trace.
+    #[arg(long, value_name = "ID", env = "BULKHEAD_TRACE", hide_env_values = true, value_parser = trace_id)]
+    pub trace: Option<String>,
+    /// Count the lines of the local view by pattern.
+    #[arg(long, env = "BULKHEAD_PATTERNS", hide_env_values = true, value_parser = FalseyValueParser::new(), conflicts_with = "follow")]
+    pub patterns: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct TracesQuery {
+    /// Print this trace as a tree.
+    #[arg(value_name = "ID", value_parser = trace_id, conflicts_with_all = ["follow", "slowest"])]
+    pub id: Option<String>,
+    #[command(flatten)]
+    pub listing: Listing,
+    /// Only failed spans.
+    #[arg(long, value_name = "LEVEL", env = "BULKHEAD_LEVEL", hide_env_values = true, value_parser = ["error"])]
+    pub level: Option<String>,
+    /// Only the N slowest.
+    #[arg(long, value_name = "N", env = "BULKHEAD_SLOWEST", hide_env_values = true, conflicts_with = "follow")]
+    pub slowest: Option<u16>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ProfileFormat {
+    Text,
+    Json,
+    Folded,
+    Pprof,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ProfileQuery {
+    #[command(flatten)]
+    pub selection: Selection,
+    /// Only this process.
+    #[arg(long, value_name = "N", env = "BULKHEAD_PID", hide_env_values = true)]
+    pub pid: Option<u32>,
+    /// Time asleep instead of CPU time; the probe needs --off-cpu-ms.
+    #[arg(long, env = "BULKHEAD_OFF_CPU", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub off_cpu: bool,
+    /// In folded text, add file and line where they are known.
+    #[arg(long, env = "BULKHEAD_LINES", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    pub lines: bool,
+    /// A table of functions, a call tree, folded stacks, or pprof [default: text; with -o: pprof].
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true)]
+    pub format: Option<ProfileFormat>,
+    /// File to write; default: standard output.
+    #[arg(short, long, value_name = "FILE", env = "BULKHEAD_OUTPUT", hide_env_values = true)]
+    pub output: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct FormatArgs {
+    /// Text for users, or JSON for scripts.
+    #[arg(long, value_name = "FORMAT", env = "BULKHEAD_FORMAT", hide_env_values = true, default_value = "text")]
+    pub format: Format,
+}
+
+fn unix_ms(text: &str) -> Result<u64, &'static str> {
+    let ago = |ago: Duration| telemetry::unix_ms().saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX));
+    let at = || text.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok();
+    (text == "all")
+        .then_some(0)
+        .or(parse_duration(text).ok().map(ago))
+        .or_else(at)
+        .ok_or("write a duration such as 2h, or a time with its zone such as 2026-03-01T03:10Z")
+}
+
+fn trace_id(text: &str) -> Result<String, &'static str> {
+    (text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then(|| text.to_owned())
+        .ok_or("a trace id is 32 hexadecimal digits")
+}

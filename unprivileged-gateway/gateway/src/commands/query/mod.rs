@@ -1,0 +1,124 @@
+//! `gateway services`, `logs`, `traces`, `profile` and `top --by`: queries of the running gateway.
+//!
+//! Lists are fetched and printed a page at a time. Times are UTC. Control characters of stored text never reach the terminal.
+
+mod logs;
+mod profile;
+mod services;
+mod traces;
+
+use crate::cli::Exit;
+use crate::cli::query::{Listing, Query, Selection};
+use crate::commands::client::{Client, ClientError};
+use crate::commands::text::{each, escape, number};
+use config::Config;
+use serde_json::Value;
+use std::io::{self, Write};
+use std::time::Duration;
+
+/// A profile of days is one request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+const DEFAULT_SINCE_MS: u64 = 15 * 60_000;
+const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("the gateway cannot be queried: {0}")]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error("{0}")]
+    Other(String),
+}
+
+pub fn run(config: &Config, query: &Query, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
+    let out = &mut io::BufWriter::new(out);
+    let result = Client::new(config).map_err(Failure::from).and_then(|client| match query {
+        Query::Logs(query) => logs::show(&client, query, out, err),
+        Query::Traces(query) => traces::show(&client, query, out, err),
+        Query::Profile(query) => profile::show(&client, query, out),
+        Query::Services(query) => services::services(&client, query.format, out),
+        Query::Usage { by, format } => services::usage(&client, by, *format, out),
+        Query::Status => Ok(writeln!(out, "{:#}", client.api("status", TIMEOUT)?)?),
+    });
+    out.flush()?;
+    finish(result, err)
+}
+
+pub(super) fn finish(result: Result<(), Failure>, err: &mut dyn Write) -> io::Result<Exit> {
+    let (exit, message) = match result {
+        Ok(()) => return Ok(Exit::Success),
+        Err(Failure::Output(error)) => return Err(error),
+        Err(Failure::Client(ClientError::Refused { status: 422, message, .. })) => (Exit::Config, message),
+        Err(
+            Failure::Other(message) | Failure::Client(ClientError::Refused { status: 400 | 404 | 409, message, .. }),
+        ) => (Exit::Failed, message),
+        Err(failure) => (Exit::Unavailable, failure.to_string()),
+    };
+    writeln!(err, "error: {message}")?;
+    Ok(exit)
+}
+
+fn parameter(value: &Option<impl ToString>) -> String {
+    value.as_ref().map(|value| escape(&value.to_string())).unwrap_or_default()
+}
+
+/// One trace is looked for in all that is stored, since its id is quick to find.
+fn parameters(selection: &Selection, trace: &Option<String>) -> String {
+    let since = selection.since.or(trace.is_none().then(|| telemetry::unix_ms() - DEFAULT_SINCE_MS));
+    format!(
+        "service={}&from_ms={}&to_ms={}&trace_id={}",
+        parameter(&selection.service),
+        parameter(&since),
+        parameter(&selection.until),
+        parameter(trace)
+    )
+}
+
+/// Gives `take` the records of each page.
+fn each_page(
+    client: &Client,
+    path: &str,
+    listing: &Listing,
+    err: &mut dyn Write,
+    mut take: impl FnMut(Vec<&Value>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (mut cursor, mut has_any) = (String::new(), false);
+    loop {
+        let page = client.api(&format!("stored/{path}&q={}&cursor={cursor}", parameter(&listing.grep)), TIMEOUT)?;
+        if let Some(ms) = page["held_since_ms"].as_u64() {
+            writeln!(
+                err,
+                "note: nothing before {} is stored; storage.retain keeps delivered records longer",
+                time(ms)
+            )?;
+        }
+        if number(&page["unreadable"]) > 0 {
+            writeln!(err, "warning: {} records were deleted meanwhile or are damaged", page["unreadable"])?;
+        }
+        has_any |= each(&page["records"]).next().is_some();
+        take(each(&page["records"]).collect())?;
+        cursor = escape(page["next"].as_str().unwrap_or_default());
+        match (page["has_more"] == true, listing.follow) {
+            (true, _) => {}
+            (false, true) => std::thread::sleep(FOLLOW_EVERY),
+            (false, false) if has_any => return Ok(()),
+            (false, false) => {
+                return Err(Failure::Other("nothing matches; `--since all` searches everything that is stored".into()));
+            }
+        }
+    }
+}
+
+/// The API writes nanoseconds as text.
+fn nanoseconds(value: &Value) -> u64 {
+    value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+fn time(ms: u64) -> String {
+    format!("{:.3}", jiff::Timestamp::from_millisecond(ms as i64).unwrap_or_default())
+}
+
+fn duration(ns: f64) -> String {
+    if ns < 1e9 { format!("{:.1} ms", ns / 1e6) } else { format!("{:.2} s", ns / 1e9) }
+}

@@ -1,0 +1,258 @@
+//! An OTLP request becomes one pprof for each of its profiles, with the entries of the shared dictionary that it uses.
+//!
+//! Attributes of the resource become labels of the profile; those of a sample, and its span, labels of the sample. Timestamps of single samples and
+//! attributes that are neither text nor whole numbers are not kept.
+
+use super::{ATTRIBUTES, BUILD_ID, CPU_TIME, SAMPLE_COUNT, gzip, malformed, pprof_messages as pprof};
+use model::Malformed;
+use model::wire::{self, Fields, NESTING_MAX};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::profiles::v1development as otlp;
+use prost::Message;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// What a decoded message or text takes in memory, at most.
+const ENTRY_BYTES: usize = 160;
+
+#[derive(Debug)]
+pub struct LabelledProfile {
+    pub labels: Vec<(String, String)>,
+    pub gzip: Vec<u8>,
+}
+
+/// Samples share stacks in OTLP and repeat them in pprof.
+fn output_max(request: &[u8]) -> usize {
+    (64 * request.len()).clamp(1 << 20, 32 << 20)
+}
+
+/// The memory that decoding a message takes, estimated without decoding it.
+pub(super) fn memory_to_decode(message: &[u8]) -> usize {
+    fn entries(bytes: &[u8], levels: u32) -> usize {
+        let nested = |(_, value)| match value {
+            wire::Value::Bytes(bytes) if levels > 0 => 1 + entries(bytes, levels - 1),
+            _ => 0,
+        };
+        Fields(bytes).map_while(Result::ok).map(nested).sum()
+    }
+    8 * message.len() + ENTRY_BYTES * entries(message, NESTING_MAX)
+}
+
+/// What to reserve before [`from_otlp`].
+pub fn memory_to_convert(request: &[u8]) -> usize {
+    memory_to_decode(request) + output_max(request)
+}
+
+/// Profiles without samples give nothing.
+pub fn from_otlp(request: &[u8]) -> Result<Vec<LabelledProfile>, Malformed> {
+    let data = otlp::ProfilesData::decode(request).map_err(|_| malformed("not the format of OTLP 1.10 or later"))?;
+    let dictionary = &data.dictionary.unwrap_or_default();
+    let (mut converted, mut bytes_left) = (Vec::new(), output_max(request));
+    for resource in data.resource_profiles {
+        let attributes = resource.resource.unwrap_or_default().attributes;
+        for profile in resource
+            .scope_profiles
+            .iter()
+            .flat_map(|scope| &scope.profiles)
+            .filter(|profile| !profile.samples.is_empty())
+        {
+            let (out, strings, copied) = Default::default();
+            converted.push(
+                Converter { dictionary, bytes_left: &mut bytes_left, out, strings, copied }
+                    .convert(&attributes, profile)?,
+            );
+        }
+    }
+    Ok(converted)
+}
+
+#[derive(PartialEq, Eq, Hash)]
+enum Entry {
+    Mapping(i32),
+    Location(i32),
+    Function(i32),
+}
+
+struct Converter<'a> {
+    dictionary: &'a otlp::ProfilesDictionary,
+    bytes_left: &'a mut usize,
+    /// An entry's id is its index in the dictionary plus one.
+    out: pprof::Profile,
+    strings: HashMap<String, u64>,
+    copied: HashSet<Entry>,
+}
+
+fn entry<T>(table: &[T], index: i32) -> Result<&T, Malformed> {
+    table.get(index as usize).ok_or(malformed("an index is beyond its table in the dictionary"))
+}
+
+fn label_name(attribute: &str) -> String {
+    let known = ATTRIBUTES.iter().find(|(_, name)| *name == attribute);
+    known.map_or(attribute, |(label, _)| label).replace(|c: char| !c.is_ascii_alphanumeric(), "_")
+}
+
+impl<'a> Converter<'a> {
+    fn convert(mut self, resource: &'a [KeyValue], profile: &otlp::Profile) -> Result<LabelledProfile, Malformed> {
+        self.intern("")?;
+        let (mut sample_type, mut period_type) =
+            (self.type_of(profile.sample_type)?, self.type_of(profile.period_type)?);
+        let mut scale = 1;
+        if period_type[0].is_empty() {
+            period_type = sample_type;
+        } else if (sample_type, period_type) == (SAMPLE_COUNT, CPU_TIME) {
+            (sample_type, scale) = (CPU_TIME, profile.period.max(1));
+        }
+        self.out.sample_types = vec![self.value_type(sample_type)?];
+        self.out.period_type = self.value_type(period_type)?;
+        (self.out.time_ns, self.out.duration_ns, self.out.period) =
+            (profile.time_unix_nano, profile.duration_nano, profile.period.max(1));
+        profile.samples.iter().try_for_each(|sample| self.add_sample(sample, scale))?;
+        let labels = self.labels(resource, sample_type[0])?.into_iter().collect();
+        Ok(LabelledProfile {
+            labels,
+            gzip: gzip(&self.out.encode_to_vec()).map_err(|_| malformed("it cannot be compressed"))?,
+        })
+    }
+
+    fn labels(&mut self, resource: &'a [KeyValue], sample_type: &str) -> Result<BTreeMap<String, String>, Malformed> {
+        let mut labels = BTreeMap::from([("service_name".to_owned(), "unknown_service".to_owned())]);
+        for attribute in resource {
+            let key = if attribute.key.is_empty() { self.text(attribute.key_strindex)? } else { &attribute.key };
+            let value = self.text_of(&attribute.value)?;
+            self.spend(ENTRY_BYTES + key.len() + value.len())?;
+            labels.extend((!value.is_empty()).then(|| (label_name(key), value.to_owned())));
+        }
+        let name = match sample_type {
+            "cpu" => model::pprof::CPU,
+            "alloc_objects" | "alloc_space" | "inuse_objects" | "inuse_space" => {
+                // Pyroscope would take them for sums since the start.
+                labels.insert("__delta__".into(), "false".into());
+                "memory"
+            }
+            other => other,
+        };
+        labels.insert("__name__".into(), label_name(name));
+        Ok(labels)
+    }
+
+    fn add_sample(&mut self, sample: &otlp::Sample, scale: i64) -> Result<(), Malformed> {
+        let stack = &entry(&self.dictionary.stack_table, sample.stack_index)?.location_indices;
+        self.spend(ENTRY_BYTES + 8 * stack.len() + size_of::<pprof::Label>() * sample.attribute_indices.len())?;
+        let location_ids = stack.iter().map(|index| self.location(*index)).collect::<Result<_, _>>()?;
+        let mut labels = Vec::new();
+        for index in &sample.attribute_indices {
+            let attribute = entry(&self.dictionary.attribute_table, *index)?;
+            let number =
+                if let Some(AnyValue { value: Some(Value::IntValue(number)) }) = attribute.value { number } else { 0 };
+            let (key, text) = (
+                self.intern(&label_name(self.text(attribute.key_strindex)?))?,
+                self.intern(self.text_of(&attribute.value)?)?,
+            );
+            labels.extend((text != 0 || number != 0).then_some(pprof::Label { key, text, number }));
+        }
+        if sample.link_index != 0
+            && let Ok(span) = entry(&self.dictionary.link_table, sample.link_index)?.span_id[..].try_into()
+        {
+            let text = self.intern(&format!("{:016x}", u64::from_be_bytes(span)))?;
+            labels.push(pprof::Label { key: self.intern("span_id")?, text, number: 0 });
+        }
+        // Without values, each timestamp counts once.
+        let value = sample
+            .values
+            .iter()
+            .copied()
+            .reduce(i64::saturating_add)
+            .unwrap_or(sample.timestamps_unix_nano.len() as i64);
+        self.out.samples.push(pprof::Sample { location_ids, values: vec![value.saturating_mul(scale)], labels });
+        Ok(())
+    }
+
+    fn location(&mut self, index: i32) -> Result<u64, Malformed> {
+        let location = entry(&self.dictionary.location_table, index)?;
+        let id = index as u64 + 1;
+        if self.copied.insert(Entry::Location(index)) {
+            self.spend(ENTRY_BYTES + size_of::<pprof::Line>() * location.lines.len())?;
+            let line = |line: &otlp::Line| {
+                Ok(pprof::Line { function_id: self.function(line.function_index)?, line: line.line })
+            };
+            let lines: Vec<_> = location.lines.iter().map(line).collect::<Result<_, Malformed>>()?;
+            let mapping_id =
+                if location.mapping_index == 0 { 0 } else { self.mapping(location.mapping_index, !lines.is_empty())? };
+            self.out.locations.push(pprof::Location { id, mapping_id, address: location.address, lines });
+        }
+        Ok(id)
+    }
+
+    fn function(&mut self, index: i32) -> Result<u64, Malformed> {
+        let function = entry(&self.dictionary.function_table, index)?;
+        let id = index as u64 + 1;
+        if self.copied.insert(Entry::Function(index)) {
+            let [name, system_name, file] =
+                [function.name_strindex, function.system_name_strindex, function.filename_strindex]
+                    .map(|index| self.intern(self.text(index)?));
+            self.out.functions.push(pprof::Function {
+                id,
+                name: name?,
+                system_name: system_name?,
+                file: file?,
+                start_line: function.start_line,
+            });
+        }
+        Ok(id)
+    }
+
+    fn mapping(&mut self, index: i32, has_functions: bool) -> Result<u64, Malformed> {
+        let mapping = entry(&self.dictionary.mapping_table, index)?;
+        let id = index as u64 + 1;
+        if self.copied.insert(Entry::Mapping(index)) {
+            self.spend(ENTRY_BYTES + mapping.attribute_indices.len())?;
+            let (file, mut build_id) = (self.intern(self.text(mapping.filename_strindex)?)?, 0);
+            for index in &mapping.attribute_indices {
+                let attribute = entry(&self.dictionary.attribute_table, *index)?;
+                if self.text(attribute.key_strindex)? == BUILD_ID {
+                    build_id = self.intern(self.text_of(&attribute.value)?)?;
+                }
+            }
+            let (start, limit, offset) = (mapping.memory_start, mapping.memory_limit, mapping.file_offset);
+            self.out.mappings.push(pprof::Mapping { id, start, limit, offset, file, build_id, has_functions });
+        }
+        Ok(id)
+    }
+
+    fn text(&self, index: i32) -> Result<&'a str, Malformed> {
+        entry(&self.dictionary.string_table, index).map(String::as_str)
+    }
+
+    /// Empty if the value is no text.
+    fn text_of(&self, value: &'a Option<AnyValue>) -> Result<&'a str, Malformed> {
+        match value.as_ref().and_then(|value| value.value.as_ref()) {
+            Some(Value::StringValue(text)) => Ok(text),
+            Some(Value::StringValueStrindex(index)) => self.text(*index),
+            _ => Ok(""),
+        }
+    }
+
+    fn type_of(&self, value_type: Option<otlp::ValueType>) -> Result<[&'a str; 2], Malformed> {
+        let value_type = value_type.unwrap_or_default();
+        Ok([self.text(value_type.type_strindex)?, self.text(value_type.unit_strindex)?])
+    }
+
+    fn value_type(&mut self, [name, unit]: [&str; 2]) -> Result<pprof::ValueType, Malformed> {
+        Ok(pprof::ValueType { name: self.intern(name)?, unit: self.intern(unit)? })
+    }
+
+    fn intern(&mut self, text: &str) -> Result<u64, Malformed> {
+        // Also for a known text, which bounds the time.
+        self.spend(text.len())?;
+        let next = self.strings.len() as u64;
+        let index = *self.strings.entry(text.to_owned()).or_insert(next);
+        self.out.strings.extend((index == next).then(|| text.into()));
+        Ok(index)
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), Malformed> {
+        let too_large =
+            malformed("as pprof the request would exceed 32 MiB or 64 times its size; send smaller batches");
+        *self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(too_large)?;
+        Ok(())
+    }
+}

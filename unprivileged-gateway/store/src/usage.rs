@@ -1,0 +1,75 @@
+//! Attributes a stored frame to its senders. Only resources and labels are read; records are counted only in a request of several resources.
+
+use crate::intake::IncomingFrame;
+use model::chunk::LogFileInfo;
+use model::envelope::Kind;
+use model::wire::{Fields, Value};
+use telemetry::usage::{Amount, Usage};
+
+pub(super) fn count(frame: &IncomingFrame, usage: &Usage) {
+    let meta = &frame.intake_meta;
+    let add = |names: [&str; 3], amount| usage.add(frame.signal, names, amount, meta.received_at / 1_000_000);
+    let whole = Amount { bytes: frame.body.iter().map(|part| part.len() as u64).sum(), records: frame.items.into() };
+    let top_level = || frame.body.iter().flat_map(|part| children(part, 1));
+    match (frame.kind, &meta.file) {
+        (Kind::OtlpLogs | Kind::OtlpTraces | Kind::OtlpMetrics, _) => {
+            let is_single = top_level().nth(1).is_none();
+            for (at, resource) in top_level().enumerate() {
+                let attributes = children(resource, 1).flat_map(|resource| children(resource, 1));
+                let pairs = attributes.filter_map(|pair| Some((text(pair, 1)?, text(children(pair, 2).next()?, 1)?)));
+                let amount = if is_single {
+                    whole
+                } else {
+                    Amount { bytes: resource.len() as u64, records: records(frame.kind, resource) }
+                };
+                add(names(meta.known_of(at).chain(pairs)), amount);
+            }
+        }
+        (Kind::Series, _) => {
+            // All series of a frame are of one target.
+            let labels = top_level().take(1).flat_map(|series| children(series, 1));
+            add(names(labels.filter_map(|label| text(label, 1).zip(text(label, 2)))), whole);
+        }
+        (_, Some(file)) => {
+            let info = LogFileInfo::new(file, &meta.enrichment);
+            let namespace = info.pod.as_ref().map_or("", |pod| &pod.namespace);
+            add([info.service().unwrap_or(&info.root), namespace, names(meta.known_of(0))[2]], whole);
+        }
+        (_, None) => add(names(meta.known_of(0)), whole),
+    }
+}
+
+/// Service, namespace and application; a later pair wins.
+fn names<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> [&'a str; 3] {
+    let mut names = [""; 3];
+    for (key, value) in pairs {
+        match key {
+            "service.name" | "service_name" | "job" => names[0] = value,
+            "k8s.namespace.name" | "namespace" => names[1] = value,
+            "k8s.pod.label.app.kubernetes.io/name" | "app" => names[2] = value,
+            _ => {}
+        }
+    }
+    names
+}
+
+fn records(kind: Kind, resource: &[u8]) -> u64 {
+    /// Fields of a metric: gauge, sum, histogram, exponential histogram, summary.
+    const WITH_POINTS: [u32; 5] = [5, 7, 9, 10, 11];
+    let items = children(resource, 2).flat_map(|scope| children(scope, 2));
+    let points = |metric| {
+        WITH_POINTS.into_iter().flat_map(move |field| children(metric, field)).flat_map(|data| children(data, 1))
+    };
+    (if kind == Kind::OtlpMetrics { items.flat_map(points).count() } else { items.count() }) as u64
+}
+
+fn children(message: &[u8], field: u32) -> impl Iterator<Item = &[u8]> {
+    Fields(message).map_while(Result::ok).filter_map(move |found| match found {
+        (number, Value::Bytes(bytes)) if number == field => Some(bytes),
+        _ => None,
+    })
+}
+
+fn text(message: &[u8], field: u32) -> Option<&str> {
+    std::str::from_utf8(children(message, field).next()?).ok()
+}

@@ -1,0 +1,185 @@
+//! Who sends most: bytes and records by signal, service, namespace and application.
+//!
+//! At most [`SENDERS_MAX`] senders are told apart; one that has been silent for an hour gives up its place. `/metrics` has the [`EXPOSED_MAX`] largest.
+//! What arrives while a sender is not among them counts for `other`, so no counter ever falls.
+
+use crate::exposition::Family;
+use crate::lock;
+use model::signal::Signal;
+use serde::Serialize;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Mutex;
+
+const SENDERS_MAX: usize = 4096;
+const EXPOSED_MAX: usize = 200;
+const NAME_BYTES_MAX: usize = 128;
+const MINUTE_MS: u64 = 60_000;
+const SILENT_MINUTES: u64 = 60;
+/// The names of a sender, in order.
+pub const DIMENSIONS: [&str; 3] = ["service", "namespace", "app"];
+const OTHER: [&str; 3] = ["other"; 3];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Amount {
+    pub bytes: u64,
+    pub records: u64,
+}
+
+impl std::ops::AddAssign for Amount {
+    fn add_assign(&mut self, more: Amount) {
+        *self = Amount { bytes: self.bytes + more.bytes, records: self.records + more.records };
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct UsageRow {
+    pub name: String,
+    pub signal: &'static str,
+    pub first_ms: u64,
+    #[serde(flatten)]
+    pub total: Amount,
+    /// Over this minute and the one before.
+    pub bytes_per_s: f64,
+    pub records_per_s: f64,
+}
+
+struct Sender {
+    signal: Signal,
+    names: [String; 3],
+    first_ms: u64,
+    total: Amount,
+    /// The last two minutes in which it sent, newest first.
+    minutes: [(u64, Amount); 2],
+    /// Since it has been among the largest.
+    exposed: Option<Amount>,
+}
+
+impl Sender {
+    fn recent(&self, now_ms: u64) -> Amount {
+        let mut sum = Amount::default();
+        self.minutes
+            .iter()
+            .filter(|(minute, _)| minute + 1 >= now_ms / MINUTE_MS)
+            .for_each(|(_, amount)| sum += *amount);
+        sum
+    }
+}
+
+#[derive(Default)]
+struct Senders {
+    /// By the hash of signal and names, so that counting allocates nothing.
+    by_hash: HashMap<u64, Sender>,
+    unexposed: [Amount; Signal::ALL.len()],
+    swept_minute: u64,
+}
+
+#[derive(Default)]
+pub struct Usage {
+    hasher: RandomState,
+    senders: Mutex<Senders>,
+}
+
+impl Usage {
+    /// `names`: see [`DIMENSIONS`].
+    pub fn add(&self, signal: Signal, names: [&str; 3], amount: Amount, now_ms: u64) {
+        let mut names = names.map(|name| &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
+        let (mut hash, minute) = (self.hasher.hash_one((signal, names)), now_ms / MINUTE_MS);
+        let Senders { by_hash, unexposed, swept_minute } = &mut *lock(&self.senders);
+        if by_hash.len() >= SENDERS_MAX && !by_hash.contains_key(&hash) {
+            if std::mem::replace(swept_minute, minute) != minute {
+                by_hash.retain(|_, sender| sender.minutes[0].0 + SILENT_MINUTES > minute);
+            }
+            (names, hash) = (OTHER, self.hasher.hash_one((signal, OTHER)));
+        }
+        let exposed = (by_hash.len() < EXPOSED_MAX && names != OTHER).then(Amount::default);
+        let sender = by_hash.entry(hash).or_insert_with(|| {
+            let (total, minutes) = Default::default();
+            Sender { signal, names: names.map(str::to_owned), first_ms: now_ms, total, minutes, exposed }
+        });
+        if sender.minutes[0].0 < minute {
+            sender.minutes = [(minute, Amount::default()), sender.minutes[0]];
+        }
+        sender.total += amount;
+        sender.minutes[0].1 += amount;
+        *sender.exposed.as_mut().unwrap_or(&mut unexposed[signal as usize]) += amount;
+    }
+
+    /// Added up by signal and one of the [`DIMENSIONS`], the highest rate first.
+    pub fn rows(&self, dimension: usize, started_ms: u64, now_ms: u64) -> Vec<UsageRow> {
+        let seconds = now_ms.saturating_sub(started_ms).clamp(1000, MINUTE_MS + now_ms % MINUTE_MS) as f64 / 1000.0;
+        let (senders, mut rows) = (lock(&self.senders), BTreeMap::new());
+        for sender in senders.by_hash.values() {
+            let (name, signal, recent) = (&sender.names[dimension], sender.signal.name(), sender.recent(now_ms));
+            let row = rows.entry((name, signal)).or_insert_with(|| UsageRow {
+                name: name.clone(),
+                signal,
+                first_ms: now_ms,
+                ..UsageRow::default()
+            });
+            row.first_ms = row.first_ms.min(sender.first_ms);
+            row.total += sender.total;
+            row.bytes_per_s += recent.bytes as f64 / seconds;
+            row.records_per_s += recent.records as f64 / seconds;
+        }
+        let mut rows: Vec<UsageRow> = rows.into_values().collect();
+        rows.sort_by(|a, b| b.bytes_per_s.total_cmp(&a.bytes_per_s).then(b.total.bytes.cmp(&a.total.bytes)));
+        rows
+    }
+
+    /// Chooses the largest senders anew.
+    fn exposed(&self) -> Vec<(Signal, [String; 3], Amount)> {
+        let Senders { by_hash, unexposed, .. } = &mut *lock(&self.senders);
+        let mut senders: Vec<&mut Sender> = by_hash.values_mut().filter(|sender| sender.names != OTHER).collect();
+        senders.sort_by_key(|sender| std::cmp::Reverse((sender.total.bytes, sender.exposed.is_some())));
+        senders.iter_mut().skip(EXPOSED_MAX).for_each(|sender| sender.exposed = None);
+        let largest = senders
+            .into_iter()
+            .take(EXPOSED_MAX)
+            .map(|sender| (sender.signal, sender.names.clone(), *sender.exposed.get_or_insert_default()));
+        largest
+            .chain(Signal::ALL.map(|signal| (signal, OTHER.map(str::to_owned), unexposed[signal as usize])))
+            .collect()
+    }
+
+    pub(super) fn families(&self) -> [Family; 2] {
+        let mut bytes =
+            Family::counter("bulkhead_usage_bytes", "Bytes stored for the 200 largest senders, and for all `other`.");
+        let mut records = Family::counter(
+            "bulkhead_usage_records",
+            "Records stored for the 200 largest senders, and for all `other`.",
+        );
+        for (signal, names, amount) in self.exposed() {
+            // A scrape in Kubernetes adds its own `service` and `namespace`.
+            let labels = ["sender_service", "sender_namespace", "sender_app"].into_iter().zip(names);
+            let labels: Vec<_> = labels.chain([("signal", signal.name().to_owned())]).collect();
+            bytes.count(labels.clone(), amount.bytes);
+            records.count(labels, amount.records);
+        }
+        [bytes, records]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_bounded_and_adds_up_and_other_never_falls() {
+        let usage = Usage::default();
+        let add =
+            |service: &str, bytes| usage.add(Signal::Logs, [service, "shop", ""], Amount { bytes, records: 1 }, 90_000);
+        (0..5000).for_each(|number| add(&number.to_string(), 9));
+        let rows: Vec<_> = usage
+            .rows(1, 0, 90_000)
+            .into_iter()
+            .map(|row| (row.name, row.total.records, row.bytes_per_s.round()))
+            .collect();
+        assert_eq!(rows, [("shop".into(), 4096, 410.0), ("other".into(), 904, 90.0)]);
+        add("300", 1000);
+        assert_eq!(usage.exposed()[EXPOSED_MAX].2.records, 4801);
+        add("300", 7);
+        let exposed = usage.exposed();
+        assert_eq!((&*exposed[0].1[0], exposed[0].2.bytes, exposed[EXPOSED_MAX].2.records), ("300", 7, 4801));
+    }
+}

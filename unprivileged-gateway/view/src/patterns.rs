@@ -1,0 +1,112 @@
+//! Groups log lines by their constant words, after Drain (He, Zhu, Zheng, Lyu: ICWS 2017).
+//!
+//! Words with a digit are variable from the start. Among the patterns of the same service, level, length and first word, a line joins the most similar
+//! one if more than half of the constant words agree; the others become variable. At most [`SAMPLE_MAX`] lines of each level are read, so that rare
+//! errors are exact beside a flood of other lines.
+
+use crate::CoveredRange;
+use crate::log_line::Chunk;
+use crate::logs::CompiledFilter;
+use serde::Serialize;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+const SAMPLE_MAX: u64 = 20_000;
+const PATTERNS_MAX: usize = 500;
+const WORDS_MAX: usize = 48;
+const LINE_BYTES_MAX: usize = 1024;
+const TREND_POINTS: usize = 24;
+const VARIABLE: &str = "<*>";
+
+#[derive(Debug, Default, Serialize)]
+pub struct PatternsAnswer {
+    pub covers: CoveredRange,
+    pub matched: u64,
+    /// Counts are estimates.
+    pub sampled: bool,
+    /// Lines beyond the limit of patterns.
+    pub other: u64,
+    /// Most lines first.
+    pub patterns: Vec<Pattern>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct Pattern {
+    pub pattern: String,
+    pub service: String,
+    pub level: &'static str,
+    pub count: u64,
+    /// By receipt, among the held lines.
+    pub first_ms: u64,
+    /// Lines in equal parts of the covered time.
+    pub trend: [u64; TREND_POINTS],
+}
+
+/// Each word, and the delimiter behind it.
+type Words<'a> = Vec<(&'a str, &'a str)>;
+
+fn words(line: &str) -> Words<'_> {
+    const DELIMITERS: [char; 5] = [' ', '\t', '=', '"', ','];
+    let line = line[..line.floor_char_boundary(LINE_BYTES_MAX)].lines().next().unwrap_or_default();
+    let split = line.split_inclusive(DELIMITERS).map(|part| part.split_at(part.trim_end_matches(DELIMITERS).len()));
+    split
+        .map(|(word, end)| (if word.bytes().any(|byte| byte.is_ascii_digit()) { VARIABLE } else { word }, end))
+        .take(WORDS_MAX)
+        .collect()
+}
+
+/// The number of equal constant words, if that is enough.
+fn similarity(pattern: &Words<'_>, line: &Words<'_>) -> Option<usize> {
+    let constant = line.iter().zip(pattern).filter(|((word, _), _)| !word.is_empty() && *word != VARIABLE);
+    let equal = constant.clone().filter(|(ours, theirs)| ours == theirs).count();
+    (pattern == line || 2 * equal > constant.count()).then_some(equal)
+}
+
+pub(super) fn patterns(chunks: &VecDeque<Arc<Chunk>>, covers: CoveredRange, filter: &CompiledFilter) -> PatternsAnswer {
+    let lines = chunks.iter().flat_map(|chunk| chunk.lines.iter().map(move |line| (chunk, line)));
+    let lines = lines.filter(|(chunk, line)| filter.passes(&chunk.group, line));
+    let mut by_level: HashMap<&str, u64> = HashMap::new();
+    lines.clone().for_each(|(_, line)| *by_level.entry(line.level).or_default() += 1);
+    let mut answer = PatternsAnswer { covers, matched: by_level.values().sum(), ..PatternsAnswer::default() };
+    let (mut groups, mut found) = (HashMap::<_, Vec<(Words<'_>, Pattern)>>::new(), 0);
+    // Not every Nth line: programs log in cycles.
+    let mut random = fastrand::Rng::with_seed(1);
+    for (chunk, line) in lines {
+        let weight = by_level[line.level].div_ceil(SAMPLE_MAX);
+        if random.u64(..weight) > 0 {
+            answer.sampled = true;
+            continue;
+        }
+        let (words, service, at_ms) = (words(&line.line), &chunk.group.service, chunk.received_at / 1_000_000);
+        let group = groups.entry((service, line.level, words.len(), words.first().copied())).or_default();
+        let best = group.iter().enumerate().filter_map(|(at, (known, _))| Some((similarity(known, &words)?, at))).max();
+        let at = best.map_or(group.len(), |(_, at)| at);
+        if best.is_none() && found < PATTERNS_MAX {
+            found += 1;
+            group.push((
+                words.clone(),
+                Pattern { service: service.clone(), level: line.level, first_ms: at_ms, ..Pattern::default() },
+            ));
+        }
+        let Some((known, pattern)) = group.get_mut(at) else {
+            answer.other += weight;
+            continue;
+        };
+        known
+            .iter_mut()
+            .zip(&words)
+            .filter(|(known, word)| known.0 != word.0)
+            .for_each(|(known, _)| known.0 = VARIABLE);
+        let point = at_ms.saturating_sub(covers.from_ms) * TREND_POINTS as u64
+            / (covers.to_ms.saturating_sub(covers.from_ms) + 1);
+        pattern.trend[(point as usize).min(TREND_POINTS - 1)] += weight;
+        pattern.count += weight;
+    }
+    let named = |(words, pattern): (Words<'_>, Pattern)| Pattern {
+        pattern: words.into_iter().flat_map(<[&str; 2]>::from).collect(),
+        ..pattern
+    };
+    answer.patterns = groups.into_values().flatten().map(named).collect();
+    answer.patterns.sort_by(|a, b| b.count.cmp(&a.count).then_with(|| a.pattern.cmp(&b.pattern)));
+    answer
+}

@@ -1,0 +1,156 @@
+//! The search syntax for lines and spans. All terms must hold, in any order and any case:
+//!
+//! | term | holds if |
+//! |---|---|
+//! | `word`, `"two words"` | the text or the value of an attribute contains it |
+//! | `key=value` | the field has that value, or the text contains the term |
+//! | `/regex/` | the text or the value of an attribute matches |
+//! | `-term` | the term does not |
+//!
+//! No input is an error: what is no valid expression is searched as written.
+
+use regex::bytes::{Regex, RegexBuilder};
+
+const REGEX_BYTES_MAX: usize = 1 << 20;
+/// The last term takes the rest of the query.
+const TERMS_MAX: usize = 16;
+/// Shorter numbers are in many ids, so beside other terms they are not looked for there.
+const ID_DIGITS_MIN: usize = 6;
+
+/// A line or a span.
+pub(super) trait Searchable {
+    fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool;
+    /// Trace and span id, hexadecimal.
+    fn ids(&self) -> [String; 2];
+    fn field(&self, key: &str) -> Option<String>;
+}
+
+struct Term {
+    text: String,
+    is_negated: bool,
+    is_literal: bool,
+    may_be_id: bool,
+    /// `None`: longer than any text that is kept.
+    pattern: Option<Regex>,
+}
+
+pub(super) struct Search(Vec<Term>);
+
+impl Search {
+    pub(super) fn new(query: &str) -> Search {
+        let mut is_quoted = false;
+        let words = query.splitn(TERMS_MAX, |c: char| {
+            is_quoted ^= c == '"';
+            c.is_whitespace() && !is_quoted
+        });
+        Search(words.filter(|word| !word.is_empty()).map(|word| Term::new(word, word == query)).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn matches(&self, record: &impl Searchable) -> bool {
+        self.0.iter().all(|term| term.is_in(record) != term.is_negated)
+    }
+
+    /// Whether a record within these encoded bytes can match, which spares decoding most of them.
+    pub(super) fn may_be_in(&self, encoded: &[u8]) -> bool {
+        let is_missing = |term: &Term| term.is_stored_as_written() && !term.is_match(encoded);
+        // A colour code may divide a word. The bytes of one also occur in ids, without its `m`.
+        let has_colour = || {
+            memchr::memmem::find_iter(encoded, b"\x1b[")
+                .any(|at| encoded[at + 2..].iter().find(|byte| !matches!(byte, b'0'..=b';')) == Some(&b'm'))
+        };
+        !self.0.iter().any(is_missing) || has_colour()
+    }
+}
+
+fn unquoted(text: &str) -> &str {
+    text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text)
+}
+
+impl Term {
+    fn new(word: &str, is_alone: bool) -> Term {
+        let negated = word.strip_prefix('-').filter(|rest| !rest.is_empty());
+        let word = negated.unwrap_or(word);
+        let compile =
+            |pattern: &str| RegexBuilder::new(pattern).case_insensitive(true).size_limit(REGEX_BYTES_MAX).build().ok();
+        let expression = word.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')).and_then(compile);
+        let text = unquoted(word).to_owned();
+        Term {
+            is_negated: negated.is_some(),
+            is_literal: expression.is_none(),
+            may_be_id: (is_alone || text.len() >= ID_DIGITS_MIN) && text.bytes().all(|byte| byte.is_ascii_hexdigit()),
+            pattern: expression.or_else(|| compile(&regex::escape(&text))),
+            text,
+        }
+    }
+
+    fn is_match(&self, text: &[u8]) -> bool {
+        self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(text))
+    }
+
+    fn is_in(&self, record: &impl Searchable) -> bool {
+        let is_field =
+            |(key, value)| record.field(key).is_some_and(|found| found.eq_ignore_ascii_case(unquoted(value)));
+        record.any_text(&|text| self.is_match(text.as_bytes()))
+            || self.text.split_once('=').is_some_and(is_field)
+            || self.may_be_id && record.ids().iter().any(|id| self.is_match(id.as_bytes()))
+    }
+
+    /// Numbers, ids, constants and the punctuation of nested values become text only when a record is decoded.
+    fn is_stored_as_written(&self) -> bool {
+        self.is_literal
+            && !self.is_negated
+            && self.text.chars().all(|c| c.is_alphanumeric() || " _-./".contains(c))
+            && self.text.chars().any(|c| c.is_alphabetic() && !c.is_ascii_hexdigit())
+            && !self.is_match(b"true false null NaN -Infinity")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Record;
+
+    impl Searchable for Record {
+        fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool {
+            ["checkout of customer 47 failed, tries=3", "Größe (unknown"].into_iter().any(test)
+        }
+        fn ids(&self) -> [String; 2] {
+            ["00abcdef48".into(), String::new()]
+        }
+        fn field(&self, key: &str) -> Option<String> {
+            (key == "pod").then(|| "web 1".into())
+        }
+    }
+
+    #[test]
+    fn every_kind_of_term() {
+        for query in [
+            "",
+            "customer 47 CHECKOUT",
+            "\"customer 47\"",
+            "-refund",
+            "/cust.*47/",
+            "pod=\"web 1\"",
+            "tries=3",
+            "GRÖßE (unk",
+            "ABCDEF48",
+        ] {
+            assert!(Search::new(query).matches(&Record), "{query}");
+        }
+        for query in ["customer 48", "\"47 customer\"", "-checkout", "/^47/", "pod=web", "-pod=\"web 1\"", "/(/", "-"] {
+            assert!(!Search::new(query).matches(&Record), "{query}");
+        }
+    }
+
+    #[test]
+    fn bytes_are_skipped_only_for_a_word_that_would_be_in_them() {
+        assert!(!Search::new("47 refund").may_be_in(b"checkout"));
+        assert!(Search::new("47 true level=error -refund /x/ CHECK").may_be_in(b"checkout"));
+        assert!(Search::new("refund").may_be_in(b"re\x1b[1mfund"));
+    }
+}
