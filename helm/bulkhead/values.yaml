@@ -265,6 +265,14 @@ collector:
     hz: 97
     # -- Unwind by `.eh_frame` tables (see docs/probe.md for a patent); false: by frame pointers only.
     tables: true
+    # -- Name the functions of Python, Java, JavaScript, PHP and Ruby (docs/profiles.md).
+    languages: true
+    # -- Size of the unwind table in MiB; it counts towards the probe's memory limit.
+    # @schema { minimum: 1, maximum: 1024 }
+    rowsMib: 32
+    # -- Also profile sleeps of at least so many milliseconds; 0: off.
+    # @schema { minimum: 0 }
+    offCpuMs: 0
     # -- Plain log files: for each name below `config.logs.files`, patterns within the probe's mounts.
     # @schema { additionalProperties: { type: array, minItems: 1, items: { type: string, pattern: "^/" } } }
     files: {}

@@ -79,6 +79,15 @@ spec:
             {{- if not $own.probe.tables }}
             - --no-tables
             {{- end }}
+            {{- if not (dig "languages" true $own.probe) }}
+            - --no-languages
+            {{- end }}
+            {{- if ne (int ($own.probe.rowsMib | default 32)) 32 }}
+            - --rows-mib={{ $own.probe.rowsMib }}
+            {{- end }}
+            {{- with $own.probe.offCpuMs }}
+            - --off-cpu-ms={{ . }}
+            {{- end }}
             {{- else }}
             - --no-cpu
             {{- end }}
