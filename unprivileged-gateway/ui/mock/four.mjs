@@ -42,8 +42,8 @@ export class Four {
     if (this.name === 'first') return { covers: { from_ms: 0, to_ms: 0, evicted: 0 }, total: 0, names: [] };
     const q = (params.get('q') ?? '').toLowerCase();
     const found = this.rows.filter((r) => r.name.toLowerCase().includes(q) || r.help.toLowerCase().includes(q));
-    const names = found.slice(0, Number(params.get('limit') ?? 500)).map(({ name, type, help, labels }) => ({ name, type, help, series: combinations(labels).length, labels: { job: ['host'], ...labels } }));
-    return { covers: this.covers(now), total: found.length, names };
+    const names = found.slice(0, Number(params.get('limit') ?? 500)).map(({ name, type, help, labels }) => ({ name, type, help, series: combinations(labels).length, labels: { job: [jobOf(name)], ...labels } }));
+    return { covers: this.covers(now), total: found.length, series: found.reduce((sum, { labels }) => sum + combinations(labels).length, 0), names };
   }
 
   range(now, params) {
@@ -56,13 +56,13 @@ export class Four {
     const from = Math.max(now - 840_000, Number(params.get('from_ms') ?? 0));
     const to = Math.min(now, Number(params.get('to_ms') ?? now));
     combinations(row.labels).forEach((labels, k) => {
-      if (!where.every(([label, value]) => ({ job: 'host', ...labels })[label] === value)) return;
+      if (!where.every(([label, value]) => label === 'instance' || { job: jobOf(answer.name), ...labels }[label] === value)) return;
       const points = [];
       for (let t = Math.ceil(from / STEP_MS) * STEP_MS; t <= to; t += STEP_MS) {
         const wave = row.still || row.type === 'histogram' ? 1 : 0.85 + 0.3 * noise(k * 977 + Math.floor(t / STEP_MS));
         points.push([t, (row.rate ? row.rate(labels) * (rate ? 1 : (t - this.started) / 1000) : row.level) * wave]);
       }
-      answer.series.push({ labels: { job: 'host', ...labels }, points });
+      answer.series.push({ labels: { job: jobOf(answer.name), ...labels }, points });
     });
     return answer;
   }
@@ -211,3 +211,5 @@ function huge() {
   }
   return { samples: nodes[0][5], names, files: [''], nodes, ends: { complete: nodes[0][5] }, cut: 1_234 };
 }
+
+const jobOf = (name) => (name.startsWith('bulkhead_') ? 'bulkhead' : 'host');

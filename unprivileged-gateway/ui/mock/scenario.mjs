@@ -96,7 +96,7 @@ export class Scenario {
       given_up: this.name === 'dropped' ? 40 : 0,
     };
     const refused = this.name === 'full' ? many(41) : 0;
-    const signal = (accepted, no, fill) => ({ served: true, accepted, refused: { full: no }, dropped: {}, bytes: accepted * 240, segments: 23, guarantee_bytes: GIB, fill });
+    const signal = (accepted, no, fill) => ({ served: true, accepted, refused: { full: no }, dropped: {}, bytes: fill * 7 * GIB, segments: 23, guarantee_bytes: GIB, capacity_bytes: 7 * GIB, fill });
     const destinations = [];
     const base = { configured: true, dropped: 0, damaged: 0, retries: 0, last_error: null, next_try_ms: null };
     if (!this.silent) {

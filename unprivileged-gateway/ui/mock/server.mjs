@@ -97,6 +97,7 @@ export class Mock {
     if (route === 'cluster/compare') return json(response, 200, this.cluster.compare());
     if (route === 'probe') return json(response, 200, this.four.probe(now));
     if (this.scenario.name === 'off') return json(response, 409, { error: 'the local view is off' });
+    if (route === 'services') return json(response, 200, { services: [], is_cut: false });
     if (route === 'logs') return json(response, 200, this.scenario.logs(now, url.searchParams));
     if (route === 'traces') return json(response, 200, this.scenario.traces(now, url.searchParams));
     if (route === 'series') return json(response, 200, this.four.series(now, url.searchParams));

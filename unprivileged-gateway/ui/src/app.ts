@@ -1,4 +1,4 @@
-// What every page is given: the gateway's voice, its memory, the clock. One of each, made in main.ts.
+// What every page is given: the event stream, the history of its numbers, the time window. One of each, made in main.ts.
 import type { Stream } from './api/stream';
 import type { Status } from './api/types';
 import type { History } from './history';
@@ -14,7 +14,7 @@ export interface App {
   status(): Status | null;
 }
 
-export const PAGES = ['overview', 'profiles', 'logs', 'traces', 'metrics', 'targets', 'cluster', 'probe', 'config'] as const;
+export const PAGES = ['services', 'overview', 'profiles', 'logs', 'traces', 'metrics', 'usage', 'targets', 'cluster', 'probe', 'config'] as const;
 export type PageName = (typeof PAGES)[number];
 
 export interface PageContext {

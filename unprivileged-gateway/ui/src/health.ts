@@ -1,7 +1,7 @@
 // One sentence about the whole appliance: is everything delivered, and if not, what is held, how long is there room, is anything lost?
 //
 // Red is kept for data that is lost, refused or about to be; a destination that is down while the log has room is amber. Pure: takes what is known,
-// returns words, so that pill, banner and tank always show the same.
+// returns words, so that pill, banner and gauge always show the same.
 import type { DestinationStatus, Rejection, Status } from './api/types';
 import * as format from './dom/format';
 import type { State } from './dom/parts';
@@ -11,7 +11,7 @@ export interface Pace {
   /** Bytes a second by which the log grows; negative while it shrinks. */
   growth_bps: number;
   /** Bytes a second that come in. */
-  inflow_bps: number;
+  inflow_bps: Partial<Record<string, number>>;
   /** Records a second that are refused. */
   refused_rps: number;
 }
@@ -27,6 +27,9 @@ export interface Health {
 
 /** Below this much time left, a held backlog is a risk, no longer just a wait. */
 const SOON_S = 600;
+/** Of a signal's share of the disk; `PUSH_REFUSED_FROM` of the store. */
+const REFUSED_FROM = 0.85;
+const YEAR_S = 365 * 86_400;
 /** A backlog younger than this is the normal way through, not a backlog. */
 const CATCHING_UP_S = 10;
 
@@ -39,9 +42,30 @@ export const acceptedOf = (status: Status) => Object.values(status.signals).redu
 
 /** Seconds until the log is full if it continues like this; Infinity if it does not grow. */
 export function secondsToFull(status: Status, pace: Pace): number {
-  const free = status.storage.max_bytes - status.storage.bytes;
-  return pace.growth_bps > 0 ? Math.max(0, free / pace.growth_bps) : Infinity;
+  const isHeld = (signal: string) => status.destinations.some((d) => !isView(d) && (d.state === 'retrying' || catchingUp(d)) && d.signals.some((s) => s === signal));
+  const held = Object.entries(pace.inflow_bps).filter(([signal]) => isHeld(signal));
+  const inflow = held.reduce((sum, [, rate = 0]) => sum + rate, 0);
+  return pace.growth_bps > 0 ? secondsToRefusal(status, Object.fromEntries(held.map(([signal, rate = 0]) => [signal, (pace.growth_bps * rate) / inflow]))) : Infinity;
 }
+
+/** Until the senders of some signal are refused. A signal has its guarantee, and what the others leave of the shared part. */
+export function secondsToRefusal(status: Status, growth_bps: Pace['inflow_bps']): number {
+  const logs = Object.entries(status.signals).map(([signal, s]) => ({ rate: growth_bps[signal] || 0, bytes: s.bytes ?? 0, guarantee: s.guarantee_bytes ?? 0, capacity: s.capacity_bytes ?? 0 }));
+  const refuses = (seconds: number) => {
+    const taken = (log: (typeof logs)[number]) => Math.max(0, log.bytes + log.rate * seconds - Math.max(log.bytes, log.guarantee));
+    const all = logs.reduce((sum, log) => sum + taken(log), 0);
+    return logs.some((log) => log.rate > 0 && log.bytes + log.rate * seconds >= REFUSED_FROM * Math.max(log.guarantee, log.capacity - all + taken(log)));
+  };
+  let [low, high] = [0, YEAR_S];
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    [low, high] = refuses(middle) ? [low, middle] : [middle + 1, high];
+  }
+  return low < YEAR_S ? low : Infinity;
+}
+
+/** How full the fullest signal's share is. */
+export const fullest = (status: Status): number => Math.max(0, ...Object.values(status.signals).map((s) => s.fill ?? 0));
 
 /** What a reader calls a destination: `loki/logs`. */
 export const nameOf = (d: DestinationStatus) => `${d.kind}/${d.name}`;
@@ -55,7 +79,7 @@ export function destinationState(d: DestinationStatus, underPressure: boolean): 
   if (failsOnSome(d)) return 'wait';
   if (d.state === 'retrying') return underPressure ? 'risk' : 'wait';
   if (d.state === 'stopped' || d.state === 'removed') return d.waiting.records > 0 ? 'wait' : 'off';
-  if (catchingUp(d)) return 'wait';
+  if (catchingUp(d) || d.given_up || d.rejections?.length) return 'wait';
   return d.state === 'idle' && d.sent === 0 ? 'off' : 'ok'; // idle between two batches is as good as it gets
 }
 
@@ -79,7 +103,10 @@ const isDown = (d: DestinationStatus) => d.state === 'retrying' && !failsOnSome(
 export const isWhole = (status: Status) => !status.quarantine?.records && !status.destinations.some((d) => d.given_up);
 
 export function assessHealth(status: Status, pace: Pace): Health {
-  return refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status) ?? late(status) ?? lost(status) ?? rejected(status) ?? outdated(status) ?? well(status);
+  const [first, ...others] = [refusing(status, pace) ?? damaged(status) ?? held(status, pace) ?? blocked(status) ?? late(status), lost(status) ?? rejected(status), outdated(status)].filter((one) => one !== null);
+  if (!first) return well(status);
+  // An outage must not hide rejected records or a refused configuration.
+  return others.reduce((all, one) => ({ ...all, state: one.state === 'risk' ? 'risk' : all.state, word: `${all.word}; ${one.word}`, detail: `${one.lead} ${one.detail} ${all.detail}` }), first);
 }
 
 function refusing(status: Status, pace: Pace): Health | null {
@@ -90,8 +117,8 @@ function refusing(status: Status, pace: Pace): Health | null {
     const why = status.ready.why.length ? ` (${status.ready.why.join('; ')})` : '';
     return risk('Refusing new data', 'The log is closed: new data is refused.', `Senders still hold what is refused. What was accepted is on the disk${why}.`);
   }
-  if (state === 'full' || pace.refused_rps > 0) {
-    const share = format.percent(status.storage.bytes / status.storage.max_bytes, 0);
+  if (state === 'full' || fullest(status) >= REFUSED_FROM || pace.refused_rps > 0) {
+    const share = format.percent(fullest(status), 0);
     return risk('Refusing new data', 'New data is refused.', `The log is at ${share}; senders are refused and keep what they have. ${isWhole(status) ? 'Nothing accepted has been lost. ' : ''}${remedy}`);
   }
   return null;
@@ -113,13 +140,13 @@ function held(status: Status, pace: Pace): Health | null {
     const [first] = down;
     const error = first?.last_error ? `Last error: ${first.last_error.text}` : '';
     const names = list(down.map(titleOf));
-    const when = room < SOON_S ? `is full in ${format.dur(room)}` : `is at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}`;
+    const when = room < SOON_S ? `is full in ${format.dur(room)}` : `is at ${format.percent(fullest(status), 0)}`;
     if (isUnderPressure(status, pace)) return risk('Nearly full', `The log ${when}.`, `${names} ${down.length > 1 ? 'do' : 'does'} not take data; then senders must keep theirs. ${whole ? 'Nothing is lost yet. ' : ''}${error}`);
     const word = down.length > 1 ? `${down.length} destinations down, held` : `${names} down, held`;
     return { state: 'wait', word, lead: `${names} ${down.length > 1 ? 'do' : 'does'} not take data.`, detail: `${whole ? 'Nothing is lost: records' : 'Records'} wait on disk. ${room_text}${error}` };
   }
   if (status.storage.state === 'critical' || status.storage.state === 'high') {
-    return risk('Nearly full', `The log is at ${format.percent(status.storage.bytes / status.storage.max_bytes, 0)}.`, `${room_text}Raise storage.max, or find out what holds it below.`);
+    return risk('Nearly full', `The log is at ${format.percent(fullest(status), 0)}.`, `${room_text}Raise storage.max, or find out what holds it below.`);
   }
   const gone = status.destinations.filter((d) => d.state === 'removed' && d.waiting.records > 0);
   if (gone.length) {

@@ -9,7 +9,7 @@ import { EventEmitter } from './event_emitter';
 /** Rates are shown over this many seconds, so that a burst a second apart does not make the number jump. */
 export const RATE_WINDOW_MS = 5_000;
 /** Scrapes and windows of stacks come at intervals, all together; their rate is that of a whole interval. */
-const BURST_WINDOW_MS = 30_000;
+const BURST_WINDOW_MS = 60_000;
 const KEPT_STATUSES = 34;
 
 /** Over how long a rate of this signal means something. */
@@ -127,6 +127,16 @@ export class History {
 
   sentRate(destination: DestinationStatus): number {
     return this.rate('sent', destinationKey(destination), destination.signals.some((s) => spanOf(s) > RATE_WINDOW_MS) ? BURST_WINDOW_MS : RATE_WINDOW_MS);
+  }
+
+  /** False while the page has been open too briefly to tell the rate of what comes in bursts. */
+  hasWholeInterval(signal: SignalName): boolean {
+    return (this.recent.at(-1)?.at ?? 0) - (this.recent[0]?.at ?? 0) >= spanOf(signal) - RATE_WINDOW_MS;
+  }
+
+  /** Records a second, from the gateway's history: right as soon as the page opens. */
+  acceptedRate(signal: SignalName, now_ms: number): number {
+    return this.mean(`in.${signal}`, now_ms - spanOf(signal), spanOf(signal));
   }
 
   private rate(what: keyof Flow, key: string, span_ms: number): number {

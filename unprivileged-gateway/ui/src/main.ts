@@ -16,21 +16,27 @@ import { targets } from './targets/page';
 import { startTheme } from './theme';
 import { TimeWindow } from './timewindow';
 import { traces } from './traces/page';
+import { saved } from './api/saved';
+import { beginWithServices, services } from './services/page';
+import { usage } from './usage/page';
 
-const pages: Record<PageName, Page> = { overview, profiles, logs, traces, metrics, targets, cluster, probe, config };
+const pages: Record<PageName, Page> = { services, usage, overview, profiles, logs, traces, metrics, targets, cluster, probe, config };
 
 const SHORT_S = 300;
 
 function start(): void {
   startTheme();
   forgetToken();
+  if (saved && !location.hash) window.history.replaceState(null, '', saved.route);
+  const isUndirected = !location.hash;
   const stream = new Stream();
   const history = new History();
   const time = new TimeWindow();
   let last: Status | null = null;
   // A gateway that has just begun has little to show: the shortest window lets its first minutes fill the charts.
   const begin = (status: Status) => {
-    if (status.now_ms - status.node.started_ms < SHORT_S * 1000) time.setRange(SHORT_S);
+    if (!time.isChosen && status.now_ms - status.node.started_ms < SHORT_S * 1000) time.setRange(SHORT_S, false);
+    if (isUndirected && status.view.enabled) void beginWithServices();
   };
   const app: App = { stream, history, time, status: () => last };
   // A history that cannot be had is no reason to show nothing: the strips then start empty and fill by themselves.

@@ -1,6 +1,7 @@
 // The stretch of time that every chart of a page shows: its length, whether it moves, and the moment under the pointer.
 // Pausing stops the window, never the data.
 import { EventEmitter } from './event_emitter';
+import { saved } from './api/saved';
 
 export const RANGES: readonly (readonly [number, string])[] = [
   [300, '5 m'],
@@ -13,6 +14,8 @@ export class TimeWindow {
   readonly changed = new EventEmitter();
   readonly crossed = new EventEmitter();
   range_s = 900;
+  /** The user or the address has set the range. */
+  isChosen = false;
   live = true;
   /** The moment under the pointer, ms, or null. All charts draw it. */
   cross: number | null = null;
@@ -23,7 +26,7 @@ export class TimeWindow {
 
   /** Now, by the gateway's clock. */
   now(): number {
-    return Date.now() + this.ahead_ms;
+    return saved?.now_ms ?? Date.now() + this.ahead_ms;
   }
 
   learn(now_ms: number): void {
@@ -35,7 +38,19 @@ export class TimeWindow {
     return [end - this.range_s * 1000, end];
   }
 
-  setRange(range_s: number): void {
+  toArgs(): Record<string, string> {
+    return { range: this.isChosen ? String(this.range_s) : '', end: this.live ? '' : String(Math.round(this.end_ms)) };
+  }
+
+  /** What an address does not say stays as it is, from page to page. */
+  fromArgs(args: URLSearchParams): void {
+    const [range, end] = [RANGES.find(([s]) => String(s) === args.get('range')), Number(args.get('end'))];
+    if (end > 0) [this.live, this.end_ms] = [false, end];
+    if (range) this.setRange(range[0]);
+  }
+
+  setRange(range_s: number, isChosen = true): void {
+    this.isChosen = isChosen;
     this.range_s = range_s;
     this.changed.emit();
   }
@@ -56,4 +71,14 @@ export class TimeWindow {
       this.crossed.emit();
     });
   }
+}
+
+/** A range that was drawn in a chart, in Unix milliseconds. */
+export type Range = [number, number];
+
+export const rangeToArg = (range: Range | null): string => range?.map(Math.round).join('-') ?? '';
+
+export function rangeFromArg(text: string | null): Range | null {
+  const found = /^(\d{1,15})-(\d{1,15})$/.exec(text ?? '');
+  return found && [Number(found[1]), Number(found[2])];
 }

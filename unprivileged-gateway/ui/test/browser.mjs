@@ -37,7 +37,7 @@ export async function openPage(context, { width = 1440, height = 900, theme = 'd
   const errors = [];
   page.on('console', (m) => m.type() === 'error' && errors.push(m.text()));
   page.on('pageerror', (e) => errors.push(String(e)));
-  page.on('request', (r) => /^(http:\/\/127\.0\.0\.1|data:|blob:)/.test(r.url()) || errors.push(`request to ${r.url()}`));
+  page.on('request', (r) => /^(http:\/\/127\.0\.0\.1|file:|data:|blob:)/.test(r.url()) || errors.push(`request to ${r.url()}`));
   await page.addInitScript(() => {
     globalThis.violations = [];
     document.addEventListener('securitypolicyviolation', (e) => globalThis.violations.push(`${e.violatedDirective} ${e.blockedURI}`));

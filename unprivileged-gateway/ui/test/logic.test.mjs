@@ -12,21 +12,21 @@ const root = path.join(path.dirname(fileURLToPath(import.meta.url)), '..');
 const out = await mkdtemp(path.join(tmpdir(), 'bulkhead-logic-'));
 after(() => rm(out, { recursive: true, force: true }));
 
-const modules = ['health', 'history', 'traces/tree', 'dom/format', 'config/paths', 'chart/axis', 'profiles/tree', 'probe/caps'];
+const modules = ['health', 'history', 'traces/tree', 'traces/timing', 'profiles/compare', 'dom/format', 'config/paths', 'chart/axis', 'profiles/tree', 'probe/caps'];
 const source = modules.map((name) => `export * from './src/${name}';`).join('\n') + "\nexport { unexplained } from './src/overview/ledger';\nexport { ordered } from './src/logs/list';\nexport { rank } from './src/shell/palette';\nexport { isCounter, unitOf, selector, summed, quantile } from './src/metrics/series_semantics';";
 globalThis.matchMedia = () => ({ matches: false, addEventListener() {} });
-globalThis.document = { createElement: () => ({ setAttribute() {}, append() {}, addEventListener() {}, style: {} }), documentElement: { dataset: {} } };
+globalThis.document = { getElementById: () => null, createElement: () => ({ setAttribute() {}, append() {}, addEventListener() {}, style: {} }), documentElement: { dataset: {} } };
 globalThis.addEventListener = () => {};
 globalThis.Node = class {};
 await build({ stdin: { contents: source, resolveDir: root, loader: 'ts' }, bundle: true, format: 'esm', outfile: path.join(out, 'logic.mjs'), logLevel: 'silent' });
 const it = await import(pathToFileURL(path.join(out, 'logic.mjs')));
 
 const NOW = 1_790_000_000_000;
-const prefersReducedMotion = { growth_bps: 0, inflow_bps: 1e6, refused_rps: 0 };
+const steady = { growth_bps: 0, inflow_bps: { logs: 1e6 }, refused_rps: 0 };
 const status = (name) => new Scenario(name, NOW).status(NOW);
 
 test('a destination that is down while the log has room is held, not at risk', () => {
-  const health = it.assessHealth(status('down'), prefersReducedMotion);
+  const health = it.assessHealth(status('down'), steady);
   assert.equal(health.state, 'wait');
   assert.equal(health.word, 'Loki down, held');
   assert.match(health.detail, /Nothing is lost.*503/);
@@ -34,55 +34,55 @@ test('a destination that is down while the log has room is held, not at risk', (
 
 test('a log that is full within ten minutes is a risk and says when', () => {
   const s = status('down');
-  const health = it.assessHealth(s, { ...prefersReducedMotion, growth_bps: (s.storage.max_bytes - s.storage.bytes) / 120 });
+  const health = it.assessHealth(s, { ...steady, growth_bps: (0.85 * s.signals.logs.capacity_bytes - s.signals.logs.bytes) / 119.9 });
   assert.equal(health.state, 'risk');
   assert.match(health.lead, /full in 2\u2009m\u200900\u2009s/);
 });
 
 test('refused data is a risk, and the sender is shown to hold it', () => {
-  const health = it.assessHealth(status('full'), { ...prefersReducedMotion, refused_rps: 41 });
+  const health = it.assessHealth(status('full'), { ...steady, refused_rps: 41 });
   assert.equal(health.state, 'risk');
   assert.match(health.detail, /keep what they have.*Nothing accepted has been lost/);
 });
 
 test('all well is quiet', () => {
-  assert.deepEqual(it.assessHealth(status('well'), prefersReducedMotion), { state: 'ok', word: 'All delivered', lead: '', detail: '' });
-  assert.equal(it.assessHealth(status('first'), prefersReducedMotion).word, 'Local view');
+  assert.deepEqual(it.assessHealth(status('well'), steady), { state: 'ok', word: 'All delivered', lead: '', detail: '' });
+  assert.equal(it.assessHealth(status('first'), steady).word, 'Local view');
 });
 
 test('nothing is called delivered or safe while records were refused or dropped', () => {
-  const refused = it.assessHealth(status('refused'), prefersReducedMotion);
+  const refused = it.assessHealth(status('refused'), steady);
   assert.equal(refused.state, 'wait');
   assert.equal(refused.word, '41 records in quarantine');
   assert.match(refused.detail, /entry too far behind/);
-  const dropped = it.assessHealth(status('dropped'), prefersReducedMotion);
+  const dropped = it.assessHealth(status('dropped'), steady);
   assert.equal(dropped.state, 'risk');
   assert.match(dropped.lead, /^40 records did not reach Loki/);
   for (const name of ['refused', 'dropped']) {
     const { quarantine, destinations } = status(name);
     const down = { ...status('down'), quarantine, destinations: destinations.map((d) => ({ ...d, state: 'retrying' })) };
-    assert.doesNotMatch(it.assessHealth(down, prefersReducedMotion).detail, /Nothing is lost/);
-    assert.doesNotMatch(it.assessHealth(down, { ...prefersReducedMotion, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
+    assert.doesNotMatch(it.assessHealth(down, steady).detail, /Nothing is lost/);
+    assert.doesNotMatch(it.assessHealth(down, { ...steady, refused_rps: 4 }).detail, /Nothing accepted has been lost/);
   }
 });
 
 test('a destination that fails on one record is not called down', () => {
-  const health = it.assessHealth(status('stuck'), prefersReducedMotion);
+  const health = it.assessHealth(status('stuck'), steady);
   assert.equal(health.lead, 'Loki fails on 1 record of shop/cart.');
   assert.match(health.detail, /HTTP 500.*Others get through/);
 });
 
-test('a refused configuration is shown, unless something is worse', () => {
+test('a refused configuration is shown, also beside something worse', () => {
   const refused = { at_ms: NOW, text: 'error: unknown key `ulr` in send.loki.logs\n  --> gateway.yaml:3:22\n' };
   const s = { ...status('well'), config: { refused, needs_restart: [] } };
-  assert.match(it.assessHealth(s, prefersReducedMotion).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
-  assert.equal(it.assessHealth({ ...status('down'), config: s.config }, prefersReducedMotion).word, 'Loki down, held');
+  assert.match(it.assessHealth(s, steady).detail, /^error: unknown key `ulr` in send\.loki\.logs\. /);
+  assert.equal(it.assessHealth({ ...status('down'), config: s.config }, steady).word, 'Loki down, held; New configuration refused');
 });
 
 test('damage on disk is named by kind', () => {
   const s = status('well');
   s.damage = { torn_tail: 0, checksum: 3 };
-  const health = it.assessHealth(s, prefersReducedMotion);
+  const health = it.assessHealth(s, steady);
   assert.equal(health.state, 'risk');
   assert.match(health.detail, /checksum 3/);
 });
@@ -90,7 +90,7 @@ test('damage on disk is named by kind', () => {
 test('a destination taken out of the configuration with a backlog is named with the way out', () => {
   const s = status('well');
   Object.assign(s.destinations[0], { state: 'removed', configured: false, waiting: { records: 5, bytes: 900, oldest_age_s: 3 } });
-  assert.match(it.assessHealth(s, prefersReducedMotion).detail, /gateway wal forget loki\/logs/);
+  assert.match(it.assessHealth(s, steady).detail, /gateway wal forget loki\/logs/);
 });
 
 test('the ledger says by how much a row does not add up', () => {
@@ -272,4 +272,34 @@ test('a quantile is inside its bucket, and above the last bound it is that bound
   assert.deepEqual(it.quantile([at('+Inf', 100), at('2', 100), at('1', 50)], 0.75), [[0, 1.5]]);
   assert.deepEqual(it.quantile([at('1', 10), at('+Inf', 100)], 0.99), [[0, 1]]);
   assert.deepEqual(it.quantile([at('1', 0), at('+Inf', 0)], 0.5), [[0, null]]);
+});
+
+test('the room ends when the first signal reaches 85 % of what the others leave it', () => {
+  const log = { bytes: 0, guarantee_bytes: 100, capacity_bytes: 1000 };
+  const room = (growth) => it.secondsToRefusal({ signals: { logs: log, traces: log } }, growth);
+  assert.deepEqual([room({ logs: 1 }), room({ logs: 1, traces: 1 }), room({})], [850, 506, Infinity]);
+});
+
+test('an outage does not hide rejected records', () => {
+  const health = it.assessHealth({ ...status('down'), quarantine: { records: 7 } }, steady);
+  assert.equal(health.word, 'Loki down, held; 7 records in quarantine');
+  assert.doesNotMatch(health.detail, /Nothing is lost/);
+});
+
+test('durations keep the unit of their name, and equal bounds are one bucket', () => {
+  for (const [unit, value] of [['seconds', 0.071], ['milliseconds', 71], ['microseconds', 71e3], ['nanoseconds', 71e6]]) {
+    assert.equal(it.unitOf(`http_server_duration_${unit}_bucket`, false).text(value), it.dur(0.071));
+  }
+  assert.deepEqual(it.summed(['10', '10.0'].map((le) => ({ labels: { le }, points: [[0, 1]] })), 'le', 1000), [{ name: '10', points: [[0, 2]] }]);
+});
+
+test('children that overlap count once, and the one that nobody waited for is not critical', () => {
+  const span = (span_id, parent_id, start, end) => ({ span_id, parent_id, service: span_id, start_ns: String(start * 1e9), end_ns: String(end * 1e9) });
+  const timed = it.timeSpans(it.buildSpanTree([span('root', '', 0, 10), span('first', 'root', 1, 3), span('long', 'root', 3, 9), span('beside', 'root', 4, 6)]), '0');
+  assert.deepEqual(timed.map((t) => [t.self, t.critical]), [[2, true], [2, true], [6, true], [2, false]]);
+});
+
+test('ranges of different length are compared by shares', () => {
+  const tree = (a, b, c) => it.buildTree({ names: ['', 'a', 'b', 'c'], files: [''], nodes: [[0, 0, 0, 0, 0, a + b + c], ...[a, b, c].map((n, i) => [0, i + 1, 0, 0, n, n])] });
+  assert.deepEqual(it.changes(tree(50, 40, 10), tree(2, 2, 6))[0], { name: 'c', self: [0.1, 0.6], total: [0.1, 0.6] });
 });

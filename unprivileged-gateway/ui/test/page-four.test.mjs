@@ -141,7 +141,7 @@ test('the host comes first: CPU by mode, memory, disk, network and pressure, wit
     await chart('CPU').locator('.legend').getByText('user').waitFor();
     assert.equal(await chart('CPU').locator('.legend').getByText('idle').count(), 0, 'idle is the rest, not a use');
     await chart('Memory').locator('.legend').getByText('available').waitFor();
-    assert.match(plain(await chart('Memory').locator('.v').innerText()), /^7\.6\d GiB$/);
+    assert.match(plain(await chart('Memory').locator('.v').innerText()), /^[3-6]\.\d\d GiB$/, 'what is available, not the total of 7.6');
     assert.match(plain(await chart('Network in').locator('.v').innerText()), /KiB\/s$/);
     for (const title of ['Pressure', 'Disk reads', 'Load']) await chart(title).waitFor();
     assert.match(await chart('CPU').locator('canvas').getAttribute('aria-label'), /^CPU, cores in use, by mode\. Now user 0\.\d+, system 0\.\d+$/);

@@ -54,7 +54,7 @@ before(async () => {
   // Not the temporary folder: the log refuses a file system in memory, which that often is.
   folder = await mkdtemp('/var/tmp/bulkhead-');
   noProbe = await startProbe();
-  const gateway = start(bin, ['--storage', folder, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'], { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(folder, 'door', 'probe.sock') } });
+  const gateway = start(bin, ['--storage', folder, '--http', '127.0.0.1:0', '--otlp-grpc', '127.0.0.1:0', '--otlp-http', '127.0.0.1:0'], { env: { ...process.env, BULKHEAD_PROBE_SOCKET: path.join(folder, 'run', 'probe.sock') } });
   at = await addresses(gateway);
   await line(start(bin, ['demo', '--endpoint', `http://${at.http}`]), /calls of the last two minutes sent/);
   const python = path.join(root, 'target/tools/venv/bin/python');
@@ -81,12 +81,12 @@ async function startProbe() {
   if (process.getuid() !== 0) return 'only root can start the probe: run the tests as root';
   if (!(await access(probe).then(() => true, () => false))) return `no probe at ${probe}: cargo build -p privileged-probe`;
   await chmod(folder, 0o755);
-  for (const name of ['door', 'state', 'logs']) {
+  for (const name of ['run', 'state', 'logs']) {
     await mkdir(path.join(folder, name));
     await chmod(path.join(folder, name), 0o777);
   }
   await appendFile(path.join(folder, 'logs', 'app.log'), 'first light of a file\n');
-  const child = start(probe, ['--socket', path.join(folder, 'door', 'probe.sock'), '--state', path.join(folder, 'state'), '--files', `app=${folder}/logs/*.log`, '--peer-uid', '0'], { stdio: ['ignore', 'ignore', 'pipe'] });
+  const child = start(probe, ['--socket', path.join(folder, 'run', 'probe.sock'), '--state', path.join(folder, 'state'), '--files', `app=${folder}/logs/*.log`, '--peer-uid', '0'], { stdio: ['ignore', 'ignore', 'pipe'] });
   for await (const text of createInterface({ input: child.stderr })) {
     if (/ready/.test(text)) return null;
     if (/"ERROR"|\bERROR\b/.test(text)) return text;
@@ -105,7 +105,7 @@ function need(t, why) {
 
 async function visit(hash, look, name) {
   const { page, errors } = await openPage(browser.context);
-  await page.goto(at.page);
+  await page.request.get(at.page);
   await page.goto(`${new URL(at.page).origin}/${hash}`);
   await look(page);
   if (shots && name) await page.screenshot({ path: path.join(shots, `${name}.png`) });

@@ -204,7 +204,7 @@ test('the first run shows lines to paste and turns into the pipeline with the fi
     await first.getByRole('button', { name: 'curl' }).click();
     assert.match(await first.locator('pre').first().innerText(), /^curl http:\/\/127\.0\.0\.1:4318\/v1\/logs/);
     mock.become('well');
-    await page.locator(id('tank')).waitFor();
+    await page.locator(id('gauge')).waitFor();
     assert.equal(await page.locator(id('destination')).count(), 3);
   }));
 
@@ -404,6 +404,8 @@ test('new traces do not move the list under a user who has scrolled', () =>
     await until('four beats of new traces, twice what the page waits between two lists', () => mock.beats >= beat + 4);
     assert.equal(requested(), before);
     await list.evaluate((el) => (el.scrollTop = 0));
+    await page.getByRole('button', { name: 'Show new' }).waitFor();
+    await page.mouse.move(0, 0);
     await until('the list is requested again', () => requested() > before);
   }));
 

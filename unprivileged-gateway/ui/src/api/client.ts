@@ -1,6 +1,7 @@
 // A question to the gateway, and the four ways it can go wrong.
 //
 // Limitation: an answer is trusted to have the shape of types.ts; both come out of one build and ship in one binary.
+import { keyOf, remember, saved } from './saved';
 
 export type Trouble =
   | 'gone' /* no answer at all: process or network */
@@ -33,38 +34,35 @@ export function address(path: string, query: Query = {}): string {
   return `api/v1/${path}${text ? `?${text}` : ''}`;
 }
 
-export function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
-  return call('GET', ANSWER_TIMEOUT_MS, path, query, signal);
+export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
+  const url = address(path, query);
+  const answer = (saved?.answers[keyOf(url)] ?? (await call(url, {}, ANSWER_TIMEOUT_MS, signal))) as T;
+  // Only a page's own requests end with it.
+  if (signal) remember(url);
+  return answer;
 }
 
 /** Has something done, which may take its time. */
-export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
-  return call('POST', ORDER_TIMEOUT_MS, path, query, signal);
+export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal, body?: object): Promise<T> {
+  return call(address(path, query), { method: 'POST', body: body ? JSON.stringify(body) : null }, ORDER_TIMEOUT_MS, signal);
 }
 
-async function call<T>(method: 'GET' | 'POST', wait_ms: number, path: string, query: Query, signal?: AbortSignal): Promise<T> {
+async function call<T>(url: string, init: RequestInit, wait_ms: number, signal?: AbortSignal): Promise<T> {
   const timeout = AbortSignal.timeout(wait_ms);
-  const init: RequestInit = {
-    method,
-    headers: { accept: 'application/json' },
-    cache: 'no-store',
-    signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-  };
-  let response: Response;
   try {
-    response = await fetch(address(path, query), init);
+    const response = await request(url, { ...init, headers: { accept: 'application/json' }, signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+    return (await response.json()) as T;
   } catch (cause) {
-    if (signal?.aborted) throw cause;
-    throw new ApiError('gone', 'no answer from the gateway');
+    signal?.throwIfAborted();
+    throw cause instanceof ApiError ? cause : new ApiError('refused', `the answer of ${url.split('?')[0]} is not JSON`);
   }
-  if (response.ok) {
-    try {
-      return (await response.json()) as T;
-    } catch {
-      if (signal?.aborted) throw new DOMException('left', 'AbortError');
-      throw new ApiError('refused', `the answer of ${path} is not JSON`, response.status);
-    }
-  }
+}
+
+/** A response of 2xx, or an ApiError. */
+export async function request(url: string, init: RequestInit = {}): Promise<Response> {
+  if (saved) throw new ApiError('refused', 'this is not part of the saved view');
+  const response = await fetch(url, { cache: 'no-store', ...init }).catch(() => Promise.reject(new ApiError('gone', 'no answer from the gateway')));
+  if (response.ok) return response;
   throw new ApiError(troubleOf(response.status), await sentence(response), response.status);
 }
 

@@ -6,6 +6,7 @@
 import { ApiError, address, getJson, type Query } from './client';
 import type { LogsEvent, Status } from './types';
 import { EventEmitter } from '../event_emitter';
+import { saved } from './saved';
 
 export const RETRY_MS = 2_000;
 const SILENCE_MS = 5_000;
@@ -42,7 +43,7 @@ export class Stream {
       const status = await getJson<Status>('status');
       this.showMessage('live', '');
       this.status.emit(status);
-      this.open();
+      if (!saved) this.open();
     } catch (cause) {
       const refused = cause instanceof ApiError && cause.trouble === 'unauthorised';
       this.showMessage(refused ? 'unauthorised' : 'gone', cause instanceof Error ? cause.message : String(cause));

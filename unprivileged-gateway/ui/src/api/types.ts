@@ -11,6 +11,7 @@ export interface SignalStatus {
   bytes?: number;
   segments?: number;
   guarantee_bytes?: number;
+  capacity_bytes?: number;
   fill?: number;
 }
 
@@ -189,6 +190,7 @@ export interface SpanEvent {
 }
 
 export interface Span {
+  instance?: Instance | null;
   span_id: string;
   parent_id: string;
   service: string;
@@ -218,6 +220,7 @@ export interface Explained {
 }
 
 export interface ConfigAnswer extends Partial<Reloads> {
+  waiting?: KeyChange[];
   yaml: string;
   files: string[];
   explain: Explained[];
@@ -233,6 +236,7 @@ export interface SeriesName {
 }
 
 export interface SeriesAnswer {
+  series: number;
   covers: Covers;
   total: number;
   names: SeriesName[];
@@ -259,7 +263,7 @@ export interface ProcessGroup {
   pod: string;
   samples: number;
   cpu_ms: number;
-  processes: { pid: number; comm: string; samples: number }[];
+  processes: { pid: number; comm: string; script?: string; service?: string; samples: number }[];
 }
 
 export interface ProcessesAnswer {
@@ -354,6 +358,8 @@ export interface TargetsAnswer {
 export type Health = 'up' | 'down' | 'unknown';
 
 export interface Target {
+  key: string;
+  downSinceMs?: number | null;
   discoveredLabels: Record<string, string>;
   labels: Record<string, string>;
   scrapePool: string;
@@ -446,4 +452,52 @@ export interface FleetNode {
 export interface FleetAnswer {
   total: number;
   nodes: FleetNode[];
+}
+
+export type Instance = { pid: number } | { namespace: string; pod: string };
+
+export interface ServiceRow {
+  name: string;
+  change: 'more_errors' | 'slower' | 'silent' | 'new' | 'none';
+  requests_per_s: number;
+  errors_per_s: number;
+  p95_ms: number | null;
+  lines_per_s: number;
+  error_lines_per_s: number;
+  errors_since_ms: number | null;
+  cores: number | null;
+  instances: Instance[];
+  error_trend: number[];
+}
+
+export interface ServicesAnswer {
+  services: ServiceRow[];
+  is_cut: boolean;
+}
+
+export interface UsageAnswer {
+  since_ms: number;
+  rows: { name: string; signal: SignalName; first_ms: number; bytes: number; records: number; bytes_per_s: number; records_per_s: number; cost_per_month: number | null }[];
+}
+
+export interface PatternsAnswer {
+  sampled: boolean;
+  other: number;
+  patterns: { pattern: string; service: string; level: string; count: number; first_ms: number; trend: number[] }[];
+}
+
+export interface KeyChange {
+  path: string;
+  old: string | null;
+  new: string | null;
+  needs_restart: boolean;
+}
+
+export interface DiffAnswer {
+  changes: KeyChange[];
+  is_same: boolean;
+  targets_won: string[];
+  targets_lost: string[];
+  drops: { by: string; dropped: number; of: number }[];
+  notes: string[];
 }

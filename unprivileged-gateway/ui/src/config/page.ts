@@ -6,6 +6,7 @@ import { fill, h, type Child } from '../dom/element';
 import { button, copy, field, segments } from '../dom/parts';
 import { skeleton, errorNotice } from '../placeholders';
 import { pathsOf } from './paths';
+import { changeTable, preview } from './preview';
 
 type Layer = 'all' | Explained['layer'];
 type View = 'effective' | 'explain';
@@ -17,7 +18,7 @@ export const config: Page = {
   timeless: true,
   mount(context) {
     const body = h('div');
-    context.main.append(body);
+    context.main.append(preview(context.scope.signal), body);
     body.append(skeleton([28, 400]));
     const load = () => {
       getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
@@ -31,6 +32,13 @@ export const config: Page = {
       );
     };
     context.scope.add(context.app.stream.changed.on((link) => link === 'live' && load()));
+    let shown = JSON.stringify(context.app.status()?.config);
+    context.scope.add(
+      context.app.stream.status.on((status) => {
+        if (shown !== JSON.stringify(status.config)) load();
+        shown = JSON.stringify(status.config);
+      }),
+    );
     load();
   },
 };
@@ -91,10 +99,11 @@ class ConfigView {
 }
 
 /** What the files specify and this process does not do. */
-function notes({ refused, needs_restart }: ConfigAnswer): Child {
+function notes({ refused, needs_restart, waiting }: ConfigAnswer): Child {
   return [
     refused ? h('div.banner', { 'data-testid': 'config-refused' }, h('b', null, 'The files on the disk are refused; this is the configuration before.'), h('pre.tx', null, refused.text)) : null,
     needs_restart?.length ? h('div.banner', { 'data-testid': 'config-restart' }, h('b', null, 'Waits for a restart: '), h('span', null, needs_restart.join(', '))) : null,
+    waiting?.length ? h('div.preview', null, changeTable(waiting)) : null,
   ];
 }
 

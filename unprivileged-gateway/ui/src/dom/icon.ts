@@ -1,6 +1,9 @@
 // Icons: 16 px, one path each, drawn in the text colour.
 
 const PATHS = {
+  services: 'M2 2.5h5v4.5h-5zM9 2.5h5v4.5h-5zM2 9h5v4.5h-5zM9 9h5v4.5h-5z',
+  usage: 'M2 14h12M4 14v-11M8 14v-7M12 14v-3.5',
+  save: 'M8 2v8M4.5 7l3.5 3.5l3.5-3.5M2.5 13.5h11',
   overview: 'M1.5 4.5h4M1.5 11.5h4M10.5 8h4M5.5 2.5h5v11h-5zM5.5 9c1.7-1.2 3.3 1.2 5 0',
   profiles: 'M1.5 2.5h13v3h-13zM1.5 5.5h8v3h-8zM3.5 8.5h5v3h-5zM5 11.5h2v2.5h-2z',
   logs: 'M2 3.5h12M2 6.5h8M2 9.5h11M2 12.5h6',

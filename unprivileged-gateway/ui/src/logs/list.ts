@@ -8,7 +8,9 @@ import { narrow } from '../theme';
 import { levelClass } from './facets';
 
 const ROWS_MAX = 400;
+const MARKS_MAX = 16;
 const NEAR_END_PX = 30;
+const RESOURCE = /^(cloud|container|deployment|host|k8s|os|process|scope|service|telemetry)_/;
 
 interface Actions {
   scope: PageLifecycle;
@@ -17,6 +19,8 @@ interface Actions {
   older(before: string): void;
   only(service: string): void;
   clear(): void;
+  /** Empty: the line was closed. */
+  opened(id: string): void;
 }
 
 export class LogList {
@@ -32,9 +36,8 @@ export class LogList {
     this.el.addEventListener('click', (e) => this.click(e));
   }
 
-  show(lines: LogLine[], q: string, nothingHeld: boolean): void {
-    const open = this.el.querySelector<HTMLElement>('.lg[aria-expanded=true]')?.dataset['id'];
-    if (!lines.length) return this.showMessage(nothingHeld ? empty() : noMatch(this.actions.clear));
+  show(lines: LogLine[], q: string, nothingHeld: boolean, open: string): void {
+    if (!lines.length) return this.showMessage(nothingHeld ? empty() : noMatch(q, this.actions.clear));
     fill(this.el, this.more, ordered(lines).map((line) => this.row(line, q)));
     const again = open && this.el.querySelector<HTMLElement>(`.lg[data-id="${CSS.escape(open)}"]`);
     if (again) this.toggle(again);
@@ -53,7 +56,12 @@ export class LogList {
     const fresh = ordered(lines).filter((line) => line.id > newest);
     if (!fresh.length) return;
     if (skipped > 0) this.el.append(h('div.skipped', null, `${format.int(skipped)} lines came faster than they can be shown; a filter narrows, Older lines has them`));
-    this.el.append(...fresh.map((line) => this.row(line, q)));
+    // Services send in batches, so a line may belong before some that are shown.
+    let next: Element | null = null;
+    for (const line of fresh.reverse()) {
+      for (let row: Element | null = next ? next.previousElementSibling : this.el.lastElementChild; row && byTime(this.lines.get(row) ?? line, line) > 0; row = row.previousElementSibling) next = row;
+      next = this.el.insertBefore(this.row(line, q), next);
+    }
     this.trim('first');
     this.toEnd();
   }
@@ -110,7 +118,7 @@ export class LogList {
       { class: levelClass(line.level), tabindex: '-1', role: 'button', 'aria-expanded': 'false', 'data-testid': 'log-line', 'data-id': line.id },
       h('i'),
       h('span.ts', null, Number.isFinite(ms) ? format.time(ms, !narrow()) : '–'),
-      h('span.lv', null, line.level),
+      h('span.lv', { 'data-letter': line.level.charAt(0).toUpperCase() }, line.level),
       h('span.ap', null, line.service),
       h('span.ms', null, marked(line.line, q)),
     );
@@ -128,15 +136,15 @@ export class LogList {
     if (next?.classList.contains('lgx')) {
       next.remove();
       row.setAttribute('aria-expanded', 'false');
-      return;
+      return this.actions.opened('');
     }
     const line = this.lines.get(row);
     if (!line) return;
     this.actions.pause();
     row.setAttribute('aria-expanded', 'true');
-    const details = this.details(line);
-    row.after(details);
-    details.scrollIntoView({ block: 'nearest' });
+    row.after(this.details(line));
+    row.nextElementSibling?.firstElementChild?.scrollIntoView({ block: 'nearest' });
+    this.actions.opened(line.id);
   }
 
   private details(line: LogLine): HTMLElement {
@@ -144,13 +152,17 @@ export class LogList {
     const block = (title: string, values: Record<string, string>) => h('div', null, h('div.dim', null, title), Object.keys(values).length ? keyValues(Object.entries(values)) : h('div.dim', null, 'none'));
     const trace = line.trace_id ? h('a.btn', { href: `#/traces?id=${encodeURIComponent(line.trace_id)}${line.span_id ? `&span=${encodeURIComponent(line.span_id)}` : ''}` }, 'Open trace') : null;
     const when = Number.isFinite(ms) ? new Date(ms).toISOString().replace(/\.\d+Z$/, `.${line.ts_ns.slice(-9)}Z`) : line.ts_ns;
-    const metadata = { ...(line.trace_id ? { trace_id: line.trace_id } : {}), ...(line.span_id ? { span_id: line.span_id } : {}), ...line.metadata };
+    const { exception_type: type, exception_message: message, exception_stacktrace: stack, ...others } = line.metadata;
+    const part = (ofResource: boolean) => Object.fromEntries(Object.entries(others).filter(([name]) => RESOURCE.test(name) === ofResource));
+    const ids = { ...(line.trace_id ? { trace_id: line.trace_id } : {}), ...(line.span_id ? { span_id: line.span_id } : {}) };
     return h(
       'div.lgx',
       { 'data-testid': 'log-details' },
-      block('Stream labels', line.labels),
-      block('Structured metadata', { timestamp: when, ...metadata }),
       h('div.acts', null, trace, line.service ? button(`Only ${line.service}`, () => this.actions.only(line.service)) : null, button('Copy line', () => copy(line.line))),
+      type || message || stack ? h('pre.raw', null, [[type, message].filter(Boolean).join(': '), stack].filter(Boolean).join('\n')) : null,
+      block('Structured metadata', { timestamp: when, ...ids, ...part(false) }),
+      block('Stream labels', line.labels),
+      h('details', null, h('summary.dim', null, 'Resource'), keyValues(Object.entries(part(true)))),
     );
   }
 
@@ -172,15 +184,18 @@ export class LogList {
 
 /** Lines that came together, by their own clock, then by arrival. Timestamps are decimal text: shorter is earlier. */
 export function ordered(lines: LogLine[]): LogLine[] {
-  const by = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
-  return [...lines].sort((a, b) => a.ts_ns.length - b.ts_ns.length || by(a.ts_ns, b.ts_ns) || by(a.id, b.id));
+  return [...lines].sort(byTime);
 }
 
+const byText = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
+const byTime = (a: LogLine, b: LogLine) => a.ts_ns.length - b.ts_ns.length || byText(a.ts_ns, b.ts_ns) || byText(a.id, b.id);
+
+/** Words and phrases of the search. */
 function marked(line: string, q: string): Child {
-  const at = q ? line.toLowerCase().indexOf(q.toLowerCase()) : -1;
-  return at < 0 ? line : [line.slice(0, at), h('mark', null, line.slice(at, at + q.length)), line.slice(at + q.length)];
+  const terms = (q.match(/-?"[^"]+"|\S+/g) ?? []).filter((term) => !term.startsWith('-')).map((term) => term.replace(/^"(.+)"$/, '$1').replace(/[^\w\s]/g, '\\$&'));
+  return terms.length ? line.split(new RegExp(`(${terms.join('|')})`, 'i')).map((part, i) => (i % 2 && i < 2 * MARKS_MAX ? h('mark', null, part) : part)) : line;
 }
 
 const empty = () => h('div.empty', null, h('p', null, 'No line has arrived yet. It appears here automatically.'), h('p.dim', null, h('a.linklike', { href: '#/overview' }, 'The lines to paste'), ' are on Overview.'));
 
-const noMatch = (clear: () => void) => h('div.empty', null, h('p', null, 'No line in this window matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')));
+const noMatch = (q: string, clear: () => void) => h('div.empty', null, h('p', null, 'No line in this window matches. ', h('button.linklike', { type: 'button', onclick: clear }, 'Clear every filter')), q && h('p.dim', null, 'The text and the attributes of each line were searched for all of ', h('code', null, q), ', in any order and case.'));

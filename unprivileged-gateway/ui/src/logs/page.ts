@@ -4,18 +4,23 @@
 // Scrolling up, opening a line or choosing a range pauses the tail: new lines are counted, not shown; the gateway keeps receiving.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
-import type { ConfigAnswer, LogLine, LogsAnswer, LogsEvent } from '../api/types';
+import type { LogLine, LogsAnswer, LogsEvent, PatternsAnswer } from '../api/types';
 import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { icon } from '../dom/icon';
-import { debounce, field, announce, setMark, stateMark } from '../dom/parts';
+import { button, segments, debounce, field, announce, setMark, stateMark, toast } from '../dom/parts';
 import { narrow } from '../theme';
-import { dimmed, skeleton, errorNotice, localViewOff } from '../placeholders';
+import { dimmed, errorNotice } from '../placeholders';
 import { Facets, emptyChoice, type Choice } from './facets';
 import { histogram, type Histogram } from './histogram';
-import { LogList } from './list';
+import { LogList, ordered } from './list';
+import { withView } from '../local_view_guard';
+import { save } from '../shell/save';
+import { rangeFromArg, rangeToArg } from '../timewindow';
+import { patternTable } from './patterns';
 
 const LINES_MAX = 200; // per request
+const SAVED_MAX = 20_000;
 const FACETS_MS = 5_000;
 const TYPING_MS = 200;
 const GATHER_MS = 250;
@@ -25,29 +30,13 @@ export const logs: Page = {
   icon: 'logs',
   key: 'l',
   fill: true,
-  mount(context) {
-    const status = context.app.status();
-    if (status) return start(context, status.view.enabled);
-    context.main.append(skeleton([45, 88, 400]));
-    const stop = context.app.stream.status.on((first) => {
-      stop();
-      context.main.replaceChildren();
-      start(context, first.view.enabled);
-    });
-    context.scope.add(stop);
-  },
+  mount: (context) => withView(context, [45, 88, 400], () => void new LogsPage(context)),
 };
 
-function start(context: PageContext, viewEnabled: boolean): void {
-  if (viewEnabled) return void new LogsPage(context);
-  context.summary('the local view is off');
-  getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
-    (config) => fill(context.main, localViewOff(config.files[0])),
-    () => fill(context.main, localViewOff(undefined)),
-  );
-}
-
 class LogsPage {
+  private view: 'lines' | 'patterns';
+  /** Id of the open line. */
+  private line: string;
   private choice: Choice;
   private range: [number, number] | null = null;
   private following = true;
@@ -69,6 +58,9 @@ class LogsPage {
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
     this.choice = emptyChoice(args);
+    this.range = rangeFromArg(args.get('time'));
+    this.line = /^[0-9a-f]{24}$/.exec(args.get('line') ?? '')?.[0] ?? '';
+    this.view = args.get('view') === 'patterns' ? 'patterns' : 'lines';
     this.list = new LogList({
       scope,
       pause: () => this.pause(),
@@ -76,9 +68,13 @@ class LogsPage {
       older: (before) => void this.older(before),
       only: (service) => this.choose({ service: new Set([service]) }),
       clear: () => this.clear(),
+      opened: (id) => {
+        this.line = id;
+        this.keep();
+      },
     });
     this.facets = new Facets(() => this.choice, (change) => this.choose(change));
-    this.input = field('Filter lines: text, trace id, span id', this.choice.q, () => typed(), 'log-filter');
+    this.input = field('Words, "a phrase", -without, key=value, /regex/', this.choice.q, () => typed(), 'log-filter');
     const typed = debounce(TYPING_MS, () => this.choose({ q: this.input.input.value }));
     const chartHost = h('div.chart', { 'data-testid': 'chart' });
     main.append(this.layout(chartHost));
@@ -95,12 +91,34 @@ class LogsPage {
   private layout(chartHost: HTMLElement): HTMLElement {
     const side = h('aside.side', { id: 'facets', class: narrow() ? 'shut' : '', 'aria-label': 'Facets' }, this.facets.el);
     const open = h('button.btn.sideb', { type: 'button', 'aria-expanded': 'false', 'aria-controls': 'facets', onclick: () => open.setAttribute('aria-expanded', String(!side.classList.toggle('shut'))) }, 'Facets');
-    const bar = h('div.toolbar', null, h('div.grow', null, this.input.el), this.chips);
+    const views = segments('View', [['lines', 'Lines'], ['patterns', 'Patterns']], this.view, (view) => {
+      this.view = view;
+      this.choose({});
+    });
+    const text = (line: LogLine) => `${new Date(format.nanosToMs(line.ts_ns)).toISOString()} ${line.level} ${line.service}: ${line.line}`;
+    const saves = [button('Save text', () => save('lines.log', this.allLines(text)), 'hide-s'), button('Save JSON', () => save('lines.jsonl', this.allLines(JSON.stringify)), 'hide-s')];
+    const bar = h('div.toolbar', null, h('div.grow', null, this.input.el), this.chips, views.el, saves);
     const tail = h('div.tailbar', null, h('span.state', null, this.mark, this.state), this.count, h('span.push'), this.resume);
     return h('div.split', null, open, side, h('div.pane', null, bar, h('div.hist', null, chartHost), this.list.el, tail));
   }
 
-  private query(): Query {
+  /** The newest SAVED_MAX that match. */
+  private async allLines(write: (line: LogLine) => string): Promise<string> {
+    const [query, all] = [{ ...this.query(), ...this.bounds(), limit: SAVED_MAX }, [] as LogLine[]];
+    while (all.length < SAVED_MAX) {
+      const { lines } = await getJson<LogsAnswer>('logs', { ...query, before: all.at(-1)?.id });
+      if (!lines.length) break;
+      all.push(...lines);
+    }
+    if (all.length >= SAVED_MAX) toast(`The newest ${format.int(all.length)} lines are saved; gateway logs prints all.`);
+    return ordered(all).map((line) => `${write(line)}\n`).join('');
+  }
+
+  private keep(): void {
+    this.context.keep({ ...this.query(), time: rangeToArg(this.range), line: this.line, view: this.view === 'lines' ? '' : this.view });
+  }
+
+  private query(): Record<string, string> {
     const { q, level, service, trace_id } = this.choice;
     return { q, level: [...level].join(','), service: [...service].join(','), trace_id };
   }
@@ -113,6 +131,7 @@ class LogsPage {
 
   private choose(change: Partial<Choice>): void {
     this.choice = { ...this.choice, ...change };
+    this.line = '';
     this.refresh();
   }
 
@@ -125,11 +144,10 @@ class LogsPage {
 
   /** The question changed: everything is requested again, and the address records it. */
   private refresh(): void {
-    const { q, level, service, trace_id } = this.choice;
-    this.context.keep({ q, level: [...level].join(','), service: [...service].join(','), trace_id });
+    this.keep();
     this.drawChips();
     this.facets.draw();
-    this.following = !this.range && this.context.app.time.live;
+    this.following = !this.range && !this.line && this.view === 'lines' && this.context.app.time.live;
     this.missed = 0;
     this.waiting = [];
     this.waitingSkipped = 0;
@@ -140,10 +158,18 @@ class LogsPage {
 
   private async reload(): Promise<void> {
     const turn = ++this.turn;
+    // The open line of an address, and those before it.
+    const before = this.line && (BigInt(`0x${this.line}`) + 1n).toString(16).padStart(24, '0');
+    this.keep();
     try {
-      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), limit: LINES_MAX }, this.context.scope.signal));
+      if (this.view === 'patterns') {
+        const patterns = await dimmed(this.list.el, getJson<PatternsAnswer>('patterns', { ...this.query(), ...this.bounds() }, this.context.scope.signal));
+        if (turn === this.turn) this.list.showMessage(patternTable(patterns));
+        return this.drawState();
+      }
+      const answer = await dimmed(this.list.el, getJson<LogsAnswer>('logs', { ...this.query(), ...this.bounds(), before, limit: LINES_MAX }, this.context.scope.signal));
       if (turn !== this.turn) return;
-      this.list.show(answer.lines, this.choice.q, answer.total === 0);
+      this.list.show(answer.lines, this.choice.q, answer.total === 0, this.line);
       this.learn(answer);
     } catch (cause) {
       if (!this.context.scope.signal.aborted && turn === this.turn) this.list.showMessage(errorNotice(cause, () => void this.reload()));
@@ -213,7 +239,8 @@ class LogsPage {
   private follow(): void {
     this.range = null;
     this.missed = 0;
-    this.following = true;
+    this.line = '';
+    this.following = this.view === 'lines';
     this.drawState();
     this.drawChips();
     if (!this.context.app.time.live) return this.context.app.time.setLive(true);

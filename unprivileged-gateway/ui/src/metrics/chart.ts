@@ -6,7 +6,7 @@ import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import type { PageContext } from '../app';
 import type { Plan } from './host_dashboard';
-import { isCounter, nameOf, quantile, selector, splitting, summed, unitOf, type Labels } from './series_semantics';
+import { isCounter, nameOf, quantile, selector, splitting, summed, unitOf, type Labels, type Series } from './series_semantics';
 
 export const LINES_MAX = 8;
 const COLORS = ['--c1', '--c2', '--c3', '--c4', '--c5', '--c6', '--c7', '--c8'];
@@ -105,9 +105,15 @@ export class MetricChart {
 
   private split(answer: RangeAnswer): Omit<Line, 'color'>[] {
     const by = this.view.by || this.plan.by || '';
-    if (BUCKET.test(answer.name) && (!by || by === 'le')) {
-      const buckets = summed(answer.series, 'le', answer.step_ms);
-      return [0.5, 0.99].map((q) => ({ name: `p${q * 100}`, points: quantile(buckets, q) }));
+    if (BUCKET.test(answer.name) && by !== '*') {
+      // Jobs differ in their buckets, so they are never added up.
+      const labelsOf = (s: Series) => ({ job: s.labels['job'] ?? '', by: s.labels[by] ?? '' });
+      const named = answer.series.map((s) => ({ ...s, labels: labelsOf(s) }));
+      const names = named.map((s) => nameOf(s.labels, named));
+      return [...new Set(names)].flatMap((name) => {
+        const buckets = summed(answer.series.filter((_, i) => names[i] === name), 'le', answer.step_ms);
+        return [0.5, 0.99].map((q) => ({ name: `p${q * 100}${name === 'all' ? '' : ` ${name}`}`, points: quantile(buckets, q) }));
+      });
     }
     if (by === '*') return answer.series.map((s) => ({ name: nameOf(s.labels, answer.series), points: s.points }));
     if (by) return summed(answer.series, by, answer.step_ms).map((line) => ({ ...line, name: line.name || `no ${by}` }));

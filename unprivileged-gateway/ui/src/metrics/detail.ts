@@ -12,8 +12,7 @@ import { isCounter, selector, splitting } from './series_semantics';
 const ROWS_MAX = 60;
 const FILTERS_MAX = 6;
 
-export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<string, SeriesName>, back: () => void): { el: HTMLElement; chart: MetricChart } {
-  const view: View = { by: '', where: {} };
+export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<string, SeriesName>, view: View, changed: () => void, back: () => void): { el: HTMLElement; chart: MetricChart } {
   const body = h('tbody');
   const note = h('p.dim');
   const drawn = (lines: Line[], answer: { cut: number }, show: (n: number) => string) => {
@@ -27,14 +26,15 @@ export function detail(context: PageContext, row: SeriesName, rows: ReadonlyMap<
   const change = (next: Partial<View>) => {
     Object.assign(view, next);
     chart.change({ ...view });
+    changed();
   };
-  const labels = splitting(row);
-  const choose = (label: string, options: [string, string][], pick: (value: string) => void) =>
-    h('label.pickone', null, h('span.dim', null, label), h('select', { 'aria-label': label, onchange: (e: Event) => pick((e.target as HTMLSelectElement).value) }, options.map(([value, title]) => h('option', { value }, title))));
+  const labels = splitting(row).filter((label) => label !== 'le');
+  const choose = (label: string, chosen: string | undefined, options: [string, string][], pick: (value: string) => void) =>
+    h('label.pickone', null, h('span.dim', null, label), h('select', { 'aria-label': label, onchange: (e: Event) => pick((e.target as HTMLSelectElement).value) }, options.map(([value, title]) => h('option', { value, selected: value === chosen }, title))));
   const bucket = /_bucket$/.test(row.name);
-  const split = choose('Split by', [['', bucket ? 'p50, p99' : 'what fits'], ...labels.filter((l) => !bucket || l !== 'le').map((l): [string, string] => [l, `${l} (${row.labels[l]?.length ?? 0})`]), ['*', 'nothing: each series']], (by) => change({ by }));
+  const split = choose('Split by', view.by, [['', bucket ? 'p50, p99' : 'what fits'], ...labels.map((l): [string, string] => [l, `${l} (${row.labels[l]?.length ?? 0})`]), ['*', 'nothing: each series']], (by) => change({ by }));
   const filters = labels.slice(0, FILTERS_MAX).map((label) =>
-    choose(label, [['', 'every'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])], (value) => {
+    choose(label, view.where[label], [['', 'every'], ...(row.labels[label] ?? []).map((v): [string, string] => [v, v || '(empty)'])], (value) => {
       const where = { ...view.where };
       if (value) where[label] = value;
       else delete where[label];

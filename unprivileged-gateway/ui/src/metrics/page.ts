@@ -10,12 +10,13 @@ import { PageLifecycle } from '../page_lifecycle';
 import { narrow } from '../theme';
 import { withView } from '../local_view_guard';
 import { dimmed, errorNotice } from '../placeholders';
-import { MetricChart } from './chart';
-import { curated, planOf, type Plan } from './host_dashboard';
+import { MetricChart, type View } from './chart';
+import { OWN_JOB, curated, planOf, type Plan } from './host_dashboard';
 import { detail } from './detail';
 import { isCounter } from './series_semantics';
 
 const NAMES_MAX = 500;
+const NAMES_HELD_MAX = 10_000;
 const CHARTS_STEP = 24;
 const TYPING_MS = 200;
 const NAMES_AGAIN_MS = 15_000;
@@ -40,6 +41,10 @@ class MetricsPage {
   private rows = new Map<string, SeriesName>();
   private charts: MetricChart[] = [];
   private inner = new PageLifecycle();
+  private limit = NAMES_MAX;
+  private view: View;
+  /** Only the names of this service's jobs. */
+  private readonly service: string;
   private count = CHARTS_STEP;
   private turn = 0;
   private drawnKey = '';
@@ -52,6 +57,8 @@ class MetricsPage {
     const { app, args, main, scope } = context;
     this.q = args.get('q') ?? '';
     this.name = args.get('name') ?? '';
+    this.service = args.get('service') ?? '';
+    this.view = { by: args.get('by') ?? '', where: Object.fromEntries(new URLSearchParams(args.get('where') ?? '')) };
     const input = field('Series name or help', this.q, () => typed(), 'metric-filter');
     const typed = debounce(TYPING_MS, () => this.search(input.input.value));
     context.filter(input.input);
@@ -65,7 +72,7 @@ class MetricsPage {
     scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
     void this.load();
     scope.every(NAMES_AGAIN_MS, () => this.drawnKey && app.time.live && void this.load());
-    scope.every(LOOK_MS, () => this.beat());
+    scope.every(LOOK_MS, () => this.tick());
   }
 
   private search(q: string): void {
@@ -77,18 +84,19 @@ class MetricsPage {
   }
 
   private keep(): void {
-    this.context.keep({ q: this.q, name: this.name });
+    this.context.keep({ q: this.q, name: this.name, service: this.service, by: this.view.by, where: String(new URLSearchParams(this.view.where)) });
   }
 
   private async load(): Promise<void> {
     const turn = ++this.turn;
     try {
-      const answer = await dimmed(this.list, getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_MAX }, this.context.scope.signal));
+      const answer = await dimmed(this.list, getJson<SeriesAnswer>('series', { q: this.q, limit: NAMES_HELD_MAX }, this.context.scope.signal));
       if (turn !== this.turn) return;
-      this.rows = new Map(answer.names.map((row) => [row.name, row]));
+      const isOwn = (row: SeriesName) => Number(row.labels['job']?.every((job) => job === OWN_JOB) ?? false);
+      const names = answer.names.filter((row) => !this.service || this.whereOf(row)['job']).sort((a, b) => isOwn(a) - isOwn(b));
+      this.rows = new Map(names.map((row) => [row.name, row]));
       const evicted = answer.covers.evicted ? `, ${format.int(answer.covers.evicted)} older evicted` : '';
-      const series = answer.names.reduce((sum, row) => sum + row.series, 0);
-      this.context.summary(answer.names.length ? `${format.int(answer.total)} names, ${format.int(series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}` : this.q ? 'no name matches' : 'nothing held yet');
+      this.context.summary(answer.names.length ? `${format.int(answer.total)} names, ${format.int(answer.series)} series, covers ${format.hourMinute(answer.covers.from_ms)} to now${evicted}` : this.q ? 'no name matches' : 'nothing held yet');
       text(this.found, answer.total > answer.names.length ? `${format.int(answer.total - answer.names.length)} more; type a part of the name` : '');
       this.drawList();
       const key = JSON.stringify([this.q, this.name, this.count, answer.names.map((row) => row.name)]);
@@ -104,12 +112,23 @@ class MetricsPage {
     const focused = document.activeElement instanceof HTMLElement && this.list.contains(document.activeElement) ? document.activeElement.dataset['key'] : undefined;
     const row = (key: string, title: string, note: string, mono: boolean) =>
       h('button.pick', { type: 'button', 'aria-pressed': String(this.name === key), 'data-key': key, title, onclick: () => this.choose(key) }, h('span.a', { class: mono ? 'mono' : '' }, h('span', null, title)), h('span.c', null, note));
-    const rows = [...this.rows.values()].map((r) => row(r.name, r.name, `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`, true));
-    fill(this.list, row('', this.q ? 'All that match' : 'At a glance', this.q ? `${this.rows.size} names` : 'host, gateway, then everything', false), rows, this.found);
+    const more = this.rows.size > this.limit && button(`${format.int(this.rows.size - this.limit)} more`, () => {
+      this.limit += NAMES_MAX;
+      this.drawList();
+    });
+    const rows = [...this.rows.values()].slice(0, this.limit).map((r) => row(r.name, r.name, `${r.type || 'no type'}${isCounter(r.type, r.name) ? ', shown as rate' : ''}, ${format.int(r.series)} series`, true));
+    fill(this.list, row('', this.q ? 'All that match' : 'At a glance', this.q ? `${this.rows.size} names` : 'host, gateway, then everything', false), rows, more, this.found);
     if (focused !== undefined) this.list.querySelector<HTMLElement>(`[data-key="${CSS.escape(focused)}"]`)?.focus();
   }
 
+  /** OTLP makes the job `namespace/name` of a service. */
+  private whereOf(row: SeriesName | undefined): View['where'] {
+    const job = row?.labels['job']?.find((one) => one === this.service || one.endsWith(`/${this.service}`));
+    return this.service && job ? { job } : {};
+  }
+
   private choose(name: string): void {
+    this.view = { by: '', where: this.whereOf(this.rows.get(name)) };
     this.name = name;
     this.keep();
     this.drawList();
@@ -126,21 +145,22 @@ class MetricsPage {
     const row = this.rows.get(this.name);
     if (row) {
       const context = { ...this.context, scope: this.inner };
-      const shown = detail(context, row, this.rows, () => this.choose(''));
+      const shown = detail(context, row, this.rows, this.view, () => this.keep(), () => this.choose(''));
       this.charts.push(shown.chart);
       fill(this.pane, shown.el);
       this.seer.observe(shown.chart.el);
       return;
     }
     if (this.name) return fill(this.pane, gone(this.name, () => this.choose('')));
+    if (this.service && !this.rows.size) return fill(this.pane, h('div.empty', null, h('p', null, `No series has the job ${this.service}. `, link('All metrics', '#/metrics'))));
     if (!this.rows.size) return fill(this.pane, this.q ? noMatch(() => this.clear()) : nothing());
-    const sections = this.q ? [] : curated([...this.rows.values()]);
+    const sections = this.q || this.service ? [] : curated([...this.rows.values()], this.context.app.status()?.node.name ?? '');
     const all = [...this.rows.values()];
     const rest = all.length - this.count;
     fill(
       this.pane,
       sections.map((s) => h('section.sec', null, head(s.title, s.note), this.grid(s.plans))),
-      h('section.sec', null, head(this.q ? 'Matches' : 'Everything', 'counters as rates; a name opens it'), this.grid(all.slice(0, this.count).map(planOf))),
+      h('section.sec', null, head(this.q ? 'Matches' : this.service || 'Everything', 'counters as rates; a name opens it'), this.grid(all.slice(0, this.count).map(planOf))),
       rest > 0 ? h('p.gap', null, button(`${format.int(Math.min(rest, CHARTS_STEP))} more of ${format.int(rest)}`, () => this.more())) : null,
     );
   }
@@ -162,7 +182,7 @@ class MetricsPage {
     const context = { ...this.context, scope: this.inner };
     const charts = plans.map((plan) => {
       const name = plan.of.length === 1 ? plan.of[0]?.name : undefined;
-      return new MetricChart(context, plan, this.rows, { by: '', where: {} }, name === undefined ? undefined : () => this.choose(name));
+      return new MetricChart(context, plan, this.rows, { by: '', where: this.whereOf(this.rows.get(name ?? '')) }, name === undefined ? undefined : () => this.choose(name));
     });
     this.charts.push(...charts);
     for (const chart of charts) this.seer.observe(chart.el);
@@ -178,7 +198,7 @@ class MetricsPage {
     }
   }
 
-  private beat(): void {
+  private tick(): void {
     if (!this.context.app.time.live) return;
     const every = isUserActive() ? CHART_AGAIN_MS : CHART_AGAIN_ALONE_MS;
     for (const chart of this.charts) {

@@ -4,6 +4,7 @@ import * as format from '../dom/format';
 
 const THIN = '\u2009';
 const KIB = 1024;
+const PER_SECOND: Record<string, number> = { seconds: 1, milliseconds: 1e3, ms: 1e3, microseconds: 1e6, nanoseconds: 1e9 };
 
 export type Labels = Record<string, string>;
 export type Series = RangeAnswer['series'][number];
@@ -27,11 +28,12 @@ export function unitOf(name: string, rate: boolean): Unit {
   const stem = name.replace(/_(total|sum|bucket|count)$/, '');
   if (/_(time|timestamp)_seconds$/.test(stem) && !rate && !/_io_time|_cpu_/.test(stem)) return { binary: false, text: moment, tick: format.tick };
   if (/_count$/.test(name)) return plain(rate ? '/s' : '');
-  if (/bytes$/.test(stem) || /^node_memory_(?!HugePages_)/.test(stem)) {
+  if (/(^|_)bytes$/.test(stem) || /^node_memory_(?!HugePages_)/.test(stem)) {
     const suffix = rate ? '/s' : '';
     return { binary: true, text: (n) => (Number.isFinite(n) ? bytes(n) + suffix : format.bytes(n)), tick: binaryTick };
   }
-  if (/seconds$/.test(stem)) return rate ? plain('') : { binary: false, text: format.dur, tick: shortSeconds };
+  const perSecond = PER_SECOND[/(?:^|_)([a-z]*seconds|ms)$/.exec(stem)?.[1] ?? ''];
+  if (perSecond) return { binary: false, text: (n) => (rate ? format.num : format.dur)(n / perSecond), tick: (n) => (rate ? format.tick : shortSeconds)(n / perSecond) };
   if (/(_ratio|_percent)$/.test(stem) && !rate) {
     const whole = /_percent$/.test(stem) ? 100 : 1;
     return { binary: false, text: (n) => format.percent(n / whole), tick: (n) => format.tick((n / whole) * 100) + THIN + '%' };
@@ -78,7 +80,9 @@ export function summed(series: readonly Series[], by: string, step_ms: number): 
   const slot = Math.max(1, step_ms / 2);
   const groups = new Map<string, Map<number, [number, number]>>();
   for (const one of series) {
-    const key = by ? (one.labels[by] ?? '') : '';
+    const value = one.labels[by] ?? '';
+    // "10" and "10.0" are one bound.
+    const key = by === 'le' && Number.isFinite(Number(value)) ? String(Number(value)) : value;
     const group = groups.get(key) ?? new Map<number, [number, number]>();
     groups.set(key, group);
     for (const [t, v] of one.points) {

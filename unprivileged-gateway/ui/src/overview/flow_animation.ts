@@ -1,4 +1,4 @@
-// The pipes between lanes and tank: two narrow canvases, so that a frame repaints little.
+// The pipes between lanes and gauge: two narrow canvases, so that a frame repaints little.
 //
 // Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once and stands still. With nothing flowing, or
 // reduced motion, nothing is drawn between the seconds. Positions are measured once a second, not per frame.
@@ -13,7 +13,7 @@ export type Valve = 'open' | 'refused' | 'shut-wait' | 'shut-risk';
 
 export interface Pipe {
   signal: SignalName;
-  /** Where it meets the lane or the destination, and where the tank: y in the window. */
+  /** Where it meets the lane or the destination, and where the gauge: y in the window. */
   outer(): number;
   inner(): number;
   /** Bytes a second; NaN or 0 is no flow. */
@@ -34,7 +34,7 @@ const FRAMES = 12;
 const UNATTENDED_EACH = 3;
 const DASH_PX: [number, number] = [7, 13];
 
-export function pipes(context: PageContext, root: HTMLElement, tank: HTMLElement, left: Pipe[], right: Pipe[]): (status: Status) => void {
+export function pipes(context: PageContext, root: HTMLElement, gauge: HTMLElement, left: Pipe[], right: Pipe[]): (status: Status) => void {
   const { scope } = context;
   const elLeft = h('canvas');
   const elRight = h('canvas');
@@ -49,7 +49,7 @@ export function pipes(context: PageContext, root: HTMLElement, tank: HTMLElement
   const place = () => {
     if (!root.isConnected || narrow()) return;
     const base = root.getBoundingClientRect();
-    const box = tank.getBoundingClientRect();
+    const box = gauge.getBoundingClientRect();
     const lane = root.querySelector('.lane')?.getBoundingClientRect();
     const outs = root.querySelector('.outs')?.getBoundingClientRect();
     if (!lane || !outs) return;

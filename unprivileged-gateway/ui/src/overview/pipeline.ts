@@ -1,5 +1,5 @@
-// Sources, tank, destinations: every pipe is a real flow, every closed valve a destination that does not take data.
-import type { DestinationStatus, SignalName, SourceStatus, Status } from '../api/types';
+// Sources, gauge, destinations: every pipe is a real flow, every closed valve a destination that does not take data.
+import type { DestinationStatus, SignalName, Status } from '../api/types';
 import type { PageContext } from '../app';
 import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
@@ -15,7 +15,7 @@ export const SIGNALS: readonly { name: SignalName; title: string; unit: string }
   { name: 'logs', title: 'Logs', unit: 'records/s' },
   { name: 'metrics', title: 'Metrics', unit: 'samples/s' },
   { name: 'traces', title: 'Traces', unit: 'spans/s' },
-  { name: 'profiles', title: 'Profiles', unit: 'stacks/s' },
+  { name: 'profiles', title: 'Profiles', unit: 'profiles/s' },
 ];
 
 /** For the width of a pipe into the local view, which takes records and counts no bytes. */
@@ -92,7 +92,7 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
     el.append(row);
     updates.push(() => {
       const refused = history.sourceRate(source, 'refused');
-      text(value, format.num(history.sourceRate(source, 'accepted')));
+      text(value, format.num(history.hasWholeInterval(signal.name) ? history.sourceRate(source, 'accepted') : NaN));
       text(note, refused > 0 ? `${format.num(refused)}/s refused, sender keeps it` : via);
       setAttributes(note, refused > 0 ? 'risk' : 'dim');
     });
@@ -105,12 +105,11 @@ function sourceLane(context: PageContext, status: Status, signal: (typeof SIGNAL
     });
   });
   if (!mine.length) el.append(h('div.src', null, h('span.dim', null, 'no source configured')));
-  const total = (sources: SourceStatus[]) => sources.reduce((sum, s) => sum + history.sourceRate(s, 'accepted'), 0);
   return {
     el,
     pipes: drawn,
     update() {
-      fill(rate, format.num(total(mine)), h('small', null, signal.unit));
+      fill(rate, format.num(history.acceptedRate(signal.name, context.app.time.now())), h('small', null, signal.unit));
       for (const update of updates) update();
     },
   };

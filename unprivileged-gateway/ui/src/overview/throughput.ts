@@ -21,7 +21,7 @@ export function strips(context: PageContext, first: Status): Part {
     const strip = new Strip(host, { scope, time: app.time, left: LEFT_PX, mode: 'area', series: () => series, label: `${signal.title}: accepted and delivered a second` });
     updates.push(() => {
       strip.update();
-      const now = accepted(context, signal.name, app.time.now() - 1000, 1000);
+      const now = app.history.acceptedRate(signal.name, app.time.now());
       text(value, `${format.num(now)} ${signal.unit}`);
       strip.relabel(`Now ${format.num(now)} ${signal.unit} accepted`);
     });

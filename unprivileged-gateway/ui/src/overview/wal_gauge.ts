@@ -1,4 +1,4 @@
-// The tank is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
+// The gauge is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
 // thresholds; the right edge is now. Drawn once a second.
 //
 // Limitation: a gateway whose history has the total only (`waiting_bytes` without `waiting.logs` …) leaves the water of the time before
@@ -10,7 +10,7 @@ import { setAttributes, fill, h, text } from '../dom/element';
 import * as format from '../dom/format';
 import { keyValues } from '../dom/parts';
 import { hideTip, showTip } from '../dom/tip';
-import { isView, assessHealth, keepsLocal, secondsToFull } from '../health';
+import { isView, assessHealth, keepsLocal, secondsToFull, secondsToRefusal } from '../health';
 import { paceOf } from '../fill_rate';
 import { alpha, token } from '../theme';
 import type { Part } from './page';
@@ -26,7 +26,7 @@ export function walGauge(context: PageContext): Part {
   const share = h('span');
   const room = h('span');
   const water = h('canvas');
-  const el = h('div.tank', { role: 'img', 'data-testid': 'tank' }, water, h('div.read', null, big, share, room));
+  const el = h('div.gauge', { role: 'img', 'data-testid': 'gauge' }, water, h('div.read', null, big, share, room));
   const drawing = canvas(water, scope, (g, w, hgt) => {
     const status = app.status();
     if (status) draw(g, w, hgt, status, context);
@@ -49,7 +49,7 @@ export function walGauge(context: PageContext): Part {
       fill(big, format.bytes(waiting), h('small', null, 'waiting, all of it on disk'));
       text(share, shareOf(waiting, status, oldest));
       const full_s = secondsToFull(status, pace);
-      const alone_s = (status.storage.max_bytes - status.storage.bytes) / pace.inflow_bps;
+      const alone_s = secondsToRefusal(status, pace.inflow_bps);
       const health = assessHealth(status, pace);
       const line = roomFor(status, full_s, alone_s, health.state !== 'ok');
       text(room, line);
@@ -67,10 +67,10 @@ function shareOf(waiting: number, status: Status, oldest_s: number): string {
 }
 
 function roomFor(status: Status, full_s: number, alone_s: number, troubled: boolean): string {
-  if (status.storage.state === 'closed' || status.storage.state === 'full') return 'Full';
+  if (status.storage.state === 'closed' || status.storage.state === 'full' || full_s === 0) return 'Full';
   if (keepsLocal(status)) return 'No destination: only the local view reads along';
   if (Number.isFinite(full_s) && troubled) return `Room for ${format.dur(full_s)} more at this rate`;
-  return Number.isFinite(alone_s) ? `Room for ${format.dur(alone_s)} with every destination down` : 'Nothing flows in';
+  return Number.isFinite(alone_s) ? `Room for ${format.dur(alone_s)} with every destination down` : 'Next to nothing flows in';
 }
 
 function draw(g: CanvasRenderingContext2D, w: number, hgt: number, status: Status, context: PageContext): void {

@@ -82,7 +82,7 @@ class ProbeView {
 
   private build(status: ProbeStatus): void {
     const strips = cpuStrips({ ...this.context, scope: this.inner }, status.cpus.map((c) => c.cpu));
-    const boxes = { ends: h('div.bars'), endsNote: h('span.note'), lost: h('tbody'), cost: h('div'), log: h('div'), features: h('tbody'), caps: h('tbody'), rights: h('div'), proofs: h('tbody'), nursery: h('div'), idle: h('p.dim') };
+    const boxes = { ends: h('div.bars'), endsNote: h('span.note'), lost: h('tbody'), cost: h('div'), log: h('div'), features: h('tbody'), caps: h('tbody'), rights: h('div'), proofs: h('tbody'), sandbox: h('div'), idle: h('p.dim') };
     const table = (heads: string[], body: HTMLElement, label: string) => h('div.tw', { tabindex: '0', role: 'region', 'aria-label': label }, h('table', null, h('thead', null, h('tr', null, heads.map((t, i) => h(i && /since|bytes/i.test(t) ? 'th.r' : 'th', null, t)))), body));
     fill(
       this.body,
@@ -104,7 +104,7 @@ class ProbeView {
           h('section.sec', null, head('Cost'), boxes.cost),
           h('section.sec', null, head('Log bytes'), boxes.log),
           h('section.sec', null, head('Features'), table(['Feature', 'State'], boxes.features, 'Features')),
-          h('section.sec', null, head('Parser sandbox', 'the process that starts the parsers of program files'), boxes.nursery),
+          h('section.sec', null, head('Parser sandbox', 'the process that starts the parsers of program files'), boxes.sandbox),
         ),
       ),
     );
@@ -122,7 +122,7 @@ class ProbeView {
         fill(boxes.caps, capRows(now));
         fill(boxes.rights, keyValues(rights(now)));
         fill(boxes.proofs, proofRows(now));
-        fill(boxes.nursery, keyValues(nursery(now, off)));
+        fill(boxes.sandbox, keyValues(sandbox(now, off)));
       },
     };
   }
@@ -229,7 +229,7 @@ function proofRows(status: ProbeStatus): HTMLElement[] {
   return status.dropped_proof.map(([what, refused]) => h('tr', { 'data-testid': 'proof' }, h('td.wrap.mono', null, what), h('td', null, stateMark(refused ? 'ok' : 'risk'), refused ? 'refused, as wanted' : 'allowed, which it should not be')));
 }
 
-function nursery({ nursery: n }: ProbeStatus, off: { reason: string } | undefined): [string, HTMLElement | string][] {
+function sandbox({ nursery: n }: ProbeStatus, off: { reason: string } | undefined): [string, HTMLElement | string][] {
   return [
     ['State', h('span', null, stateMark(n.alive ? 'ok' : off ? 'off' : 'wait'), n.alive ? ' alive' : off ? ' not needed while nothing is sampled' : ' gone: programs that start now get no table')],
     ['Parsers run', format.int(n.parsers_run)],

@@ -2,7 +2,7 @@
 //
 // The canvas sticks to the top of a box that scrolls; each drawing walks down from the zoomed node and leaves out what is narrower than
 // half a pixel, off to a side, or in a row that is scrolled away. Origin is colour and pattern: a kernel frame has a bar along its
-// foot, Python a row of dots, a truncated one is hatched. Arrows walk the frames and speak; the table beside it holds the same numbers.
+// foot, a runtime's frame a row of dots, a truncated one is hatched. Arrows walk the frames and speak; the table beside it holds the same numbers.
 import { canvas, font, type Canvas } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
@@ -18,7 +18,7 @@ const LABEL_LEAST_PX = 34;
 const LABEL_PX = 11.5;
 const NARROWEST_LETTER_PX = 3;
 const TIP_NAME_MAX = 400;
-const COLORS = ['--f-user', '--f-kernel', '--f-python', '--f-cut'];
+const COLORS = ['--f-user', '--f-kernel', '--f-python', '--f-cut', '--f-java', '--f-javascript', '--f-php', '--f-ruby'];
 
 export interface FlameOptions {
   scope: PageLifecycle;
@@ -169,7 +169,7 @@ export class Flame {
     }
     g.fillStyle = alpha(token('--f-text'), 0.6);
     if (kind === KERNEL) g.fillRect(x, y + ROW_PX - 3, width, 2);
-    else if (kind === PYTHON) for (let at = x + 1; at < x + width - 1; at += 5) g.fillRect(at, y + ROW_PX - 3, 2, 2);
+    else if (kind === PYTHON || kind > TRUNCATED) for (let at = x + 1; at < x + width - 1; at += 5) g.fillRect(at, y + ROW_PX - 3, 2, 2);
   }
 
   private at(event: PointerEvent | MouseEvent): number {

@@ -6,7 +6,7 @@ import type { ProbeAnswer, ProcessesAnswer, ProfileAnswer } from '../api/types';
 import { Strip } from '../chart/strip';
 import { fill, h, text, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { button, debounce, field, link, segments } from '../dom/parts';
+import { button, debounce, field, link, segments, toast } from '../dom/parts';
 import { endTitle, whole } from '../probe/caps';
 import { probeMissingNotice, disconnected } from '../probe/state';
 import { narrow } from '../theme';
@@ -16,6 +16,10 @@ import { Flame } from './flame';
 import { ProcessList, type Picked } from './processes';
 import { legend, ranked, callersAndCallees, topTable } from './tables';
 import { around, buildTree, keyOf, matched, matching, nameAt, pathTo, same, type Fn, type Tree } from './tree';
+import { routeOf } from '../shell/router';
+import { bodyOf, save } from '../shell/save';
+import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
+import { comparison } from './compare';
 
 const TYPING_MS = 200;
 /** The probe sends a window each 15 s; more often there is nothing new. */
@@ -42,6 +46,15 @@ export const profiles: Page = {
 class ProfilesPage {
   private picked: Picked;
   private q: string;
+  private pod: string;
+  private kind: '' | 'off_cpu';
+  /** The range that the shown one is compared with. */
+  private baseline: Range | null;
+  private baselineTree: Tree | null = null;
+  private readonly legend = h('div');
+  private readonly kinds: HTMLElement;
+  private readonly traces = h('a.btn', null, 'Traces');
+  private readonly compare = button('Compare', () => this.toggleBaseline());
   private view: View = 'all';
   private range: [number, number] | null = null;
   private answer: ProfileAnswer | null = null;
@@ -71,6 +84,15 @@ class ProfilesPage {
     const { app, args, main, scope } = context;
     this.picked = { service: args.get('service') ?? '', pid: args.get('pid') ?? '' };
     this.q = args.get('q') ?? '';
+    this.pod = args.get('pod') ?? '';
+    this.kind = args.get('kind') === 'off_cpu' ? 'off_cpu' : '';
+    [this.range, this.baseline] = [rangeFromArg(args.get('time')), rangeFromArg(args.get('baseline'))];
+    this.path = args.get('zoom')?.split('\n') ?? [];
+    this.kinds = segments('Kind', [['', 'CPU'], ['off_cpu', 'Asleep']], this.kind, (kind) => {
+      this.kind = kind;
+      this.pick(this.picked);
+    }).el;
+    const saving = (format: string, name: string) => button(`Save ${format}`, () => save(name, bodyOf('profile', { ...this.bounds(), ...this.who(), format })), 'hide-s');
     this.list = new ProcessList(() => this.picked, (next) => this.pick(next));
     this.flame = new Flame({ scope, zoomed: (node) => this.zoomed(node), period_ns: () => this.answer?.period_ns ?? 0 });
     this.views = segments<View>('View', [['all', 'All'], ['callers', 'Callers'], ['callees', 'Callees']], 'all', (v) => this.look(v));
@@ -83,8 +105,8 @@ class ProfilesPage {
       null,
       this.notice,
       h('div.hist', null, chart),
-      h('div.toolbar.bare', null, h('div.grow', null, search.el), this.share, this.views.el, h('span.push', null, this.cover)),
-      h('div.under', null, legend(), this.cut),
+      h('div.toolbar.bare', null, h('div.grow', null, search.el), this.share, this.views.el, this.kinds, this.compare, this.traces, saving('pprof', 'profile.pb.gz'), saving('folded', 'profile.folded')),
+      h('div.under', null, this.legend, this.cover, this.cut),
       this.crumbs,
       this.flame.el,
       this.table,
@@ -95,7 +117,7 @@ class ProfilesPage {
     scope.add(app.time.changed.on(() => this.timeChanged()));
     scope.add(app.stream.changed.on((state) => state === 'live' && void this.load()));
     void this.load();
-    scope.every(1_000, () => this.beat());
+    scope.every(1_000, () => this.tick());
   }
 
   private layout(): HTMLElement {
@@ -112,27 +134,52 @@ class ProfilesPage {
     return t?.step_ms ? (t.cores[Math.floor((ms - t.t0_ms) / t.step_ms)] ?? NaN) : NaN;
   }
 
-  private bounds(): Query {
-    const [from, to] = this.range ?? this.context.app.time.bounds();
-    return this.range || !this.context.app.time.live ? { from_ms: Math.round(from), to_ms: Math.round(to) } : { from_ms: Math.round(from) };
+  private bounds(range = this.range): Query {
+    const [from, to] = range ?? this.context.app.time.bounds();
+    return range || !this.context.app.time.live ? { from_ms: Math.round(from), to_ms: Math.round(to) } : { from_ms: Math.round(from) };
   }
 
   /** Processes of the window, the graph of what is picked and, without either, why there is nothing. */
+  private who(): Record<string, string> {
+    return { ...this.picked, pod: this.pod, kind: this.kind };
+  }
+
+  /** What is shown becomes the baseline; the user then draws another range. */
+  private toggleBaseline(): void {
+    this.baseline = this.baseline ? null : (this.range ?? this.context.app.time.bounds());
+    if (this.baseline) toast('This range is the baseline. Drag over another one in the chart.');
+    void this.load();
+  }
+
+  private drawTools(): void {
+    const processes = this.processes?.groups.filter((g) => g.service === this.picked.service).flatMap((g) => g.processes) ?? [];
+    const names = new Set(processes.filter((p) => !this.picked.pid || String(p.pid) === this.picked.pid).map((p) => p.service ?? ''));
+    const [service = this.picked.service] = names.size > 1 ? [''] : names;
+    this.traces.href = routeOf('traces', { service, time: rangeToArg(this.range), order: 'slow' });
+    this.kinds.hidden = !this.kind && !this.probe?.hello?.features.some((f) => f.name === 'off_cpu' && f.on);
+    this.compare.setAttribute('aria-pressed', String(this.baseline !== null));
+    text(this.compare, this.baseline ? `Baseline ${this.baseline.map((ms) => format.time(ms)).join(' to ')}` : 'Compare');
+  }
+
   private async load(): Promise<void> {
     const turn = ++this.turn;
     this.requested = Date.now();
+    this.keep();
+    const [from_ms, to_ms] = this.baseline?.map(Math.round) ?? [];
     const { signal } = this.context.scope;
     try {
-      const [processes, profile, probe] = await dimmed(
+      const [processes, profile, probe, baseline] = await dimmed(
         this.flame.el,
         Promise.all([
-          getJson<ProcessesAnswer>('processes', this.bounds(), signal),
-          getJson<ProfileAnswer>('profile', { ...this.bounds(), service: this.picked.service, pid: this.picked.pid }, signal),
+          getJson<ProcessesAnswer>('processes', { ...this.bounds(this.baseline ? null : this.range), kind: this.kind }, signal),
+          getJson<ProfileAnswer>('profile', { ...this.bounds(), ...this.who() }, signal),
           // Only gives the reason: a gateway that cannot answer it still shows what it holds.
           getJson<ProbeAnswer>('probe', {}, signal).catch(() => null),
+          this.baseline && getJson<ProfileAnswer>('profile', { from_ms, to_ms, ...this.who(), baseline: 1 }, signal),
         ]),
       );
       if (turn !== this.turn) return;
+      this.baselineTree = baseline && buildTree(baseline);
       this.learn(processes, profile, probe);
     } catch (cause) {
       if (signal.aborted || turn !== this.turn) return;
@@ -151,6 +198,8 @@ class ProfilesPage {
     const evicted = covers.evicted ? `, ${format.int(covers.evicted)} older evicted` : '';
     this.context.summary(`${format.int(processes.groups.length)} services, covers ${format.hourMinute(covers.from_ms)} to ${format.hourMinute(covers.to_ms)}${evicted}`);
     this.tree = buildTree(profile);
+    fill(this.legend, legend(this.tree));
+    this.drawTools();
     this.fns = ranked(this.tree);
     if (this.key >= 0 && !this.fns.some((fn) => fn.key === this.key)) this.key = -1;
     this.strip.update();
@@ -180,10 +229,12 @@ class ProfilesPage {
   private drawCovers(profile: ProfileAnswer): void {
     const [from, to] = this.range ?? [Math.max(profile.covers.from_ms, this.context.app.time.bounds()[0]), profile.covers.to_ms];
     const small = profile.cut ? `, ${format.int(profile.cut)} small frames left out` : '';
-    fill(this.cover, `${format.time(from)} to ${format.time(to)}, ${format.int(profile.samples)} samples, ${format.dur((profile.samples * profile.period_ns) / 1e9)} of CPU${small}`, this.range ? [' ', button('Whole window', () => this.brush(null, true), 'ghost')] : null);
+    fill(this.cover, this.range && 'profiles that overlap ', `${format.time(from)} to ${format.time(to)}, ${format.int(profile.samples)} samples, ${format.dur((profile.samples * profile.period_ns) / 1e9)} ${this.kind ? 'asleep' : 'of CPU'}${small}`, this.range ? [' ', button('Whole window', () => this.brush(null, true), 'ghost')] : null);
     const reasons = Object.entries(profile.ends).filter(([name, n]) => !whole(name) && n > 0).sort((a, b) => b[1] - a[1]);
     const sum = reasons.reduce((all, [, n]) => all + n, 0);
     const named = reasons.slice(0, REASONS_SHOWN).map(([name, n]) => `${endTitle(name)} ${format.percent(n / (profile.samples || 1))}`);
+    const unreadable = this.probe?.status?.files_refused.some((c) => c.name === 'executable_no_permission' && c.value > 0);
+    if (unreadable && sum > profile.samples / 4) named.push('the probe may not read some programs: open their folders to other users');
     text(this.cut, profile.samples ? (sum ? `${format.percent(sum / profile.samples)} of samples are truncated: ${named.join(', ')}` : 'every stack is complete') : '');
   }
 
@@ -211,7 +262,7 @@ class ProfilesPage {
     const fn = this.fn();
     if (!tree || !this.answer) return;
     const choose = (key: number) => this.choose(key);
-    fill(this.table, this.view !== 'all' && fn ? callersAndCallees(tree, fn, choose) : topTable(tree, this.fns, this.q, this.answer.period_ns, choose));
+    fill(this.table, this.view !== 'all' && fn ? callersAndCallees(tree, fn, choose) : this.baselineTree ? comparison(this.baselineTree, tree, this.q) : topTable(tree, this.fns, this.q, this.answer.period_ns, choose));
   }
 
   private drawShare(): void {
@@ -240,6 +291,7 @@ class ProfilesPage {
     const tree = this.shown;
     if (!tree) return;
     this.path = pathTo(tree, node).slice(1).map((n) => nameAt(tree, n));
+    this.keep();
     if (node > 0) this.key = keyOf(tree, node);
     this.drawCrumbs(node);
     if (this.view !== 'all') this.drawTable();
@@ -270,15 +322,15 @@ class ProfilesPage {
   }
 
   private pick(picked: Picked): void {
+    if (picked !== this.picked) this.pod = '';
     this.picked = picked;
     this.path = [];
-    this.keep();
     this.list.draw();
     void this.load();
   }
 
   private keep(): void {
-    this.context.keep({ service: this.picked.service, pid: this.picked.pid, q: this.q });
+    this.context.keep({ ...this.who(), q: this.q, time: rangeToArg(this.range), baseline: rangeToArg(this.baseline), zoom: this.path.join('\n') });
   }
 
   private brush(range: [number, number] | null, done: boolean): void {
@@ -294,7 +346,7 @@ class ProfilesPage {
     void this.load();
   }
 
-  private beat(): void {
+  private tick(): void {
     const { live } = this.context.app.time;
     if (!live) return;
     this.strip.update();

@@ -23,12 +23,12 @@ export function topTable(tree: Tree, all: readonly Fn[], q: string, period_ns: n
       h('td.clip.mono', { title: fn.file ? `${fn.name}\n${fn.file}` : fn.name }, h('button.open', { type: 'button', onclick: () => choose(fn.key) }, h('bdi', null, fn.name))),
       h('td.dim', null, swatch(fn.kind), h('span.hide-s', { 'aria-hidden': 'true' }, KINDS[fn.kind])),
       h('td.r', null, format.percent(fn.self / whole, 2)),
-      h('td.hide-s', { 'aria-hidden': 'true' }, h('span.bar', { class: `k${fn.kind}`, style: { width: `${Math.max(1, (fn.self / most) * BAR_PX)}px` } })),
+      h('td.hide-s', { 'aria-hidden': 'true' }, h('span.self-bar', { class: `k${fn.kind}`, style: { width: `${Math.max(1, (fn.self / most) * BAR_PX)}px` } })),
       h('td.r', null, format.percent(fn.total / whole, 2)),
       h('td.r.hide-s', null, format.dur((fn.self * period_ns) / 1e9)),
     );
   return [
-    h('table', { 'aria-label': 'Functions by the CPU they use themselves' }, h('thead', null, h('tr', null, h('th', null, 'Function'), h('th', null, 'Origin'), h('th.r', { 'aria-sort': 'descending' }, 'Self'), h('th.hide-s', null, h('span.vh', null, 'Self as a bar')), h('th.r', null, 'Total'), h('th.r.hide-s', null, 'CPU time'))), h('tbody', null, rows.map(row))),
+    h('table', { 'aria-label': 'Functions by the CPU they use themselves' }, h('thead', null, h('tr', null, h('th', null, 'Function'), h('th', null, 'Origin'), h('th.r', { 'aria-sort': 'descending' }, 'Self'), h('th.hide-s', null, h('span.vh', null, 'Self as a bar')), h('th.r', null, 'Total'), h('th.r.hide-s', null, 'Time'))), h('tbody', null, rows.map(row))),
     found.length > ROWS_MAX ? h('p.dim.pad', null, `${format.int(found.length - ROWS_MAX)} more; the search narrows.`) : null,
   ];
 }
@@ -63,6 +63,6 @@ export function callersAndCallees(tree: Tree, fn: Fn, choose: (key: number) => v
 export const ranked = functions;
 
 /** The origins that occur, each with its colour, pattern and word. */
-export function legend(): HTMLElement {
-  return h('div.legend', null, KINDS.map((word, kind) => h('span', null, h('span.fsw', { class: `k${kind}`, 'aria-hidden': 'true' }), word)));
+export function legend(tree: Tree): HTMLElement {
+  return h('div.legend', null, KINDS.map((word, kind) => tree.kind.includes(kind) && h('span', null, h('span.fsw', { class: `k${kind}`, 'aria-hidden': 'true' }), word)));
 }

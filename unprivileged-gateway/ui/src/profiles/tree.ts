@@ -9,8 +9,8 @@ export const USER = 0;
 export const KERNEL = 1;
 export const PYTHON = 2;
 export const TRUNCATED = 3;
-export const KINDS = ['program', 'kernel', 'Python', 'truncated'] as const;
-const KIND_COUNT = 4;
+export const KINDS = ['program', 'kernel', 'Python', 'truncated', 'Java', 'JavaScript', 'PHP', 'Ruby'] as const;
+const KIND_COUNT = KINDS.length;
 /** Most nodes of a tree made here, as many as the gateway sends. */
 const NODES_MAX = 50_000;
 

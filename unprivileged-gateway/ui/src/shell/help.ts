@@ -3,7 +3,9 @@ import { h } from '../dom/element';
 import { KEYS } from './keyboard';
 
 const JUMPS: readonly (readonly [string, string])[] = [
+  ['g s', 'Services'],
   ['g o', 'Overview'],
+  ['g u', 'Usage'],
   ['g p', 'Profiles'],
   ['g l', 'Logs'],
   ['g t', 'Traces'],

@@ -1,5 +1,6 @@
 // `/` or Ctrl K: type a part of a name, go there.
 import { fill, h } from '../dom/element';
+import { debounce } from '../dom/parts';
 
 export interface Entry {
   group: string;
@@ -9,6 +10,7 @@ export interface Entry {
 }
 
 const SHOWN = 40;
+const TYPING_MS = 150;
 
 export class Palette {
   readonly el = h('dialog', { id: 'palette', 'aria-label': 'Search or go to' });
@@ -18,7 +20,7 @@ export class Palette {
   private readonly list = h('ul', { role: 'listbox', id: 'palette-list', 'aria-label': 'Results' });
   private readonly input = h('input', {
     type: 'text',
-    placeholder: 'Page, destination, service, action',
+    placeholder: 'Page, service, metric, target, process, trace id',
     role: 'combobox',
     'aria-expanded': 'true',
     'aria-controls': 'palette-list',
@@ -29,7 +31,12 @@ export class Palette {
     onkeydown: (e: KeyboardEvent) => this.key(e),
   });
 
-  constructor(private readonly entries: () => Entry[]) {
+  private readonly typed = debounce(TYPING_MS, () => void this.searchData());
+
+  constructor(
+    private readonly entries: () => Entry[],
+    private readonly lookUp: (text: string) => Promise<Entry[]>,
+  ) {
     const foot = h('div.foot', null, h('span', null, h('kbd', null, '↑'), ' ', h('kbd', null, '↓'), ' choose'), h('span', null, h('kbd', null, 'Enter'), ' go'), h('span', null, h('kbd', null, 'Esc'), ' close'));
     this.el.append(this.input, this.list, foot);
     this.el.addEventListener('click', (e) => {
@@ -50,6 +57,16 @@ export class Palette {
     const words = this.input.value.trim().toLowerCase().split(/\s+/).filter(Boolean);
     this.found = rank(this.all, words).slice(0, SHOWN);
     this.at = 0;
+    this.draw();
+    this.typed();
+  }
+
+  private async searchData(): Promise<void> {
+    const [text, before] = [this.input.value.trim().toLowerCase(), this.found];
+    if (text.length < 2 || !this.el.open) return;
+    const more = await this.lookUp(text);
+    if (this.found !== before) return;
+    this.found = [...before, ...more];
     this.draw();
   }
 

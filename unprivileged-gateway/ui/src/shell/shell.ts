@@ -5,7 +5,7 @@ import * as format from '../dom/format';
 import { icon, mark } from '../dom/icon';
 import { segments, setMark, stateMark } from '../dom/parts';
 import { hideTip } from '../dom/tip';
-import { assessHealth, nameOf, type Health } from '../health';
+import { assessHealth, fullest, nameOf, type Health } from '../health';
 import { paceOf } from '../fill_rate';
 import { PageLifecycle } from '../page_lifecycle';
 import { prefersReducedMotion, flipTheme } from '../theme';
@@ -15,9 +15,13 @@ import { listenKeys } from './keyboard';
 import { Palette, type Entry } from './palette';
 import { linkNotice } from './notice';
 import { readRoute, rewrite, routeOf } from './router';
+import { requests, saved } from '../api/saved';
+import { lookUp } from './lookup';
+import { save, viewAsHtml } from './save';
 
 export class Shell {
   private current: PageName = 'overview';
+  private args: Record<string, string> = {};
   private scope = new PageLifecycle();
   private filter: HTMLInputElement | null = null;
   private readonly main = h('main.main', { id: 'main', tabindex: '-1' });
@@ -38,7 +42,7 @@ export class Shell {
   private readonly rail: HTMLElement;
   private readonly frame: HTMLElement;
   private readonly help = helpDialog();
-  private readonly palette = new Palette(() => this.entries());
+  private readonly palette = new Palette(() => this.entries(), (text) => lookUp(text, this.app.status()?.view.enabled === true));
 
   constructor(
     private readonly app: App,
@@ -66,8 +70,8 @@ export class Shell {
   }
 
   private buildBar(): HTMLElement {
-    const tool = (name: 'search' | 'theme' | 'help', label: string, run: () => void) => h('button.btn.icon', { type: 'button', class: name === 'help' ? 'wide' : '', 'aria-label': label, title: label, onclick: run }, icon(name));
-    const right = h('div.tools', null, this.pill, tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()), tool('theme', 'Light or dark (t)', flipTheme), tool('help', 'Keyboard (?)', () => this.help.showModal()));
+    const tool = (name: 'search' | 'theme' | 'save' | 'help', label: string, run: () => void) => h('button.btn.icon', { type: 'button', class: name === 'help' || name === 'save' ? 'wide' : '', 'aria-label': label, title: label, onclick: run }, icon(name));
+    const right = h('div.tools', null, this.pill, tool('search', 'Search or go to (/ or Ctrl K)', () => this.palette.open()), saved ? null : tool('save', 'Save this view as one HTML file', () => this.save()), tool('theme', 'Light or dark (t)', flipTheme), tool('help', 'Keyboard (?)', () => this.help.showModal()));
     return h('header.bar', null, this.menu, this.title, this.sum, this.times, right);
   }
 
@@ -76,13 +80,16 @@ export class Shell {
       this.enter();
       this.main.focus({ preventScroll: true });
     });
-    this.app.time.changed.on(() => this.drawTools());
+    this.app.time.changed.on(() => {
+      this.drawTools();
+      this.keep(this.args);
+    });
     this.app.stream.status.on(() => {
       if (document.hidden) return;
       if (!prefersReducedMotion()) this.dot.classList.toggle('beat');
-      this.beat();
+      this.drawStatus();
     });
-    this.app.stream.changed.on(() => this.beat());
+    this.app.stream.changed.on(() => this.drawStatus());
     listenKeys({
       palette: () => this.palette.open(),
       help: () => this.help.showModal(),
@@ -102,6 +109,10 @@ export class Shell {
     this.scope.end();
     this.scope = new PageLifecycle();
     this.current = name;
+    this.args = Object.fromEntries(args);
+    this.app.time.fromArgs(args);
+    this.keep(this.args);
+    requests.clear();
     this.filter = null;
     this.app.time.setCross(null);
     hideTip();
@@ -111,7 +122,7 @@ export class Shell {
     this.main.scrollTop = 0;
     text(this.title, page.title);
     text(this.sum, '');
-    this.times.hidden = page.timeless === true;
+    this.times.hidden = page.timeless === true || saved !== null;
     for (const [key, { a }] of this.links) key === name ? a.setAttribute('aria-current', 'page') : a.removeAttribute('aria-current');
     this.drawTools();
     page.mount({
@@ -121,19 +132,19 @@ export class Shell {
       args,
       summary: (line) => text(this.sum, line),
       filter: (input) => (this.filter = input),
-      keep: (state) => rewrite(name, state),
+      keep: (state) => this.keep(state),
     });
-    this.beat();
+    this.drawStatus();
   }
 
-  private beat(): void {
+  private drawStatus(): void {
     const { link } = this.app.stream;
     const status = this.app.status();
     this.frame.classList.toggle('stale', link === 'gone' || link === 'unauthorised');
     this.drawNotice();
     const health = status ? assessHealth(status, paceOf(status, this.app.history)) : null;
     this.drawPill(health);
-    const badge = health && health.state !== 'ok' && status ? format.percent(status.storage.bytes / status.storage.max_bytes, 0) : '';
+    const badge = health && health.state !== 'ok' && status ? `${format.percent(fullest(status), 0)} full` : '';
     const overview = this.links.get('overview');
     if (overview) {
       text(overview.n, badge);
@@ -153,7 +164,7 @@ export class Shell {
     const key = `${link} ${why}`;
     if (this.notice.dataset['key'] === key) return;
     this.notice.dataset['key'] = key;
-    fill(this.notice, linkNotice(this.app.stream, this.app.status()));
+    fill(this.notice, saved ? h('div.banner', null, `Saved at ${new Date(saved.now_ms).toISOString()}; it holds this view only.`) : linkNotice(this.app.stream, this.app.status()));
   }
 
   private drawPill(health: Health | null): void {
@@ -170,6 +181,15 @@ export class Shell {
     this.live.setAttribute('aria-pressed', String(this.app.time.live));
     const label = this.live.lastElementChild;
     if (label) text(label, this.app.time.live ? 'Live' : 'Paused');
+  }
+
+  private keep(args: Record<string, string>): void {
+    this.args = args;
+    rewrite(this.current, { ...args, ...this.app.time.toArgs() });
+  }
+
+  private save(): void {
+    save(`bulkhead-${this.current}.html`, viewAsHtml(this.app));
   }
 
   private pause(): void {
@@ -200,6 +220,7 @@ export class Shell {
       ...(status?.destinations ?? []).map((d) => ({ group: 'Send', name: nameOf(d), hint: d.url ?? d.state, run: go('#/overview') })),
       { group: 'Logs', name: 'Errors', hint: 'level error', run: go(routeOf('logs', { level: 'error' })) },
       { group: 'Traces', name: 'Failed traces', hint: 'status error', run: go(routeOf('traces', { show: 'error' })) },
+      { group: 'Do', name: 'Save this view', hint: 'as one HTML file', run: () => this.save() },
       { group: 'Do', name: 'Light or dark', hint: 't', run: flipTheme },
       { group: 'Do', name: this.app.time.live ? 'Pause' : 'Go live', hint: 'space', run: () => this.pause() },
       { group: 'Do', name: 'Keyboard help', hint: '?', run: () => this.help.showModal() },

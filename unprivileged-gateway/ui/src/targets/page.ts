@@ -8,6 +8,8 @@ import * as format from '../dom/format';
 import { debounce, field, head, keyValues, copyableBlock, segments, stateMark } from '../dom/parts';
 import { dimmed, skeleton, errorNotice } from '../placeholders';
 import { keyOf, TargetList, WINDOW } from './list';
+import { PageLifecycle } from '../page_lifecycle';
+import { inspect } from './inspect';
 
 const TYPING_MS = 150;
 const AGAIN_MS = 5_000; // what is seen is requested again this often,
@@ -40,6 +42,8 @@ class TargetsPage {
   private readonly jobs = h('div.jobs', { role: 'group', 'aria-label': 'Jobs' });
   private readonly detail = h('div.detail', { role: 'region', 'aria-label': 'Selected target', tabindex: '0' });
   private readonly shows;
+  /** Of the open target; only its facts change with each answer. */
+  private opened = { key: '', scope: new PageLifecycle(), facts: h('div') };
 
   constructor(private readonly context: PageContext) {
     const { app, args, main, scope } = context;
@@ -58,6 +62,7 @@ class TargetsPage {
     this.list.showMessage(skeleton([300]));
     fill(this.detail, h('p.dim.pad', null, 'Choose a target.'));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load(0)));
+    scope.add(() => this.opened.scope.end());
     let turns = 0;
     scope.every(AGAIN_MS, () => {
       if (turns++ % AGAIN_EACH === 0 || isUserActive()) void this.load(Math.floor(this.list.first / WINDOW) * WINDOW);
@@ -91,6 +96,7 @@ class TargetsPage {
       if (turn !== this.turn) return;
       this.pending = -1;
       this.sum(data.jobs);
+      this.detail.hidden = !data.total;
       if (this.show === 'dropped') return this.list.showMessage(dropped(data));
       if (!data.total) return this.list.showMessage(data.jobs.length ? this.noMatch() : nothing());
       this.list.show(offset, data.activeTargets, data.total);
@@ -111,7 +117,13 @@ class TargetsPage {
     this.selected = keyOf(target);
     if (byReader) this.keep();
     this.list.mark(this.selected);
-    fill(this.detail, details(target));
+    if (this.opened.key !== this.selected) {
+      this.opened.scope.end();
+      const { scope, facts } = (this.opened = { key: this.selected, scope: new PageLifecycle(), facts: h('div') });
+      const sections = [h('section.sec', null, inspect({ ...this.context, scope }, target)), labels('Labels of its series', target.labels), labels('Before relabelling', target.discoveredLabels)];
+      fill(this.detail, h('div.pad', { 'data-testid': 'target-details' }, facts, sections));
+    }
+    fill(this.opened.facts, details(target));
   }
 
   private sum(jobs: readonly ScrapeJob[]): void {
@@ -151,25 +163,22 @@ class TargetsPage {
 
 const worstFirst = (a: ScrapeJob, b: ScrapeJob) => Number(Boolean(b.problem)) - Number(Boolean(a.problem)) || b.down - a.down || (a.id < b.id ? -1 : 1);
 
+const labels = (title: string, of: Record<string, string>) => h('section.sec', null, head(title), keyValues(Object.entries(of).map(([name, value]) => [name, format.shown(value)] as const)));
+
 function details(t: Target): Child {
-  const labels = (of: Record<string, string>) => keyValues(Object.entries(of).map(([name, value]) => [name, format.shown(value)] as const));
   const requested = Date.parse(t.lastScrape);
   const when = requested > 0 ? `${format.time(requested)}, took ${format.dur(t.lastScrapeDuration)}` : 'not yet';
-  return h(
-    'div.pad',
-    { 'data-testid': 'target-details' },
+  return [
     head(t.scrapeUrl),
     t.lastError ? h('p.risk', { 'data-testid': 'target-error' }, format.shown(t.lastError)) : null,
     keyValues([
-      ['state', t.health === 'unknown' ? 'not scraped yet' : t.health],
+      ['state', t.health === 'unknown' ? 'not scraped yet' : t.downSinceMs ? `down since ${new Date(t.downSinceMs).toLocaleString('sv')}` : t.health],
       ['last scrape', when],
-      ['every', `${t.scrapeInterval}, given up after ${t.scrapeTimeout}`],
+      ['every', `${t.scrapeInterval}, timeout ${t.scrapeTimeout}`],
       ['job', t.scrapePool],
       ['scraped by', t.owner],
     ]),
-    h('section.sec', null, head('Labels of its series'), labels(t.labels)),
-    h('section.sec', null, head('Before relabelling'), labels(t.discoveredLabels)),
-  );
+  ];
 }
 
 function dropped(data: TargetsAnswer['data']): Child {
@@ -186,6 +195,6 @@ const nothing = () =>
     'div.empty',
     { 'data-testid': 'no-targets' },
     h('p.big', null, 'Nothing is scraped.'),
-    h('p.t2', null, 'Name a target in the configuration and start the gateway again; every program that shows Prometheus metrics is one:'),
+    h('p.t2', null, 'Name a target in the configuration; every program that shows Prometheus metrics is one:'),
     copyableBlock('scrape: { static: { node: { targets: [ "127.0.0.1:9100" ] } } }', 'Line to add').el,
   );

@@ -2,14 +2,16 @@
 import type { Page, PageContext } from '../app';
 import { ApiError, getJson, type Query } from '../api/client';
 import { isUserActive } from '../user_activity';
-import type { ConfigAnswer, TraceAnswer, TraceRow, TracesAnswer } from '../api/types';
+import type { TraceAnswer, TraceRow, TracesAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';
-import { debounce, field, segments } from '../dom/parts';
-import { dimmed, skeleton, errorNotice, localViewOff } from '../placeholders';
+import { button, debounce, field, segments } from '../dom/parts';
+import { dimmed, errorNotice } from '../placeholders';
 import { scatter } from './scatter';
 import { TraceList } from './list';
 import { waterfall } from './waterfall';
+import { withView } from '../local_view_guard';
+import { rangeFromArg, rangeToArg, type Range } from '../timewindow';
 
 const TRACES_MAX = 200;
 const SLOW_MS = 400;
@@ -26,37 +28,21 @@ export const traces: Page = {
   icon: 'traces',
   key: 't',
   fill: true,
-  mount(context) {
-    const begin = (enabled: boolean) => {
-      if (enabled) return void new TracesPage(context);
-      context.summary('the local view is off');
-      getJson<ConfigAnswer>('config', {}, context.scope.signal).then(
-        (config) => fill(context.main, localViewOff(config.files[0])),
-        () => fill(context.main, localViewOff(undefined)),
-      );
-    };
-    const status = context.app.status();
-    if (status) return begin(status.view.enabled);
-    context.main.append(skeleton([45, 116, 400]));
-    const stop = context.app.stream.status.on((first) => {
-      stop();
-      context.main.replaceChildren();
-      begin(first.view.enabled);
-    });
-    context.scope.add(stop);
-  },
+  mount: (context) => withView(context, [45, 116, 400], () => void new TracesPage(context)),
 };
 
 class TracesPage {
+  private range: Range | null;
+  private arrived = 0;
+  private readonly news = button('Show new', () => void this.load(), 'away');
   private q: string;
   private show: Show;
-  private order: Order = 'new';
+  private order: Order;
   private service: string;
   private selected: string;
   private span: string;
   private rows: TraceRow[] = [];
   private turn = 0;
-  private stale = false;
   /** Spans of the trace that is shown. */
   private opened = Infinity;
   private readonly list: TraceList;
@@ -72,26 +58,33 @@ class TracesPage {
     this.show = show === 'error' || show === 'slow' ? show : 'all';
     this.selected = args.get('id') ?? '';
     this.span = args.get('span') ?? '';
+    this.order = args.get('order') === 'slow' ? 'slow' : 'new';
+    this.range = rangeFromArg(args.get('time'));
     this.list = new TraceList((id) => this.select(id));
-    const input = field('Name, service, trace id', this.q, () => typed(), 'trace-filter');
+    const input = field('Name, trace id, key=value', this.q, () => typed(), 'trace-filter');
     const typed = debounce(TYPING_MS, () => this.request({ q: input.input.value }));
     context.filter(input.input);
     const host = h('div.chart', { 'data-testid': 'chart' });
     const shows = segments<Show>('Show', [['all', 'All'], ['error', 'Failed'], ['slow', `Over ${SLOW_MS} ms`]], this.show, (v) => this.request({ show: v }));
-    const orders = segments<Order>('Order', [['new', 'Newest'], ['slow', 'Slowest']], 'new', (v) => {
-      this.order = v;
-      void this.load();
+    const orders = segments<Order>('Order', [['new', 'Newest'], ['slow', 'Slowest']], this.order, (v) => {
+      [this.order, this.selected] = [v, ''];
+      this.request({});
     });
-    main.append(h('div.toolbar', null, h('div.grow', null, input.el), h('div.choose', null, this.services), shows.el, orders.el), h('div.hist.tall', null, host), h('div.two', null, this.list.el, this.detail));
+    const narrowed = this.range && button(`${this.range.map((ms) => format.time(ms)).join(' to ')} ×`, () => {
+      this.range = null;
+      narrowed?.remove();
+      this.request({});
+    });
+    main.append(h('div.toolbar', null, h('div.grow', null, input.el), h('div.choose', null, this.services), shows.el, orders.el, narrowed, this.news), h('div.hist.tall', null, host), h('div.two', null, this.list.el, this.detail));
     this.dots = scatter(host, context, () => this.rows, () => this.selected, (id) => this.select(id));
     scope.add(app.time.changed.on(() => void this.load()));
-    scope.add(app.stream.traces.on(() => (this.stale = true)));
+    scope.add(app.stream.traces.on((event) => (this.arrived += event.new)));
     scope.add(app.stream.changed.on((link) => link === 'live' && void this.load()));
     let turns = 0;
     scope.every(AGAIN_MS, () => {
-      // A user who has scrolled down reads: rows must not move under the eyes.
-      if (this.list.el.scrollTop > SCROLLED_PX) return;
-      if (this.stale && app.time.live && (turns++ % AGAIN_EACH === 0 || isUserActive())) void this.load();
+      // Rows must not move under the pointer, or while the user reads further down.
+      if (this.list.el.scrollTop > SCROLLED_PX || this.list.el.querySelector('.tl:hover')) return this.drawNews();
+      if (this.arrived && app.time.live && (turns++ % AGAIN_EACH === 0 || isUserActive())) void this.load();
     });
     this.drawServices([]);
     if (this.selected) void this.open();
@@ -107,18 +100,24 @@ class TracesPage {
     void this.load();
   }
 
+  private drawNews(): void {
+    this.news.classList.toggle('away', !this.arrived);
+  }
+
   private keep(): void {
-    this.context.keep({ id: this.selected, span: this.span, q: this.q, service: this.service, show: this.show === 'all' ? '' : this.show });
+    this.context.keep({ id: this.selected, span: this.span, q: this.q, service: this.service, show: this.show === 'all' ? '' : this.show, order: this.order === 'new' ? '' : this.order, time: rangeToArg(this.range) });
   }
 
   private query(): Query {
-    const filter = { q: this.q, service: this.service, status: this.show === 'error' ? 'error' : '' };
+    // The gateway's own traces show when they are searched for.
+    const filter = { own: this.service || this.q ? '' : 0, from_ms: this.range?.[0], to_ms: this.range?.[1], q: this.q, service: this.service, status: this.show === 'error' ? 'error' : '' };
     return { ...filter, min_ms: this.show === 'slow' ? SLOW_MS : undefined, sort: this.order === 'slow' ? 'slowest' : '', limit: TRACES_MAX };
   }
 
   private async load(): Promise<void> {
     const turn = ++this.turn;
-    this.stale = false;
+    this.arrived = 0;
+    this.drawNews();
     try {
       const answer = await dimmed(this.list.el, getJson<TracesAnswer>('traces', this.query(), this.context.scope.signal));
       if (turn !== this.turn) return;
@@ -135,7 +134,7 @@ class TracesPage {
   }
 
   private selectFirst(): void {
-    const first = this.rows.find((t) => t.errors > 0) ?? this.rows[0];
+    const first = this.rows.find((t) => this.order === 'new' && t.errors > 0) ?? this.rows[0];
     if (first) this.select(first.trace_id, false);
   }
 

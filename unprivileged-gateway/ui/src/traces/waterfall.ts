@@ -2,10 +2,15 @@
 import type { Span, TraceAnswer } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';
-import { button, copy, keyValues } from '../dom/parts';
+import { button, copy, field, keyValues } from '../dom/parts';
 import { buildSpanTree, type Placed } from './tree';
+import { routeOf } from '../shell/router';
+import { save } from '../shell/save';
+import { rangeToArg } from '../timewindow';
+import { asOtlp } from './otlp';
+import { SpanList } from './span_list';
+import { selfTimeByService, timeSpans, type Timed } from './timing';
 
-const ROWS_MAX = 500;
 const INDENT_PX = 13;
 const DEPTH_SHOWN = 12;
 const HUES = 8;
@@ -16,35 +21,63 @@ interface Axis {
 }
 
 export function waterfall(answer: TraceAnswer, wanted: string, chosen: (span: string) => void): HTMLElement {
-  const placed = buildSpanTree(answer.spans);
   const axis = axisOf(answer.spans);
-  const hue = hues(placed);
-  const failed = answer.spans.filter((s) => s.status === 'error').length;
-  const services = new Set(answer.spans.map((s) => s.service));
-  const root = placed[0]?.span;
-  const shown = placed.slice(0, ROWS_MAX);
-  const details = h('div.spand', { 'data-testid': 'span-details' });
-  let current = placed.find((p) => p.span.span_id === wanted) ?? placed.findLast((p) => p.span.status === 'error') ?? placed[0];
-  const rows = shown.map((p) => spanRow(p, axis, hue(p.span.service)));
-  const choose = (p: Placed, byReader: boolean) => {
-    current = p;
-    shown.forEach((other, i) => rows[i]?.setAttribute('aria-pressed', String(other === current)));
-    fill(details, spanDetails(p, axis, answer));
-    if (byReader) chosen(p.span.span_id);
+  const spans = timeSpans(buildSpanTree(answer.spans), axis.start_ns);
+  const hue = hues(spans);
+  const failed = spans.filter(hasFailed).length;
+  const services = selfTimeByService(spans);
+  const details = h('div.spand', { 'data-testid': 'span-details', tabindex: '0', role: 'region', 'aria-label': 'Selected span' });
+  const open = (p: Timed) => {
+    fill(details, spanDetails(p, axis));
+    list.mark(p);
   };
-  rows.forEach((row, i) => row.addEventListener('click', () => choose(shown[i] as Placed, true)));
-  const body = h('div', { 'data-testid': 'waterfall', role: 'group', 'aria-label': 'Spans' }, header(axis), rows);
-  body.addEventListener('keydown', (e) => walk(e, rows));
-  if (current) choose(current, false);
+  const list = new SpanList((p) => spanRow(p, axis, hue(p.span.service)), (p) => {
+    open(p);
+    chosen(p.span.span_id);
+  });
+  list.show(spans);
+  const first = spans.find((p) => p.span.span_id === wanted) ?? spans.findLast(hasFailed) ?? spans[0];
+  // It can be scrolled once the caller has put it into the document.
+  if (first) queueMicrotask(() => open(first));
+  const logs = h('a.btn', { href: routeOf('logs', { trace_id: answer.trace_id }) }, answer.logs ? `Logs of this trace, ${format.int(answer.logs)}` : 'Logs of this trace');
   return h(
-    'div.pad',
+    'div.pad.trace',
     null,
-    h('div.head', null, h('h2', null, root?.name ?? 'No span'), h('span.note', null, `${format.dur(axis.length_s)}, ${count(answer.spans.length, 'span')}, ${count(services.size, 'service')}`), failed ? h('span.risk', null, `${failed} failed`) : null),
-    h('div.row.id', null, h('code.dim', null, answer.trace_id), button('Copy', () => copy(answer.trace_id), 'ghost'), h('a.btn', { href: `#/logs?trace_id=${encodeURIComponent(answer.trace_id)}` }, answer.logs ? `Logs of this trace, ${format.int(answer.logs)}` : 'Logs of this trace')),
-    body,
-    placed.length > ROWS_MAX ? h('p.dim', null, `The first ${ROWS_MAX} of ${format.int(placed.length)} spans.`) : null,
+    h('div.head', null, h('h2', null, spans[0]?.span.name ?? 'No span'), h('span.note', null, `${format.dur(axis.length_s)}, ${count(spans.length, 'span')}, ${count(services.length, 'service')}`), failed ? h('span.risk', null, `${failed} failed`) : null),
+    h('div.row.id', null, h('code.dim', null, answer.trace_id), button('Copy', () => copy(answer.trace_id), 'ghost'), logs, button('Save OTLP', () => save(`trace-${answer.trace_id}.json`, asOtlp(answer)))),
+    tools(spans, list),
+    h('div.legend', { 'data-testid': 'time-by-service' }, h('span.dim', null, 'Self time'), services.slice(0, HUES).map(([name, s]) => h('span', null, h('span.sw.cat', { style: { '--cat': hue(name) } }), `${format.shown(name)} ${format.dur(s)}`))),
+    h('div.waterfall', { 'data-testid': 'waterfall' }, header(axis), list.el),
     details,
   );
+}
+
+const hasFailed = (p: Timed) => p.span.status === 'error';
+
+function tools(spans: readonly Timed[], list: SpanList): HTMLElement {
+  let isCritical = false;
+  let texts: string[] | undefined;
+  const found = h('span.dim', { role: 'status' });
+  const narrow = () => {
+    texts ??= spans.map(({ span }) => [span.name, span.service, span.span_id, span.status_message, ...Object.entries(span.attributes).map(([k, v]) => `${k}=${show(v)}`)].join(' ').toLowerCase());
+    const words = search.input.value.toLowerCase().split(/\s+/);
+    const kept = spans.filter((p, i) => (p.critical || !isCritical) && words.every((word) => texts?.[i]?.includes(word)));
+    list.show(kept);
+    fill(found, kept.length < spans.length && count(kept.length, 'span'));
+  };
+  const search = field('Search spans', '', narrow, 'span-search');
+  const critical = button('Critical path', () => {
+    critical.setAttribute('aria-pressed', String((isCritical = !isCritical)));
+    narrow();
+  });
+  return h('div.row', null, search.el, spans.some(hasFailed) && button('Next error', () => list.next(hasFailed)), critical, found);
+}
+
+/** To the profile windows of its process or pod that overlap the span. */
+function stacksLink({ instance, service, start_ns, end_ns }: Span): Child {
+  if (!instance) return null;
+  const who = 'pid' in instance ? { pid: String(instance.pid) } : { pod: `${instance.namespace}/${instance.pod}` };
+  return h('a.btn', { href: routeOf('profiles', { service, ...who, time: rangeToArg([format.nanosToMs(start_ns), format.nanosToMs(end_ns) + 1]) }) }, 'Stacks at this time');
 }
 
 const count = (n: number, what: string) => `${format.int(n)} ${what}${n === 1 ? '' : 's'}`;
@@ -80,7 +113,7 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
   const words = `${format.dur(length_s)}${failed && span.status_message ? `  ${span.status_message}` : ''}`;
   return h(
     'button.wf',
-    { type: 'button', class: failed ? 'err' : '', 'aria-pressed': 'false', style: { '--cat': color }, 'data-span': span.span_id },
+    { type: 'button', tabindex: '-1', class: failed ? 'err' : '', 'aria-pressed': 'false', style: { '--cat': color }, 'data-span': span.span_id },
     h('span.nm', { style: { 'padding-left': `${Math.min(p.depth, DEPTH_SHOWN) * INDENT_PX}px` } }, h('span.sw.cat'), h('span', null, failed ? h('span.vh', null, 'failed ') : null, span.name, ' ', h('span.dim', null, span.service))),
     h('span.ax', null, h('i', { style: { left: `${left}%`, width: `${wide}%` } }), barLabel(words, left, wide, failed)),
   );
@@ -97,15 +130,14 @@ function barLabel(words: string, left: number, wide: number, failed: boolean): H
   return h('b.in', { style: { right: `${100 - end}%`, 'max-width': `${wide}%` } }, words);
 }
 
-function spanDetails(p: Placed, axis: Axis, answer: TraceAnswer): Child {
+function spanDetails(p: Timed, axis: Axis): Child {
   const { span } = p;
-  const inside = answer.spans.filter((s) => s.parent_id === span.span_id).reduce((sum, s) => sum + format.nanosBetween(s.start_ns, s.end_ns), 0);
   const length_s = format.nanosBetween(span.start_ns, span.end_ns);
   const failed = span.status === 'error';
   const facts: [string, Child, string?][] = [
     ['start', `+${format.dur(format.nanosBetween(axis.start_ns, span.start_ns))}`],
     ['duration', format.dur(length_s)],
-    ['outside its children', format.dur(Math.max(0, length_s - inside))],
+    ['self time', format.dur(p.self)],
     ['status', failed ? 'error' : span.status, failed ? 'risk' : ''],
     ['kind', span.kind],
     ['scope', span.scope || 'none'],
@@ -113,7 +145,7 @@ function spanDetails(p: Placed, axis: Axis, answer: TraceAnswer): Child {
     ['parent', span.parent_id ? [h('code', null, span.parent_id), p.orphan ? ' (not received)' : ''] : 'none, root'],
   ];
   return [
-    h('div.head', null, h('h2', null, span.name), h('span.note', null, span.service), failed && span.status_message ? h('span.risk', null, span.status_message) : null, h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span')),
+    h('div.head', null, h('h2', null, span.name), h('span.note', null, span.service), failed && span.status_message ? h('span.risk', null, span.status_message) : null, h('a.btn.push', { href: `#/logs?q=${encodeURIComponent(span.span_id)}` }, 'Logs of this span'), stacksLink(span)),
     h('div.cols', null, h('div.c6', null, keyValues(facts)), h('div.c6', null, attributes('Attributes', span.attributes), attributes('Resource', span.resource))),
     span.events.length ? [h('h3.fh', null, `Events, ${span.events.length}`), span.events.slice(0, 50).map((e) => event(e, axis))] : null,
   ];
@@ -129,11 +161,3 @@ function attributes(title: string, values: Record<string, unknown>): Child {
 }
 
 const show = (value: unknown) => (typeof value === 'string' ? value : (JSON.stringify(value) ?? ''));
-
-function walk(event: KeyboardEvent, rows: readonly HTMLElement[]): void {
-  const by = event.key === 'ArrowDown' ? 1 : event.key === 'ArrowUp' ? -1 : 0;
-  const at = rows.findIndex((row) => row === document.activeElement);
-  if (!by || at < 0) return;
-  event.preventDefault();
-  rows[Math.max(0, Math.min(rows.length - 1, at + by))]?.focus();
-}

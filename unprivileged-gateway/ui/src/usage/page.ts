@@ -1,0 +1,57 @@
+// Usage: who sends most, and what does it cost?
+import type { Page } from '../app';
+import { getJson } from '../api/client';
+import type { UsageAnswer } from '../api/types';
+import { fill, h, type Child } from '../dom/element';
+import * as format from '../dom/format';
+import { segments } from '../dom/parts';
+import { table, type Column } from '../dom/table';
+import { errorNotice } from '../placeholders';
+
+const AGAIN_MS = 5_000;
+const ROWS_MAX = 200;
+const DIMENSIONS = [['service', 'Service'], ['namespace', 'Namespace'], ['app', 'Application']] as const;
+
+export const usage: Page = {
+  title: 'Usage',
+  icon: 'usage',
+  key: 'u',
+  timeless: true,
+  mount(context) {
+    let by: string = DIMENSIONS.find(([key]) => key === context.args.get('by'))?.[0] ?? 'service';
+    const body = h('div.tw.gap', { tabindex: '0', role: 'region', 'aria-label': 'Usage' });
+    const load = (): void =>
+      void getJson<UsageAnswer>('usage', { by }, context.scope.signal).then(
+        (answer) => fill(body, senders(answer)),
+        (cause) => fill(body, errorNotice(cause, load)),
+      );
+    const choice = segments<string>('Group by', DIMENSIONS, by, (value) => {
+      context.keep({ by: (by = value) });
+      load();
+    });
+    context.summary('rates of the last one to two minutes; totals since the gateway started');
+    context.main.append(h('div.row', null, choice.el), body);
+    context.scope.every(AGAIN_MS, load);
+  },
+};
+
+function senders({ rows }: UsageAnswer): Child {
+  if (!rows.length) return h('div.empty', null, h('p', null, 'Nothing has arrived yet.'));
+  const all = rows.reduce((sum, row) => sum + row.bytes_per_s, 0) || 1;
+  const columns: Column<UsageAnswer['rows'][number]>[] = [
+    ['Sender', (r) => (r.name ? h('b', null, h('bdi', null, format.shown(r.name))) : h('span.dim', null, '(none)')), 'lead'],
+    ['Signal', (r) => [h('span.sw', { class: r.signal }), r.signal]],
+    ['Share', (r) => format.percent(r.bytes_per_s / all), 'r'],
+    ['Rate', (r) => `${format.bytes(r.bytes_per_s)}/s`, 'r'],
+    ['Records/s', (r) => format.num(r.records_per_s), 'r'],
+    ['Bytes', (r) => format.bytes(r.bytes), 'r'],
+    ['Records', (r) => format.int(r.records), 'r'],
+    ['First seen', (r) => new Date(r.first_ms).toLocaleString('sv').slice(5, 16), 'r'],
+    ['Cost a month', (r) => r.cost_per_month?.toFixed(2) ?? '–', 'r'],
+  ];
+  return [
+    table('Senders', columns, rows.slice(0, ROWS_MAX)),
+    rows.length > ROWS_MAX && h('p.dim.gap', null, `And ${format.int(rows.length - ROWS_MAX)} smaller ones; gateway top --by lists all.`),
+    rows[0]?.cost_per_month === null && h('p.dim.gap', null, 'For costs, set ', h('code', null, 'usage.price_per_gb'), '.'),
+  ];
+}

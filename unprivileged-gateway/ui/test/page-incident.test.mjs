@@ -1,0 +1,143 @@
+// The incident of incident.mjs in a browser. Guarantees the way from a service to its cause, and that a view can be handed on.
+import assert from 'node:assert/strict';
+import { readFile, writeFile } from 'node:fs/promises';
+import { after, before, test } from 'node:test';
+import axe from 'axe-core';
+import { findChromium, openPage, startBrowser } from './browser.mjs';
+import { FAILED, LARGE, line, skip, startIncident } from './incident.mjs';
+
+let incident, browser;
+before(async () => {
+  if (skip) return;
+  incident = await startIncident();
+  browser = await startBrowser(await findChromium());
+  await browser.context.request.get(incident.url);
+});
+after(() => Promise.all([browser?.close(), incident?.stop()]));
+
+async function visit(hash, run, options) {
+  const { page, errors } = await openPage(browser.context, options);
+  await page.goto(hash.startsWith('file:') ? hash : `${new URL(incident.url).origin}/${hash}`);
+  await run(page, (name) => page.getByRole('button', { name }).click(), (text) => page.getByText(text).first().waitFor()).finally(() => page.close());
+  assert.deepEqual(errors.filter((text) => !text.includes('422')), []);
+}
+
+async function download(page, name) {
+  const [file] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name }).click()]);
+  const path = `${incident.folder}/${file.suggestedFilename()}`;
+  await file.saveAs(path);
+  return path;
+}
+
+test('by keyboard from the first page to the error line, its trace, and back', { skip }, () =>
+  visit('', async (page, _, see) => {
+    await page.locator('.list tbody tr:first-child a[href*="level=error"]').press('Enter');
+    await page.getByTestId('log-line').press('Enter');
+    await page.getByRole('link', { name: 'Open trace' }).press('Enter');
+    await see('Stacks at this time');
+    assert.match(await page.getByTestId('time-by-service').innerText(), /payment 800.*web 300/s);
+    await page.goBack();
+    await see('at charge');
+  }));
+
+test('every span of 10,000 can be reached, with few of them in the document', { skip }, () =>
+  visit(`#/traces?id=${FAILED}`, async (page, press, see) => {
+    const chosen = (name) => page.locator('.wf[aria-pressed=true]', { hasText: name }).waitFor();
+    await press('Critical path');
+    assert.equal(await page.locator('button.wf').count(), 2);
+    await page.getByText('Slowest', { exact: true }).click();
+    await chosen('row 8999');
+    await press('Next error');
+    await chosen('row 4499');
+    await page.locator('.spans').press('End');
+    await chosen('row 9998');
+    assert.ok((await page.locator('.wf').count()) < 100);
+    assert.ok((await page.getByTestId('span-details').boundingBox()).y < 800);
+    await page.locator('#span-search').fill('row 7777');
+    await see(/^1 span$/);
+    assert.match(page.url(), new RegExp(`id=${LARGE}.*order=slow`));
+  }));
+
+test('a pattern leads to its lines, which can be saved', { skip }, () =>
+  visit('#/logs?view=patterns', async (page) => {
+    await page.getByRole('link', { name: 'cache miss' }).click();
+    await page.getByTestId('log-line').first().waitFor();
+    assert.equal((await readFile(await download(page, 'Save text'), 'utf8')).match(/web: cache miss/g).length, 2500);
+  }));
+
+test('a late batch takes its place by time', { skip }, async () => {
+  await incident.logs({ late: [line(20_001, 'first'), line(20_003, 'third')] });
+  await visit('#/logs?service=late', async (page, _, see) => {
+    await see('third');
+    // The tail may open after the list is drawn.
+    while (!(await page.getByText('second').count())) await incident.logs({ late: [line(20_002, 'second')] }).then(() => page.waitForTimeout(500));
+    assert.deepEqual([...new Set(await page.locator('.lg .ms').allInnerTexts())], ['first', 'second', 'third']);
+  });
+});
+
+test('a saved view opens without a request, and holds no other', { skip }, async () => {
+  await incident.logs({ markup: [line(20_000, '</script><!-- <b>')] });
+  for (const [hash, text] of [[`#/traces?id=${FAILED}`, 'Stacks at this time'], ['#/logs?service=markup', '</script><!-- <b>'], ['#/services', 'more errors']]) {
+    let file;
+    await visit(hash, (page, _, see) => see(text).then(async () => (file = await download(page, 'Save this view'))));
+    assert.doesNotMatch(await readFile(file, 'utf8'), /served cart/);
+    await visit(`file://${file}`, async (page, _, see) => {
+      await see(text);
+      assert.deepEqual(await page.evaluate(() => globalThis.violations), []);
+    });
+  }
+});
+
+test('the palette finds services, metrics and traces', { skip }, () =>
+  visit('#/metrics?service=payment', async (page, _, see) => {
+    await see('queue_length');
+    await page.keyboard.press('Control+k');
+    for (const [text, group] of [['paym', 'Service'], ['queue_len', 'Metric'], ['broken', 'Target'], [FAILED, 'Trace']]) {
+      await page.locator('#palette input').fill(text);
+      await page.getByRole('option', { name: new RegExp(`^${group}.*${text}`) }).waitFor();
+    }
+  }));
+
+test('a target shows since when it is down, its answer and its rules', { skip }, async () => {
+  await visit('#/targets?job=static/db', (page, _, see) => see(/down since 20/).then(() => see(/pool exhausted/)));
+  await visit('#/targets?job=static/payment', async (page, press, see) => {
+    await press('Fetch the raw answer');
+    await see('queue_length 3');
+    await press('Relabelling steps');
+    await see('team: (none) -> money');
+  });
+});
+
+test('a change is previewed without the variables of the process, and a value that waits is shown beside the one in force', { skip }, () =>
+  visit('#/config', async (page, press, see) => {
+    const next = { ...incident.config, local_view: { max: '100MiB' } };
+    await page.getByText('Preview a change').click();
+    for (const [text, expected] of [[JSON.stringify(next), 'at a restart'], ['node:\n  name: ${SECRET}', /SECRET.* not set/]]) {
+      await page.getByLabel('New configuration').fill(text);
+      await press('Show what would change');
+      await see(expected);
+    }
+    await writeFile(incident.file, JSON.stringify(next));
+    await page.getByRole('row', { name: /local_view.max 256MiB 100MiB/ }).waitFor();
+  }));
+
+for (const options of [{ width: 1440, theme: 'dark' }, { width: 360, theme: 'light' }]) {
+  test(`no finding of axe and no sideways scrolling at ${options.width} px`, { skip }, async () => {
+    for (const [hash, ready] of [['services', '.list'], ['usage', '.list'], ['logs?view=patterns', '.list'], [`traces?id=${LARGE}`, 'button.wf']]) {
+      await visit(`#/${hash}`, async (page) => {
+        await page.locator(ready).first().waitFor();
+        await page.evaluate(axe.source);
+        const { violations } = await page.evaluate(() => globalThis.axe.run());
+        assert.deepEqual(violations.map((v) => `${hash}: ${v.id} ${v.nodes[0].html}`), []);
+        assert.ok(await page.evaluate(() => document.querySelector('main').scrollWidth <= innerWidth), hash);
+      }, options);
+    }
+  });
+}
+
+test('a saved trace is an OTLP request with the same spans', { skip }, () =>
+  visit(`#/traces?id=${FAILED}`, async (page) => {
+    const copy = 'ef'.repeat(16);
+    await incident.send('traces', JSON.parse((await readFile(await download(page, 'Save OTLP'), 'utf8')).replaceAll(FAILED, copy)));
+    assert.deepEqual(await incident.run('traces', copy), await incident.run('traces', FAILED));
+  }));
