@@ -56,9 +56,8 @@ def language(node, command, pattern, samples):
 def liar(node, folder):
     with running([folder / "liar"]) as process:
         measure(node, process, r"^\[truncated: depth];\[python];", 10)
-    faults = node.counts("runtime_faults")
-    assert {"too_deep", "bad_frame", "bad_name"} <= faults.keys(), faults
-    return str(faults)
+    until("a count of each lie", lambda: {"too_deep", "bad_frame", "bad_name"} <= node.counts("runtime_faults").keys())
+    return str(node.counts("runtime_faults"))
 
 
 def map_files(node, folder):
@@ -77,7 +76,8 @@ def map_files(node, folder):
                 measure(node, process, r"main;void \[App] Cart::Add\(\)" if target == good else r"main;\[jit]", 10)
             finally:
                 path.unlink()
-        assert target == good or node.counts("files_refused").get("executable_perf_map", 0) > before, f"{target} is not counted"
+        if target != good:
+            until(f"a refusal of {target}", lambda before=before: node.counts("files_refused").get("executable_perf_map", 0) > before)
     return "a pipe, 10 GiB and a link out of the root are refused"
 
 

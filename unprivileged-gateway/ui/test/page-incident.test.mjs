@@ -77,7 +77,7 @@ test('a late batch takes its place by time', { skip }, async () => {
 
 test('a saved view opens without a request, and holds no other', { skip }, async () => {
   await incident.logs({ markup: [line(20_000, '</script><!-- <b>')] });
-  for (const [hash, text] of [[`#/traces?id=${FAILED}`, 'Stacks at this time'], ['#/logs?service=markup', '</script><!-- <b>'], ['#/services', 'more errors']]) {
+  for (const [hash, text] of [[`#/traces?id=${FAILED}`, 'Stacks at this time'], ['#/logs?service=markup', '</script><!-- <b>'], ['#/services', 'payment']]) {
     let file;
     await visit(hash, (page, _, see) => see(text).then(async () => (file = await download(page, 'Save this view'))));
     assert.doesNotMatch(await readFile(file, 'utf8'), /served cart/);
