@@ -45,6 +45,7 @@ export function secondsToFull(status: Status, pace: Pace): number {
   const isHeld = (signal: string) => status.destinations.some((d) => !isView(d) && (d.state === 'retrying' || catchingUp(d)) && d.signals.some((s) => s === signal));
   const held = Object.entries(pace.inflow_bps).filter(([signal]) => isHeld(signal));
   const inflow = held.reduce((sum, [, rate = 0]) => sum + rate, 0);
+  if (fullest(status) >= REFUSED_FROM) return 0;
   return pace.growth_bps > 0 ? secondsToRefusal(status, Object.fromEntries(held.map(([signal, rate = 0]) => [signal, (pace.growth_bps * rate) / inflow]))) : Infinity;
 }
 

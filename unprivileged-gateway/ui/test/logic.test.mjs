@@ -278,6 +278,7 @@ test('the room ends when the first signal reaches 85 % of what the others leave 
   const log = { bytes: 0, guarantee_bytes: 100, capacity_bytes: 1000 };
   const room = (growth) => it.secondsToRefusal({ signals: { logs: log, traces: log } }, growth);
   assert.deepEqual([room({ logs: 1 }), room({ logs: 1, traces: 1 }), room({})], [850, 506, Infinity]);
+  assert.equal(it.secondsToFull({ destinations: [], signals: { logs: { fill: 0.85 } } }, steady), 0, 'a log that refuses has stopped growing');
 });
 
 test('an outage does not hide rejected records', () => {
