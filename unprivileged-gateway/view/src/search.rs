@@ -20,7 +20,7 @@ const ID_DIGITS_MIN: usize = 6;
 /// A line or a span.
 pub(super) trait Searchable {
     fn any_text(&self, test: &dyn Fn(&str) -> bool) -> bool;
-    /// Trace and span id, hexadecimal.
+    /// The ids by which it is found, hexadecimal.
     fn ids(&self) -> [String; 2];
     fn field(&self, key: &str) -> Option<String>;
 }

@@ -54,13 +54,14 @@ impl Searchable for HeldSpan {
     }
 
     fn ids(&self) -> [String; 2] {
-        [hex(&self.trace_id), self.span_id.to_string()]
+        [hex(&self.trace_id), String::new()]
     }
 
     fn field(&self, key: &str) -> Option<String> {
         match key {
             "service" => Some(self.origin.service.to_string()),
             "status" => Some(self.status.to_owned()),
+            "span_id" => Some(self.span_id.to_string()),
             "kind" => Some(self.kind.to_owned()),
             _ => [self.attributes.get(), self.origin.resource.get()]
                 .into_iter()

@@ -200,7 +200,7 @@ impl Traces {
             if services.len() < SERVICES_LISTED_MAX {
                 services.extend(trace.services.iter().cloned());
             }
-            if trace.matches(id, query, &search) {
+            if trace.matches(query, &search) {
                 rows.push((id, trace));
             }
         }
@@ -267,10 +267,9 @@ impl Trace {
         self.spans.get(self.root).map_or(("", "".into()), |span| (&span.name, span.origin.service.clone()))
     }
 
-    fn matches(&self, id: &[u8; 16], query: &TraceQuery, search: &Search) -> bool {
+    fn matches(&self, query: &TraceQuery, search: &Search) -> bool {
         let service = query.service.is_empty() || self.services.iter().any(|name| **name == *query.service);
-        let is_id = || crate::value::hex(id).starts_with(&query.q.to_ascii_lowercase());
-        let text = || self.spans.iter().any(|span| search.matches(span)) || is_id();
+        let text = || self.spans.iter().any(|span| search.matches(span));
         let is_hidden = query.without_own && self.services.iter().all(|name| **name == *telemetry::OWN_SERVICE);
         service
             && !is_hidden
