@@ -60,4 +60,4 @@ def programs(folder):
         for path in runtimes(runtime):
             arguments = [HERE / script] if script else ["-cp", folder, "Chain"]
             yield " ".join([path, *flags]), [path, *flags, *arguments], Path(path) if script else folder / "Chain.class", pattern
-    yield "Erlang with a map file", ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"], Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/1"
+    yield "Erlang with a map file", ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"], Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/2"

@@ -80,7 +80,7 @@ export class Scenario {
     const spans = many(4_507);
     const sinceDown = down ? s - 540 : 0;
     const heldLogs = down ? Math.floor(sinceDown * 28_240) : s ? 1_412 : 0;
-    const heldBytes = this.name === 'full' ? Math.min(7.5 * GIB, Math.floor(6.9 * GIB + (sinceDown - 360) * 8e6)) : heldLogs * 240;
+    const heldBytes = this.name === 'full' ? Math.min(7.5 * GIB, Math.floor(6.9 * GIB + (sinceDown - 360) * 8e6)) : heldLogs * 120;
     const quarantined = s ? 2 : 0;
     const stuck = this.name === 'stuck' && !this.aside;
     const suspects = { records: 1, from: 'shop/cart', text: 'HTTP 500: normalization for label name "_" resulted in invalid name "_"', since_ms: this.started + 60_000, others_accepted: true };
