@@ -105,6 +105,7 @@ fn prove(gateway: &FakeGateway, child: Child, what: &str) {
     assert!(total > 500 && written.len() > 8, "the writer had enough to do: {total} lines of {}", written.len());
     let (mut events, mut last_event) = (0, Instant::now());
     loop {
+        // Joining takes the processor from the reader, so it waits until no event comes; the result does not depend on the pause.
         std::thread::sleep(Duration::from_millis(200));
         let received = gateway.with(|held| held.events.len());
         if received > events {

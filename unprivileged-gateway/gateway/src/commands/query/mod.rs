@@ -19,6 +19,7 @@ use std::time::Duration;
 /// A profile of days is one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 const DEFAULT_SINCE_MS: u64 = 15 * 60_000;
+/// `--follow` polls with its cursor: the event stream would skip lines for a slow reader.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
