@@ -2,7 +2,6 @@ public class Chain {
     static volatile long sink;
 
     static long leaf(long seed) {
-        // Java 8 compiles a loop over an int without a safepoint, and so without its inlined methods.
         for (long i = 0; i < 100_000; i++) seed = seed * 31 + (i ^ (seed >> 7));
         return seed;
     }
