@@ -57,7 +57,7 @@ VERIFIED_ALONE int step(__u64 depth)
 {
 	WALK(w, DONE);
 	/* A return address may be the first byte of the next function: the call is one byte before. */
-	__u64 exact = w->exact, address = w->ip - 1 + exact, frame = w->ip & VALUE_MASK, mapping, file;
+	__u64 exact = w->exact, address = w->ip - 1 + exact, frame = w->ip & VALUE_MASK, place;
 	union {
 		__u32 bits;
 		struct rule rule;
@@ -71,10 +71,7 @@ VERIFIED_ALONE int step(__u64 depth)
 		if (blob)
 			return jvm_step(blob, exact);
 	}
-	mapping = find_mapping(w->process, address);
-	file = mapping ? cell(mapping + MAPPING_FILE) : 0;
-	if (file)
-		found.bits = find_rule(file, address - cell(mapping + MAPPING_BIAS));
+	found.bits = place = look_up(w, address);
 	if (w->language == LANGUAGE_JAVASCRIPT && found.rule.kind == ROW_GAP) {
 		__u64 function = v8_frame();
 
@@ -87,10 +84,10 @@ VERIFIED_ALONE int step(__u64 depth)
 		frame |= BOUNDARY;
 	if (push(frame))
 		return DONE;
-	if (!mapping)
+	if (!(place & IS_MAPPED))
 		result = stop(w, END_NO_MAPPING);
 	else
-		result = found.rule.kind == ROW_GAP ? step_by_frame_pointer(w, file != 0) : step_by_rule(w, found.rule);
+		result = found.rule.kind == ROW_GAP ? step_by_frame_pointer(w, (place & HAS_ROWS) != 0) : step_by_rule(w, found.rule);
 	bounded(depth);
 	if (depth < NATIVE_FRAMES_MAX)
 		w->stack_tops[depth] = w->sp;

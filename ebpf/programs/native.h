@@ -82,6 +82,32 @@ VERIFIED_ALONE __u32 find_rule(__u64 file, __u64 address)
 	return file_word(file, file_word(file, FILE_RULES) + (file_word(file, low - 1) >> 16));
 }
 
+#define IS_MAPPED (1ull << 32)
+#define HAS_ROWS (1ull << 33)
+#define KEY_SHIFT 34
+
+/* The bits of the rule for an address of the sampled process, with IS_MAPPED and HAS_ROWS. */
+static __always_inline __u64 look_up(struct walk *w, __u64 address)
+{
+	/* New mappings come in a new block. Its cell may be that of an earlier one, so keys also change every 4 s. */
+	__u64 key = mix(w->sample.space ^ address, w->process ^ w->sample.time_ns >> 32 << 32);
+	__u64 *recent = element(&recent_rules, key % (1 << RECENT_RULES_BITS)), found, mapping, file;
+
+	if (!recent)
+		return 0;
+	found = *(volatile __u64 *)recent;
+	if (found >> KEY_SHIFT == key >> KEY_SHIFT)
+		return found;
+	mapping = find_mapping(w->process, address);
+	if (!mapping)
+		return 0;
+	found = key >> KEY_SHIFT << KEY_SHIFT | IS_MAPPED;
+	file = cell(mapping + MAPPING_FILE);
+	if (file)
+		found |= HAS_ROWS | find_rule(file, address - cell(mapping + MAPPING_BIAS));
+	return *recent = found;
+}
+
 static __always_inline long read_word(__u64 *to, __u64 address)
 {
 	return bpf_probe_read_user(to, sizeof(*to), (void *)address);

@@ -23,6 +23,7 @@
 #define INTERPRETED_FRAMES_MAX 256
 #define NEW_SYMBOLS_MAX 32 /* in one sample; the rest follow with the next ones */
 #define ANNOUNCED_BITS 16
+#define RECENT_RULES_BITS 12
 #define HEAPS_MAX 4
 #define BOUNDARY (1ull << BOUNDARY_SHIFT)
 #define VALUE_MASK (BOUNDARY - 1)
@@ -65,6 +66,8 @@ CELLS(table, 1, BPF_F_MMAPABLE);
 CELLS(counters, 1, BPF_F_MMAPABLE);
 /* Symbols that were sent, by hash. A collision only sends one again. */
 CELLS(announced, 1 << ANNOUNCED_BITS, 0);
+/* Results of look_up, each with 30 bits of its key. A hit saves two binary searches. */
+CELLS(recent_rules, 1 << RECENT_RULES_BITS, 0);
 
 struct {
 	__uint(type, BPF_MAP_TYPE_RINGBUF);

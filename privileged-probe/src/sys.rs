@@ -1,4 +1,4 @@
-//! The calls that no crate wraps: a socket handed over by number, and calls that are made in order to be refused.
+//! The calls that no crate wraps: a socket handed over by number, the allocator's settings, and calls that are made in order to be refused.
 //!
 //! Why unsafe: systemd hands its socket over as "descriptor 3", which has no type until it is claimed; and the proof of the drop makes raw calls
 //! (`bpf`, `perf_event_open`, `execve`) whose whole purpose is the error they return. Each is one call with constant arguments; nothing they would
@@ -27,6 +27,18 @@ pub(crate) fn inherited_socket() -> Option<OwnedFd> {
     // SAFETY: by the protocol of LISTEN_FDS the descriptor is open and belongs to this process alone; TAKEN sees to it that
     // it is owned once.
     Some(unsafe { OwnedFd::from_raw_fd(LISTEN_FD) })
+}
+
+/// Returns free memory to the kernel, and from now on every large block as soon as it is freed. glibc would keep the 16 MiB that loading the BPF
+/// program needs, and as much again after the largest executable.
+pub(crate) fn return_free_memory() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: both take only numbers, and lock the allocator themselves.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 512 << 10);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+        libc::malloc_trim(0);
+    }
 }
 
 /// What the kernel answers to a call that should be refused.

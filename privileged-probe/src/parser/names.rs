@@ -6,7 +6,7 @@
 
 use super::rows::{self, Slice};
 use super::{ADDRESSES_MAX, Elf, Function, NAME_BYTES_MAX, SECTION_BYTES_MAX, eh_frame};
-use gimli::{EhFrame, LittleEndian as Little};
+use gimli::{EhFrame, EhFrameHdr, LittleEndian as Little, UnwindSection};
 use object::elf::{STB_GLOBAL, STB_WEAK, STT_FUNC, STT_GNU_IFUNC};
 use object::read::elf::{Sym, SymbolTable};
 use object::{LittleEndian, Object, ObjectSection, ReadRef};
@@ -31,7 +31,7 @@ pub(crate) fn functions<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, addresses: &[u64])
     wanted.sort_unstable();
     wanted.dedup();
     wanted.truncate(ADDRESSES_MAX);
-    let frames = frame_starts(elf);
+    let frames = indexed_ranges(elf, &wanted).unwrap_or_else(|| all_ranges(elf));
     let mut best = vec![None; wanted.len()];
     for name in [".symtab", ".dynsym", ".strtab", ".dynstr"] {
         if elf.section_by_name(name).is_some_and(|s| s.size() > SECTION_BYTES_MAX) {
@@ -75,8 +75,19 @@ fn mini_debug_info<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Option<Vec<u8>> {
     lzma_rs::xz_decompress(&mut compressed, &mut file).ok().map(|()| file)
 }
 
+/// Begin and end of the functions around sorted addresses. `None`: the linker wrote no index of `.eh_frame`.
+fn indexed_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>, wanted: &[u64]) -> Option<Vec<(u64, u64)>> {
+    let index = elf.section_by_name(".eh_frame_hdr").filter(|index| index.size() <= SECTION_BYTES_MAX)?;
+    let (bytes, bases) = eh_frame(elf).ok()??;
+    let (section, bases) = (EhFrame::new(bytes, Little), bases.set_eh_frame_hdr(index.address()));
+    let index = EhFrameHdr::new(index.data().ok()?, Little).parse(&bases, 8).ok()?;
+    let table = index.table()?;
+    let function = |address: &u64| table.fde_for_address(&section, &bases, *address, EhFrame::cie_from_offset).ok();
+    Some(wanted.iter().filter_map(function).map(|found| (found.initial_address(), found.end_address())).collect())
+}
+
 /// Begin and end of every function that `.eh_frame` knows, sorted.
-fn frame_starts<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Vec<(u64, u64)> {
+fn all_ranges<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Vec<(u64, u64)> {
     let Ok(Some((bytes, bases))) = eh_frame(elf) else { return Vec::new() };
     let section: EhFrame<Slice<'_>> = EhFrame::new(bytes, Little);
     let functions = rows::functions(&section, &bases).unwrap_or_default();

@@ -1,8 +1,9 @@
-//! The thread that empties the ring buffer every 50 ms.
+//! The thread that empties the ring buffer.
 //!
 //! It adds samples to the window and requests scans of unknown processes. It does no other work: building tables here lost one sample
 //! in eight.
 
+use super::Options;
 use super::shared::{ScanRequest, Shared};
 use super::table::Table;
 use crate::outbox::Outbox;
@@ -17,28 +18,36 @@ use std::time::Instant;
 
 /// How often the ring is looked at, milliseconds.
 const LOOK_EVERY_MS: u16 = 50;
+/// The same while little arrives and all of it is of known processes: waking costs more than reading.
+const QUIET_LOOK_EVERY_MS: u16 = 200;
+/// An eighth of the smallest ring.
+const QUIET_BYTES: usize = 128 << 10;
 /// A sample of an unknown process ends the wait, so that it is scanned while it still runs. This many times in a row; then once for each full wait.
 const WAKE_UPS_MAX: u32 = 8;
 
 /// Runs until the outbox stops.
-pub(super) fn run(mut ring: RingBuf<MapData>, shared: &Shared, table: &Table, outbox: &Outbox) {
+pub(super) fn run(mut ring: RingBuf<MapData>, options: &Options, shared: &Shared, table: &Table, outbox: &Outbox) {
     let mut wake_ups = WAKE_UPS_MAX;
+    let can_surge = options.off_cpu.is_some() || options.hz > crate::config::HZ;
     while !outbox.stopping() {
-        empty(&mut ring, shared);
+        let is_quiet = empty(&mut ring, shared) && !can_surge && wake_ups > 0;
         table.set(CELL_GENERATION, shared.symbols().generation);
         let mut fds = [outbox.stop_fd(), ring.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         let (began, watched) = (Instant::now(), if wake_ups > 0 { 2 } else { 1 });
         // Whatever ends the wait, the ring is read.
-        let _ = poll(&mut fds[..watched], PollTimeout::from(LOOK_EVERY_MS));
+        let _ =
+            poll(&mut fds[..watched], PollTimeout::from(if is_quiet { QUIET_LOOK_EVERY_MS } else { LOOK_EVERY_MS }));
         let was_woken = began.elapsed().as_millis() < LOOK_EVERY_MS.into();
         wake_ups = if was_woken { wake_ups.saturating_sub(1) } else { WAKE_UPS_MAX.min(wake_ups + 1) };
     }
     empty(&mut ring, shared);
 }
 
-fn empty(ring: &mut RingBuf<MapData>, shared: &Shared) {
-    let mut window = shared.window();
+/// Returns whether it was quiet.
+fn empty(ring: &mut RingBuf<MapData>, shared: &Shared) -> bool {
+    let (mut window, mut bytes, mut are_known) = (shared.window(), 0, true);
     while let Some(record) = ring.next() {
+        bytes += record.len();
         if let Some(woken) = WakeUp::parse(&record) {
             shared.sleeps().end(woken);
             continue;
@@ -59,6 +68,8 @@ fn empty(ring: &mut RingBuf<MapData>, shared: &Shared) {
         }
         if header.end == UnwindEnd::NoTable as u16 || header.end == UnwindEnd::NoMapping as u16 {
             shared.request_scan(header.tgid, ScanRequest { space: header.space, cgroup: header.cgroup });
+            are_known = false;
         }
     }
+    are_known && bytes < QUIET_BYTES
 }

@@ -45,7 +45,8 @@ pub(super) fn fold(
     for raw in &raws {
         let Some(seen) = window.seen.get(&raw.who) else { continue };
         let program = programs.get(&raw.who).map(Arc::as_ref);
-        let home = program.map(|p| p.home.clone()).or_else(|| shared.home(seen.cgroup)).unwrap_or_default();
+        let scanned = program.map(|p| p.home.clone()).filter(|home| *home != Default::default());
+        let home = scanned.or_else(|| shared.home(seen.cgroup)).unwrap_or_default();
         let comm = if home.container.is_empty() { seen.comm.clone() } else { String::new() };
         let key = (home.container.clone(), comm);
         let first = || Stacks {

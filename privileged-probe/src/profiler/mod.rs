@@ -152,6 +152,7 @@ impl Profiler {
             let refusal = load::attach_off_cpu(&mut loaded.ebpf).err().map(|off| off.to_string());
             features.push(feature("off_cpu", refusal.is_none(), &refusal.unwrap_or_default()));
         }
+        crate::sys::return_free_memory();
         Ok(Profiler { loaded, options: *options, sandbox, features })
     }
 
@@ -183,7 +184,7 @@ impl Profiler {
             shared: shared.clone(),
         };
         vec![
-            ("drain", Box::new(move |outbox| drain::run(ring, &shared, &table, outbox))),
+            ("drain", Box::new(move |outbox| drain::run(ring, &options, &shared, &table, outbox))),
             ("scan", Box::new(move |outbox| scan.run(outbox))),
             ("fold", Box::new(move |outbox| window_closer.run(outbox))),
         ]

@@ -18,6 +18,9 @@ const REQUESTS_MAX: usize = 4096;
 /// Most control groups remembered by inode.
 const HOMES_MAX: usize = 8192;
 
+/// With cgroup v1 alone every process has this id.
+const ROOT_CGROUP: u64 = 1;
+
 /// One executable mapping of a program.
 #[derive(Clone, Debug)]
 pub(super) struct MappedRange {
@@ -62,6 +65,14 @@ struct ProgramEntry {
     sampled: Instant,
 }
 
+/// A process can move into a container between its sample and its scan, so one process does not prove whose a cgroup is.
+#[derive(Debug)]
+struct CgroupEntry {
+    container: ContainerRef,
+    first_process: u32,
+    is_confirmed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     window: Mutex<Window>,
@@ -70,7 +81,7 @@ pub(super) struct Shared {
     requests: Mutex<HashMap<u32, ScanRequest>>,
     request_added: Condvar,
     programs: Mutex<HashMap<ProcessKey, ProgramEntry>>,
-    containers: Mutex<HashMap<u64, ContainerRef>>,
+    containers: Mutex<HashMap<u64, CgroupEntry>>,
     /// Stacks by end reason, since the start.
     ends: [AtomicU64; UnwindEnd::ALL.len()],
     /// Records of the ring that could not be read; a bug of ours.
@@ -147,7 +158,16 @@ impl Shared {
         if homes.len() >= HOMES_MAX {
             homes.clear();
         }
-        homes.insert(cgroup, program.home.clone());
+        match homes.get_mut(&cgroup) {
+            _ if cgroup == ROOT_CGROUP || program.home == ContainerRef::default() => {}
+            Some(known) if known.container == program.home => known.is_confirmed |= known.first_process != who.0,
+            _ => {
+                homes.insert(
+                    cgroup,
+                    CgroupEntry { container: program.home.clone(), first_process: who.0, is_confirmed: false },
+                );
+            }
+        }
         drop(homes);
         lock(&self.programs).insert(who, ProgramEntry { program, gone: None, sampled: Instant::now() });
     }
@@ -165,7 +185,7 @@ impl Shared {
 
     /// Where processes of this control group live, for one that was gone before it could be looked at.
     pub(super) fn home(&self, cgroup: u64) -> Option<ContainerRef> {
-        lock(&self.containers).get(&cgroup).cloned()
+        lock(&self.containers).get(&cgroup).filter(|known| known.is_confirmed).map(|known| known.container.clone())
     }
 
     /// Forgets programs that were gone before `then`.
@@ -176,5 +196,24 @@ impl Shared {
     /// Programs that run.
     pub(super) fn running(&self) -> u64 {
         lock(&self.programs).values().filter(|k| k.gone.is_none()).count() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cgroup_belongs_to_a_container_once_two_processes_agree() {
+        let shared = Shared::default();
+        let scanned = |pid, cgroup, container: &str| {
+            let home = ContainerRef { container: container.into(), ..ContainerRef::default() };
+            shared.put_program((pid, 0), cgroup, Arc::new(Program { parts: Vec::new(), home }));
+            shared.home(cgroup).map(|home| home.container)
+        };
+        assert_eq!([scanned(1, 7, "moved"), scanned(1, 7, "moved"), scanned(2, 7, "a")], [None, None, None]);
+        assert_eq!(scanned(3, 7, "a").as_deref(), Some("a"));
+        assert_eq!(scanned(4, 7, "").as_deref(), Some("a"), "it ended before its cgroup was read");
+        assert_eq!([scanned(5, ROOT_CGROUP, "a"), scanned(6, ROOT_CGROUP, "a")], [None, None]);
     }
 }

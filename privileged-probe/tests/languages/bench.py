@@ -6,9 +6,11 @@ import os
 import re
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from node import Node, running, until
+from pods import attribution, two_pods
 from programs import HERE, build, programs
 from run import INCOMPLETE, count
 
@@ -25,20 +27,20 @@ def cost(node, seconds):
     return f"probe {probe:.2%} and BPF {bpf:.2%} of {os.cpu_count()} cores, {node.usage()[1]:.0f} MiB, lost {node.counts('lost')}"
 
 
-def mixed(node, folder, seconds):
-    chosen = [program for program in programs(folder) if re.search(r"^Go|^/usr/bin/(python3|java|node)$", program[0])]
+def mixed(node, folder, seconds, names):
+    chosen = [program for program in programs(folder) if re.search(names, program[0])]
     with contextlib.ExitStack() as stack:
         processes = [stack.enter_context(running(command)) for _, command, *_ in chosen]
         until("the first window", lambda: node.stacks(processes[0].pid))
         since = time.time()
-        print(f"four runtimes, {seconds} s: {cost(node, seconds)}")
+        print(f"{len(chosen)} busy programs, {seconds} s: {cost(node, seconds)}")
         for (name, _, _, pattern), process in zip(chosen, processes, strict=True):
             stacks = node.stacks(process.pid, since)
             print(f"  {name}: {count(stacks)} samples, {1 - count(stacks, INCOMPLETE) / count(stacks):.2%} whole and named, "
                   f"{count(stacks, pattern) / count(stacks):.2%} with the expected calls")
 
 
-def churn(node, seconds):
+def churn(node, folder, seconds):
     def table():
         return {key: node.report()[key] for key in ("rows_used", "processes")}
 
@@ -47,28 +49,45 @@ def churn(node, seconds):
 
     time.sleep(20)
     before, started = table(), forks()
-    with running(["sh", "-c", "while :; do /bin/true; done"]), running(["sh", "-c", f"while :; do gcc -O2 -o /dev/null {HERE}/chain.c; done"]):
+    # 50,000 processes a minute, and the compiler's.
+    with two_pods(folder, 2400, 0), running(["sh", "-c", f"while :; do gcc -O2 -o /dev/null {HERE}/chain.c; sleep 1; done"]):
         print(f"compiling, {seconds} s: {cost(node, seconds)}; {(forks() - started) * 60 // seconds} processes a minute")
         during = table()
+        print(f"  samples by pod: {attribution(node)}")
     # Rows stay for a minute after their last process.
     time.sleep(75)
     print(f"  before {before}, during {during}, after {table()}, refused {node.counts('files_refused')}")
+
+
+def off_cpu(node, _folder, seconds):
+    with running(["/usr/bin/python3", HERE / "sleep.py"]) as process:
+        print(f"off-CPU, {seconds} s: {cost(node, seconds)}")
+        stacks = node.stacks(process.pid, 0, "off_cpu")
+    print(f"  the function that sleeps 25 % of the time has {count(stacks, 'short_wait') / count(stacks, '_wait'):.1%}")
+
+
+LANES = {
+    "runtimes": partial(mixed, names=r"^Go|^/usr/bin/(python3|java|node)$"),
+    "native": partial(mixed, names=r"^(C|C\+\+|Rust)$"),
+    "off-cpu": off_cpu,
+    "churn": churn,
+}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binaries", type=Path)
     parser.add_argument("--seconds", type=int, default=120)
+    parser.add_argument("--lanes", nargs="+", choices=LANES, default=LANES)
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         stack.callback(BPF_STATS.write_text, BPF_STATS.read_text())
         BPF_STATS.write_text("1")
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
         build(folder)
-        with Node(options.binaries) as node:
-            mixed(node, folder, options.seconds)
-        with Node(options.binaries) as node:
-            churn(node, options.seconds)
+        for lane in options.lanes:
+            with Node(options.binaries, *(["--off-cpu-ms=10"] if lane == "off-cpu" else [])) as node:
+                LANES[lane](node, folder, options.seconds)
 
 
 if __name__ == "__main__":

@@ -69,12 +69,17 @@ class Node(contextlib.ExitStack):
         return [(stack, int(count)) for stack, _, count in (line.rpartition(" ") for line in text.splitlines())]
 
     def usage(self):
-        """CPU seconds and resident MiB of the probe and its parsers; the table is mapped, so it counts."""
-        seconds = mib = 0
+        """CPU seconds and MiB of the probe and its parsers, with all that the kernel holds for their maps."""
+        seconds, maps = 0, {}
+        for info in Path(f"/proc/{self.probe.pid}/fdinfo").iterdir():
+            with contextlib.suppress(OSError):
+                maps.update((number, int(size)) for size, number in re.findall(r"memlock:\s+(\d+)\nmap_id:\s+(\d+)", info.read_text()))
+        mib = sum(maps.values()) / 2**20
         for stat in Path("/proc").glob("[0-9]*/stat"):
             with contextlib.suppress(OSError):
                 fields = stat.read_text().rpartition(")")[2].split()
                 if str(self.probe.pid) in (stat.parent.name, fields[1]):
                     seconds += sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
-                    mib += int(re.search(r"Pss: +(\d+)", (stat.parent / "smaps_rollup").read_text())[1]) / 1024
+                    mappings = re.findall(r"(.*)\nSize:(?s:.*?)\nPss: +(\d+)", (stat.parent / "smaps").read_text())
+                    mib += sum(int(kib) for name, kib in mappings if "bpf-map" not in name) / 1024
         return seconds, mib

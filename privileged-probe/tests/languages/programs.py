@@ -13,6 +13,10 @@ BUILDS = [
     ("c", "gcc", "gcc -O2 -fomit-frame-pointer -o c $SOURCE/chain.c"),
     ("c++", "g++", "g++ -O2 -fomit-frame-pointer -o c++ $SOURCE/chain.c"),
     ("liar", "gcc", "gcc -O1 -o liar $SOURCE/liar.c"),
+    ("spawn", "gcc", "gcc -O2 -static -o spawn $SOURCE/spawn.c"),
+    ("rust", "rustc", "rustc -O -o rust $SOURCE/chain.rs"),
+    ("chain.dll", "dotnet", "DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_GENERATE_ASPNET_CERTIFICATE=0 DOTNET_NOLOGO=1"
+                            " dotnet build -v quiet -c Release --disable-build-servers --source . -o . $SOURCE/chain.cs"),
     ("jit", "gcc", "gcc -o jit $SOURCE/jit.c"),
     ("debugdata", "xz", "objcopy --only-keep-debug c names && xz names && objcopy -S --add-section .gnu_debugdata=names.xz c debugdata"),
     ("root/stripped", "gcc", "D=root/usr/lib/debug/.build-id/ab; mkdir -p $D && gcc -O2 -static -Wl,--build-id=0xabcdef01 -o $D/cdef01.debug $SOURCE/chain.c"
@@ -36,12 +40,19 @@ def runtimes(name):
     return list(filter(None, found)) or [name]
 
 
+def java_8_flags(java):
+    """Without them its compiler records too few addresses of inlined methods."""
+    is_8 = '"1.8.' in subprocess.getoutput(f"{java} -version")
+    return ["-XX:+UnlockDiagnosticVMOptions", "-XX:+DebugNonSafepoints"] if is_8 else []
+
+
 def programs(folder):
     """Name, command, the file that it needs, and the pattern."""
     for name, command, pattern in [
         ("C", ["c"], NATIVE),
         ("C in system calls", ["c", "1"], NATIVE),
         ("C++", ["c++"], NATIVE),
+        ("Rust", ["rust"], "^_start;.*;chain::main;chain::middle;chain::leaf"),
         ("C with .gnu_debugdata", ["debugdata"], NATIVE),
         ("Go, stripped", ["go"], "runtime.main;main.main;main.middle;main.leaf"),
     ]:
@@ -58,6 +69,7 @@ def programs(folder):
         ("ruby", ["--disable-gems"], "chain.rb", r"^<main>.*;top \S+/chain.rb:9\);.*block in top .*;middle .*;leaf"),
     ]:
         for path in runtimes(runtime):
-            arguments = [HERE / script] if script else ["-cp", folder, "Chain"]
+            arguments = [HERE / script] if script else [*java_8_flags(path), "-cp", folder, "Chain"]
             yield " ".join([path, *flags]), [path, *flags, *arguments], Path(path) if script else folder / "Chain.class", pattern
+    yield ".NET with a map file", ["env", "DOTNET_PerfMapEnabled=3", "dotnet", folder / "chain.dll"], folder / "chain.dll", "Chain::Main.*;.*Chain::Middle.*;.*Chain::Leaf"
     yield "Erlang with a map file", ["env", "ERL_FLAGS=+JPperf true +S 1", "escript", HERE / "chain.erl"], Path("/usr/bin/escript"), ":main/1;.*:middle/1;.*:leaf/2"

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from node import Node, running, until
+from pods import attribution, cgroup_root, two_pods
 from programs import HERE, build, programs
 
 INCOMPLETE = r"\[(truncated|python|java|javascript|php|ruby|unknown)"
@@ -88,6 +89,14 @@ def off_cpu(node):
     return "both sleeping functions are named"
 
 
+def pods(node, folder):
+    with two_pods(folder, 40_000, 20_000):
+        until("samples in pods", lambda: attribution(node)["right"] >= 100)
+    counts = attribution(node)
+    assert counts["wrong"] == 0, counts
+    return str(counts)
+
+
 def check(name, run, *arguments):
     try:
         print(f"test {name} ... ok: {run(*arguments)}", flush=True)
@@ -116,6 +125,10 @@ def main():
         folder = options.built or Path(scratch)
         build(folder)
         tests = [("a program that lies", liar, node, folder), ("map files", map_files, node, folder), ("off-CPU", off_cpu, node)]
+        if cgroup_root():
+            tests.append(("short processes in two pods", pods, node, folder))
+        else:
+            print("SKIP languages, pods: no writable cgroup2 is mounted")
         for name, command, needed, pattern in programs(folder):
             if needed.is_absolute() and needed.exists() and command[0] != "java":
                 tests.append((name, language, node, command, pattern, options.samples))

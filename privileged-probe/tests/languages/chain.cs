@@ -1,0 +1,18 @@
+#:property PublishAot=false
+#:property UseAppHost=false
+using System.Runtime.CompilerServices;
+
+static class Chain {
+    [MethodImpl(MethodImplOptions.NoInlining)]
+    static long Leaf(long seed) {
+        for (long i = 0; i < 100_000; i++) seed = seed * 31 + (i ^ (seed >> 7));
+        return seed;
+    }
+
+    [MethodImpl(MethodImplOptions.NoInlining)]
+    static long Middle(long seed) => Leaf(Leaf(Leaf(seed))) + 1;
+
+    static void Main() {
+        for (long seed = 0;;) seed = Middle(seed);
+    }
+}
