@@ -336,18 +336,17 @@ mod tests {
         shared.put_program((2, 9), 77, program(&id));
         shared.put_program((3, 9), 78, program(""));
         let mut window = Window::default();
-        for tgid in [1, 2, 3] {
-            add(&mut window, &header(tgid, 0, 1, UnwindEnd::Complete), &[0x1150]);
+        // 4 and 5 were gone before they could be scanned: their cgroup identifies their container.
+        for (tgid, cgroup) in [(1, 77), (2, 77), (3, 78), (4, 78), (5, 77)] {
+            let mut sample = header(tgid, 0, 1, UnwindEnd::Complete);
+            sample.cgroup = cgroup;
+            add(&mut window, &sample, &[0x1150]);
         }
-        // Gone before it could be looked at: its control group identifies its container.
-        let mut gone = header(4, 0, 1, UnwindEnd::NoTable);
-        gone.cgroup = 78;
-        add(&mut window, &gone, &[0x1150]);
         let mut got = run(&window, &shared);
         got.sort_by_key(|(s, _)| s.container.clone());
         assert_eq!(got.len(), 2);
         assert_eq!((got[0].0.samples, got[0].0.processes.len(), got[0].0.container.as_str()), (2, 2, ""));
-        assert_eq!((got[1].0.samples, got[1].0.container.as_str()), (2, id.as_str()));
+        assert_eq!((got[1].0.samples, got[1].0.container.as_str()), (3, id.as_str()));
         assert!(got.iter().all(|(s, t)| t.process_indexes_valid(s.processes.len())));
     }
 
