@@ -35,6 +35,7 @@ pub(super) fn status(parts: &AdminContext, snapshot: &StatusSnapshot) -> Value {
             "budget_bytes": snapshot.memory.budget_bytes,
             "used_bytes": snapshot.memory.used_bytes,
             "rss_bytes": memory_bytes().0,
+            "parts": snapshot.memory.parts().map(|(name, bytes)| json!({ "name": name, "bytes": bytes })),
         },
         "signals": signals(telemetry, snapshot),
         "sources": sources(parts, snapshot),

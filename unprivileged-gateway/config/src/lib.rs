@@ -162,10 +162,12 @@ pub struct Storage {
     #[serde(with = "unit::size")]
     #[schemars(with = "SizeText")]
     pub max: u64,
-    /// How long a commit waits for more requests to share one sync.
+    /// Longest wait of a commit for more requests to share one sync. It falls to a quarter while senders wait for their answers.
     #[serde(with = "unit::duration")]
     #[schemars(with = "DurationText")]
     pub commit_window: Duration,
+    /// Stores logs, traces and OTLP metrics with LZ4, as scraped series always are: less disk for more CPU.
+    pub compress: bool,
     /// How long delivered records are kept, by signal; room that is needed is taken back first.
     #[serde(with = "unit::durations", skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<Signal, DurationText>")]
@@ -180,7 +182,8 @@ impl Default for Storage {
         Storage {
             path: PathBuf::new(),
             max: 8 << 30,
-            commit_window: Duration::from_millis(5),
+            commit_window: Duration::from_millis(20),
+            compress: false,
             retain: BTreeMap::new(),
             ephemeral: false,
         }

@@ -221,18 +221,14 @@ fn metadata(common: &config::Common, to: &mut MetadataMap) -> Result<(), String>
 }
 
 fn compress(how: Compression, request: Bytes) -> std::io::Result<Bytes> {
-    let room = Vec::with_capacity(request.len() / 4);
     match how {
         Compression::None => Ok(request),
         Compression::Gzip => {
-            let mut out = flate2::write::GzEncoder::new(room, flate2::Compression::fast());
+            let mut out =
+                flate2::write::GzEncoder::new(Vec::with_capacity(request.len() / 4), flate2::Compression::fast());
             out.write_all(&request)?;
             Ok(out.finish()?.into())
         }
-        Compression::Zstd => {
-            let mut out = zstd::stream::Encoder::new(room, 1)?;
-            out.write_all(&request)?;
-            Ok(out.finish()?.into())
-        }
+        Compression::Zstd => Ok(zstd::bulk::compress(&request, 1)?.into_boxed_slice().into()),
     }
 }

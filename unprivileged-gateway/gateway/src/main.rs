@@ -1,15 +1,12 @@
 //! The gateway's program: understand the command line, run the command, end with a code that scripts can rely on.
 
+mod allocator;
+
 use config::{Loaded, Request, SystemEnvironment};
 use gateway::cli::{self, Exit, Invocation};
 use std::io::{stderr, stdout};
 use std::process::ExitCode;
 use telemetry::logging;
-
-/// A gateway lives on small, short pieces of memory that one thread takes and another gives back: this allocator was the cheapest of
-/// those tried for scraping (docs/performance.md).
-#[global_allocator]
-static MEMORY: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let invocation = match cli::parse(std::env::args_os()) {
@@ -22,6 +19,7 @@ fn main() -> ExitCode {
                 eprintln!("error: {why}");
                 return Exit::Usage.into();
             }
+            allocator::keep_returning_memory();
             match load(&request) {
                 Ok(loaded) => gateway::run::run(loaded, request),
                 Err(code) => code,

@@ -141,7 +141,10 @@ fn open(loaded: &Loaded) -> Result<Opened, Failure> {
     let probe = config.probe.as_ref().map(|probe| probe::ProbeState::new(&probe.socket, telemetry.clone()));
     let targets = Targets { registry: watched.registry.clone(), ..Targets::default() };
     let (stop, stopped) = watch::channel(false);
-    let services = SharedServices { store, budget, status, telemetry, cluster, targets, watched, probe, stopped };
+    let otlp_threads = otlp::start_threads(store.clone())
+        .map_err(|e| Failure(Exit::Failed, format!("the threads for OTLP cannot be started: {e}")))?;
+    let services =
+        SharedServices { store, otlp_threads, budget, status, telemetry, cluster, targets, watched, probe, stopped };
     Ok(Opened { services, in_force, stop, http, listeners, edges, hand_over_listener, cluster_auth, engine })
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
-use store::budget::Budget;
+use store::budget::{Budget, BudgetShare};
 use store::{Health, Store, VIEW};
 use telemetry::{
     Condition, DestinationState, DestinationStatus, LogStatus, MemoryStatus, Processed, Ready, StatusSnapshot,
@@ -107,7 +107,12 @@ impl StatusSource for Status {
         StatusSnapshot {
             ready: self.ready(&logs),
             storage: StorageStatus { path: self.0.path.clone(), max_bytes: self.0.max_bytes, state },
-            memory: MemoryStatus { budget_bytes: self.0.budget.limit(), used_bytes: self.0.budget.used() },
+            memory: MemoryStatus {
+                budget_bytes: self.0.budget.limit(),
+                used_bytes: self.0.budget.used(),
+                scrape_bytes: self.0.budget.used_by(BudgetShare::Scrape),
+                wal_bytes: store.logs().map(|l| l.log.memory_bytes() as u64).sum(),
+            },
             logs,
             destinations: destinations(store, &processed),
             in_quarantine: store.quarantine().kept(),

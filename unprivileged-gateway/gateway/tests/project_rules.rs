@@ -125,8 +125,10 @@ fn sources(dir: &Path, out: &mut Vec<PathBuf>) {
 fn unsafe_code_stays_in_the_files_that_argue_for_it() {
     /// Each of these begins with its reasons. `ipc/src/sys.rs`: the groups of a socket's peer, which nix does not expose;
     /// `privileged-probe/src/sys.rs`: systemd's socket, and calls that are made to be refused; `parser_sandbox/sys.rs`: fork, and
-    /// descriptors that arrive as numbers; `profiler/cells.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own.
-    const ALLOWED: [&str; 5] = [
+    /// descriptors that arrive as numbers; `profiler/cells.rs`: a table shared with the kernel; `profiler/vdso.rs`: bytes of our own;
+    /// `allocator.rs`: returning free memory.
+    const ALLOWED: [&str; 6] = [
+        "gateway/src/allocator.rs",
         "ipc/src/sys.rs",
         "privileged-probe/src/sys.rs",
         "privileged-probe/src/parser_sandbox/sys.rs",

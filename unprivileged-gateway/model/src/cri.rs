@@ -5,7 +5,7 @@
 //! The rules are those of Alloy's `stage.cri`: the time is any word, a tag may be missing, and what does not fit the form is
 //! no record but a line like any other. Limitation: a program whose plain line happens to read `x stdout y` is taken for one.
 
-/// The pocket.
+/// Where the program wrote a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stream {
     Stdout,
@@ -21,7 +21,7 @@ impl Stream {
     }
 }
 
-/// A record: the label and what it is glued to.
+/// One line of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     /// Unix nanoseconds; none if the first word is no time.

@@ -14,7 +14,7 @@ mod repair;
 pub use repair::{Repair, repaired};
 
 use crate::Malformed;
-use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError};
+use crate::wire::{self, FIXED32, FIXED64, LEN, NESTING_MAX, VARINT, WireError, is_text};
 
 /// Which request the bytes are reported to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,9 +106,11 @@ impl Walk {
                 }
                 let start = *b;
                 let content = wire::bytes(b)?;
-                items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
+                if levels < 2 || !is_plain(content, inner) {
+                    items = self.message(content, inner, levels - 1).inspect_err(|_| *b = start)?;
+                }
             }
-            (Type::Text, LEN) => drop(str::from_utf8(wire::bytes(b)?).map_err(|_| WireError::Text)?),
+            (Type::Text, LEN) => is_text(wire::bytes(b)?).then_some(()).ok_or(WireError::Text)?,
             (Type::Bytes, LEN) => drop(wire::bytes(b)?),
             (Type::Id(length), LEN) => {
                 let id = wire::bytes(b)?;
@@ -131,11 +133,34 @@ impl Walk {
                     return Err(WireError::Short);
                 }
             }
-            (Type::Unknown, _) => wire::skip(b, number, wire, levels)?,
+            (Type::Unknown, _) => wire::on_copy(b, |b| wire::skip(b, number, wire, levels))?,
             _ => return Err(WireError::Type),
         }
         Ok((number, items))
     }
+}
+
+/// Whether it is a valid attribute or value in the form that encoders give to text and integers. Most messages are, and need no table.
+#[inline(always)]
+fn is_plain(message: &[u8], shape: &MessageSchema) -> bool {
+    if std::ptr::eq(shape, &KEY_VALUE) {
+        return plain_attribute(message).is_some_and(|(key, value)| is_text(key) && is_plain_value(value));
+    }
+    std::ptr::eq(shape, &ANY_VALUE) && is_plain_value(message)
+}
+
+#[inline(always)]
+fn is_plain_value(any: &[u8]) -> bool {
+    wire::only_bytes(any, 1).map_or_else(|| wire::only_varint(any, 3).is_some(), is_text)
+}
+
+/// Key and value of a `KeyValue` that holds just these, in this order, with a key shorter than 128 bytes.
+#[inline(always)]
+pub(crate) fn plain_attribute(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
+    const KEY: u8 = wire::len_key(1);
+    let [KEY, length @ ..0x80, rest @ ..] = attribute else { return None };
+    let (key, rest) = rest.split_at_checked(usize::from(*length))?;
+    Some((key, wire::only_bytes(rest, 2)?))
 }
 
 /// The type of a field, as far as a verdict needs it.

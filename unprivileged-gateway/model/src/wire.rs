@@ -55,8 +55,21 @@ pub fn varint(b: &mut &[u8]) -> Result<u64, WireError> {
             *b = rest; // one-byte keys and lengths are nearly all there is
             Ok(u64::from(first))
         }
-        _ => long_varint(b),
+        Some((&low, [high @ ..0x80, rest @ ..])) => {
+            *b = rest;
+            Ok(u64::from(low & 0x7f) | u64::from(*high) << 7)
+        }
+        _ => on_copy(b, long_varint),
     }
+}
+
+/// A function that is not inlined must not get the address of the position, or that could not stay in registers.
+#[inline(always)]
+pub(crate) fn on_copy<'a, T>(b: &mut &'a [u8], read: impl FnOnce(&mut &'a [u8]) -> T) -> T {
+    let mut copy = *b;
+    let result = read(&mut copy);
+    *b = copy;
+    result
 }
 
 fn long_varint(b: &mut &[u8]) -> Result<u64, WireError> {
@@ -116,6 +129,32 @@ pub fn bytes<'a>(b: &mut &'a [u8]) -> Result<&'a [u8], WireError> {
     take(b, len)
 }
 
+/// The content of a field from 1 to 15, if the message holds nothing else.
+#[inline(always)]
+pub(crate) fn only_bytes(message: &[u8], field: u8) -> Option<&[u8]> {
+    let mut rest = message.strip_prefix(&[len_key(field)])?;
+    (varint(&mut rest).ok()? == rest.len() as u64).then_some(rest)
+}
+
+/// The same for a number.
+#[inline(always)]
+pub(crate) fn only_varint(message: &[u8], field: u8) -> Option<u64> {
+    let mut rest = message.strip_prefix(&[field << 3 | VARINT])?;
+    varint(&mut rest).ok().filter(|_| rest.is_empty())
+}
+
+/// Whether it is UTF-8. Most texts are short and ASCII, and `is_ascii` goes through short ones byte by byte.
+#[inline(always)]
+pub(crate) fn is_text(bytes: &[u8]) -> bool {
+    let bits = match bytes.last_chunk() {
+        Some(last) => {
+            bytes.as_chunks().0.iter().fold(u64::from_ne_bytes(*last), |bits, word| bits | u64::from_ne_bytes(*word))
+        }
+        None => bytes.iter().fold(0, |bits, byte| bits | byte).into(),
+    };
+    bits & 0x8080_8080_8080_8080 == 0 || simdutf8::basic::from_utf8(bytes).is_ok()
+}
+
 /// Skips a field. `levels` is what is left of [`NESTING_MAX`]; groups use it up as in prost.
 pub fn skip(b: &mut &[u8], number: u32, wire: u8, levels: u32) -> Result<(), WireError> {
     if levels == 0 {
@@ -163,7 +202,7 @@ impl<'a> Fields<'a> {
             LEN => Value::Bytes(bytes(b)?),
             FIXED32 => Value::Fixed32(fixed32(b)?),
             _ => {
-                skip(b, number, wire, NESTING_MAX)?;
+                on_copy(b, |b| skip(b, number, wire, NESTING_MAX))?;
                 Value::Group
             }
         };
@@ -314,5 +353,16 @@ mod tests {
         let endless = vec![0x0b; 1 << 20];
         assert_eq!(Fields(&endless).last(), Some(Err(WireError::Depth)));
         assert_eq!(Fields(&[0x0b, 0x14]).last(), Some(Err(WireError::Group)));
+    }
+
+    #[test]
+    fn a_stray_byte_is_found_at_any_place_of_a_text() {
+        for (before, after) in (0..40).flat_map(|before| (0..40).map(move |after| (before, after))) {
+            let around = |middle: &[u8]| [&b"a".repeat(before), middle, &b"a".repeat(after)].concat();
+            assert!(
+                is_text(&around(b"")) && is_text(&around("ß".as_bytes())) && !is_text(&around(b"\x80")),
+                "{before}, {after}"
+            );
+        }
     }
 }

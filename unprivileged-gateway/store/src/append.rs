@@ -81,7 +81,7 @@ impl Store {
         parts.push(&header);
         parts.extend(offered.body.iter().map(|b| &b[..]));
         let raw_len = parts.iter().map(|p| p.len()).sum::<usize>() as u32;
-        let block = frame_codec::compress(offered.kind, l.forwarded.load(Ordering::Relaxed), &parts);
+        let block = frame_codec::compress(offered.kind, l.compresses.load(Ordering::Relaxed), &parts);
         let stored = [block.as_deref().unwrap_or_default()];
         let (codec, parts) = if block.is_some() { (Codec::Lz4, &stored[..]) } else { (Codec::Raw, &parts[..]) };
         let draining = l.draining.load();
@@ -236,10 +236,13 @@ mod tests {
     use telemetry::Telemetry;
     use wal::{FileKey, Origin};
 
-    fn store(dir: &std::path::Path) -> Store {
+    fn store(dir: &std::path::Path, compress: bool) -> Store {
         let file = dir.join("gateway.yaml");
         let storage = dir.join("storage");
-        let text = format!("storage: {{ path: '{}', max: 64MiB }}\nlocal_view: {{ window: 1m }}\n", storage.display());
+        let text = format!(
+            "storage: {{ path: '{}', max: 64MiB, compress: {compress} }}\nlocal_view: {{ window: 1m }}\n",
+            storage.display()
+        );
         std::fs::write(&file, text).expect("a temporary folder takes a file");
         let request = Request { files: vec![file], ..Request::default() };
         let loaded = load(&request, &FakeEnvironment::default()).unwrap_or_else(|e| panic!("{e}"));
@@ -262,14 +265,14 @@ mod tests {
     #[tokio::test]
     async fn a_numbered_source_learns_what_is_held_and_a_start_remembers_it() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let first = store(dir.path());
+        let first = store(dir.path(), false);
         assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::New));
         assert_eq!(first.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
         assert_eq!(first.append_and_sync(piece(2, "23\n56\n")).await, Ok(SubmitResult::Trim { from: 5, to: 8 }));
         assert!(first.accept(piece(2, "23\n56\n")).await.is_err(), "a part must not pass for the whole");
         first.close();
         drop(first);
-        let second = store(dir.path());
+        let second = store(dir.path(), false);
         let stream = Stream::File(FileKey { id: [7; 16], generation: 1 });
         assert_eq!(second.mark_synced(Signal::Logs, &stream).and_then(|m| m.contiguous_end()), Some(5));
         assert_eq!(second.append_and_sync(piece(0, "0123\n")).await, Ok(SubmitResult::Duplicate));
@@ -279,5 +282,20 @@ mod tests {
             assert_eq!(second.wait_synced(receipt).await, Ok(()));
         }
         second.close();
+    }
+
+    #[tokio::test]
+    async fn compression_can_be_switched_between_starts() {
+        let (dir, lines) = (tempfile::tempdir().expect("a temporary folder"), &*"a line\n".repeat(1000).leak());
+        let mut frames = Vec::new();
+        for (offset, compress) in [(0, false), (7000, true), (14_000, false)] {
+            let store = store(dir.path(), compress);
+            assert_eq!(store.append_and_sync(piece(offset, lines)).await, Ok(SubmitResult::New));
+            frames =
+                store.log(Signal::Logs).expect("it is served").log.reader(0).read(usize::MAX).expect("readable").frames;
+            store.close();
+        }
+        assert!(frames.iter().map(|frame| frame.codec).eq([Codec::Raw, Codec::Lz4, Codec::Raw]));
+        assert!(frames.iter().all(|frame| frame_codec::open(frame).is_ok_and(|opened| opened.raw == lines)));
     }
 }

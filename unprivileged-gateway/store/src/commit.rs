@@ -1,16 +1,17 @@
 //! The commit thread of one WAL: one write and one `fdatasync` for all waiting requests.
 //!
 //! Algorithm: sleep until something waits; a request that finds the disk idle is committed immediately; while requests keep coming, commits start at
-//! least `window` apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests. Records for which no sender waits,
+//! least a [`CommitWindow`] apart, or as soon as [`ENOUGH`] bytes wait, so that a busy log pays one sync for many requests. Records for which no sender waits,
 //! such as scraped ones, are not urgent: they wait up to [`TIMEOUT`] for another commit. Once a second it commits without requests too, which carries
 //! cursors that moved. A log whose intake is closed is reopened here.
 //!
 //! Limitation: the pace is per log, not per device; five logs on one disk may sync five times in a window.
 
+use crate::commit_window::{Arrivals, CommitWindow};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU8};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use telemetry::{Commit, Telemetry, now_ns};
@@ -39,6 +40,20 @@ struct Shared {
     /// A sender waits for an answer that the next sync allows.
     urgent: AtomicBool,
     rounds: watch::Sender<u64>,
+    pace: Mutex<Pace>,
+}
+
+struct Pace {
+    window: CommitWindow,
+    /// Urgent requests since the last commit began, and when the last of them came.
+    requests: u64,
+    last_request: Instant,
+}
+
+impl Shared {
+    fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Handle to a log's commit thread. Dropping it does not stop the thread; [`Committer::stop`] does.
@@ -65,6 +80,7 @@ impl Committer {
             phase: AtomicU8::new(BUSY),
             urgent: AtomicBool::new(false),
             rounds: watch::Sender::new(0),
+            pace: Mutex::new(Pace { window: CommitWindow::new(window), requests: 0, last_request: Instant::now() }),
         });
         let worker = Worker { name, log, window, max_wait, telemetry, shared: shared.clone() };
         let thread = std::thread::Builder::new().name(format!("wal-{name}")).spawn(move || {
@@ -79,12 +95,20 @@ impl Committer {
     /// Signals that `waiting` bytes wait now, and whether a sender waits with them. Costs a system call only if the thread sleeps and has reason to
     /// wake.
     pub fn wake(&self, waiting: usize, urgent: bool) {
+        if urgent {
+            let mut pace = self.shared.pace();
+            (pace.requests, pace.last_request) = (pace.requests + 1, Instant::now());
+        }
         let is_first_urgent = urgent && !self.shared.urgent.swap(true, SeqCst);
         let phase = self.shared.phase.load(SeqCst);
         if phase == IDLE || phase == GATHERING && (is_first_urgent || waiting >= ENOUGH) {
             let _held = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
             self.shared.wake.notify_one();
         }
+    }
+
+    pub(super) fn read_pause(&self) -> Option<Duration> {
+        self.shared.pace().window.read_pause()
     }
 
     /// Changes after every commit, successful or not: then query the log for the outcome.
@@ -156,7 +180,7 @@ impl Worker {
                 self.telemetry.committed(self.name, seconds);
                 self.trace(seconds, Some(&synced));
             }
-            Ok(_) => {}
+            Ok(_) => self.log.release_memory(),
             Err(e) => {
                 self.trace(started.elapsed().as_secs_f64(), None);
                 tracing::error!(log = self.name, error = %e, "commit failed; senders keep what was not acknowledged")
@@ -173,9 +197,12 @@ impl Worker {
     /// Returns when a commit is due; true when the thread is to end.
     fn wait(&self, last: Instant) -> bool {
         let mut stop = self.shared.stop.lock().unwrap_or_else(PoisonError::into_inner);
+        let (window, ended) = (self.shared.pace().window, Instant::now());
         self.shared.phase.store(IDLE, SeqCst);
-        let idle_until = Instant::now() + IDLE_COMMIT;
-        while !*stop && self.log.pending().frames == 0 {
+        let idle_until = ended + IDLE_COMMIT;
+        // At the widest window more requests are expected, and the first need not wake this thread.
+        self.shared.urgent.fetch_or(window.is_widest(), SeqCst);
+        while !*stop && !window.is_widest() && self.log.pending().frames == 0 {
             let Some(rest) = idle_until.checked_duration_since(Instant::now()) else { break };
             stop = self.shared.wake.wait_timeout(stop, rest).unwrap_or_else(PoisonError::into_inner).0;
         }
@@ -183,7 +210,7 @@ impl Worker {
         let begun = Instant::now();
         while !*stop && self.log.pending().bytes < ENOUGH {
             let urgent = self.shared.urgent.load(SeqCst) || self.log.pending().frames == 0;
-            let due = if urgent { last + self.window } else { begun + self.max_wait.max(self.window) };
+            let due = if urgent { last + window.current } else { begun + self.max_wait.max(self.window) };
             let Some(rest) = due.checked_duration_since(Instant::now()) else { break };
             if rest.is_zero() {
                 break;
@@ -193,6 +220,9 @@ impl Worker {
         self.shared.phase.store(BUSY, SeqCst);
         // Before the commit: an urgent request from now on may come too late for it.
         self.shared.urgent.store(false, SeqCst);
+        let (bytes, mut pace) = (self.log.pending().bytes, self.shared.pace());
+        let (requests, silence) = (std::mem::take(&mut pace.requests), pace.last_request.elapsed());
+        pace.window.adapt(&Arrivals { requests, bytes, waited: ended.elapsed(), silence });
         *stop
     }
 }

@@ -1,6 +1,6 @@
 //! Compresses and opens the payloads of frames.
 //!
-//! [`compress`] writes one LZ4 block for scraped series, which shrink to a tenth, and for frames that continue to another gateway, except profiles.
+//! [`compress`] writes one LZ4 block for scraped series, which shrink to a tenth, and on request for everything else but profiles.
 //! [`open`] checks the length against LZ4's maximum ratio before it allocates. Each reader decompresses for itself.
 
 use bytes::Bytes;
@@ -51,10 +51,10 @@ pub fn payload(codec: Codec, raw_len: u32, stored: &Bytes) -> Result<Bytes, Malf
     Ok(raw.into())
 }
 
-/// The block that a payload is stored as. None: as it is, because pressing is not worth it. `travels`: another gateway gets it unchanged.
-pub(super) fn compress(kind: Kind, travels: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
+/// The block that a payload is stored as. None: as it is, because compressing is not worth it.
+pub(super) fn compress(kind: Kind, is_requested: bool, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let raw_len: usize = parts.iter().map(|part| part.len()).sum();
-    let pays = kind == Kind::Series || (travels && kind != Kind::Pprof);
+    let pays = kind == Kind::Series || (is_requested && kind != Kind::Pprof);
     if !pays || raw_len < COMPRESS_FROM {
         return None;
     }

@@ -21,7 +21,7 @@ struct IndexerState {
     new: Vec<Log>,
 }
 
-/// The librarian's thread.
+/// Handle of the index thread.
 pub(super) struct Indexer {
     shared: Arc<(Mutex<IndexerState>, Condvar)>,
     thread: Mutex<Option<JoinHandle<()>>>,

@@ -9,6 +9,7 @@
 mod append;
 pub mod budget;
 mod commit;
+mod commit_window;
 pub mod destination_config;
 pub mod enrich;
 pub mod frame_codec;
@@ -76,8 +77,8 @@ pub struct SignalLog {
     draining: ArcSwap<Vec<DestinationId>>,
     /// Something in the configuration takes this signal. Without it the log stays open for what it holds, and takes nothing.
     served: AtomicBool,
-    /// Another gateway gets the frames unchanged.
-    forwarded: AtomicBool,
+    /// By `storage.compress`, or because another gateway gets the frames as they are stored.
+    compresses: AtomicBool,
 }
 
 /// Of every registered destination, those that left the configuration included.
@@ -174,6 +175,12 @@ impl Store {
         self.0.logs.values().filter_map(OnceLock::get)
     }
 
+    /// How long a receiver with nothing to do should leave its sockets alone. While many small requests wait for the next commit anyway, reading
+    /// several at once is much cheaper than waking for each.
+    pub fn read_pause(&self) -> Duration {
+        self.logs().filter_map(|l| l.committer.read_pause()).min().unwrap_or_default()
+    }
+
     pub fn space(&self) -> &Space {
         &self.0.space
     }
@@ -226,8 +233,8 @@ impl LogLocation<'_> {
             Committer::start(signal.name(), log.clone(), config.storage.commit_window, self.telemetry.clone())
                 .map_err(|source| StoreError::Io { path: self.path.to_owned(), source })?;
         let (ledgers, draining) = Default::default();
-        let (wanted, travels) = Default::default();
-        let served = SignalLog { signal, log, committer, ledgers, draining, served: wanted, forwarded: travels };
+        let (wanted, compresses) = Default::default();
+        let served = SignalLog { signal, log, committer, ledgers, draining, served: wanted, compresses };
         served.register(config, self.telemetry)?;
         Ok(served)
     }
@@ -267,8 +274,8 @@ impl SignalLog {
         self.ledgers.store(Arc::new(self.log.stats().destinations.into_iter().map(ledger).collect()));
         self.draining.store(Arc::new(destination_config::draining(config, signal)));
         self.served.store(!wanted.is_empty(), Ordering::Relaxed);
-        let travels = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
-        self.forwarded.store(travels, Ordering::Relaxed);
+        let is_forwarded = config.send.edge.values().any(|edge| edge.signals.contains(&signal));
+        self.compresses.store(is_forwarded || config.storage.compress, Ordering::Relaxed);
         Ok(())
     }
 }

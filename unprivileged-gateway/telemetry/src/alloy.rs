@@ -111,12 +111,16 @@ fn cpu_seconds() -> f64 {
 
 /// (resident, virtual) from `/proc/self/status`, whose unit is KiB whatever the page size; zero where there is no `/proc`.
 pub fn memory_bytes() -> (u64, u64) {
+    status_bytes(["VmRSS:", "VmSize:"]).into()
+}
+
+pub(crate) fn status_bytes(keys: [&str; 2]) -> [u64; 2] {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = |key: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
         line.trim().trim_end_matches("kB").trim().parse::<u64>().ok()
     };
-    (kib("VmRSS:").unwrap_or(0) * 1024, kib("VmSize:").unwrap_or(0) * 1024)
+    keys.map(|key| kib(key).unwrap_or(0) * 1024)
 }
 
 /// The three words of the collector for a record, with the family names that contain them; profiles have none.

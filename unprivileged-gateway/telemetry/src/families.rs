@@ -16,6 +16,7 @@ pub(super) fn own(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Vec<Famil
     families.extend(records_out(snapshot));
     families.extend(waiting(snapshot));
     families.extend(logs(telemetry, snapshot));
+    families.extend(memory(snapshot));
     families.push(host(telemetry));
     families.push(certificates(telemetry));
     families.extend(telemetry.listeners().families());
@@ -153,6 +154,17 @@ fn host(telemetry: &Telemetry) -> Family {
         unread.count(vec![("collector", text(collector)), ("reason", text(reason))], *count);
     }
     unread
+}
+
+fn memory(snapshot: &StatusSnapshot) -> [Family; 2] {
+    let mut parts = Family::gauge("bulkhead_memory_bytes", "Memory of the gateway, by what it holds.");
+    for (part, bytes) in snapshot.memory.parts() {
+        parts.count(vec![("part", text(part))], bytes);
+    }
+    let mut budget =
+        Family::gauge("bulkhead_memory_budget_bytes", "The limit of the parts `requests` and `scrapes` together.");
+    budget.count(Vec::new(), snapshot.memory.budget_bytes);
+    [parts, budget]
 }
 
 fn certificates(telemetry: &Telemetry) -> Family {

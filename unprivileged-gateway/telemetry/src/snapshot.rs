@@ -113,6 +113,23 @@ impl StorageState {
 pub struct MemoryStatus {
     pub budget_bytes: u64,
     pub used_bytes: u64,
+    /// Of `used_bytes`; the rest is requests.
+    pub scrape_bytes: u64,
+    pub wal_bytes: u64,
+}
+
+impl MemoryStatus {
+    /// What the resident memory is for. Reserved bytes count although they may not be resident yet.
+    pub fn parts(&self) -> [(&'static str, u64); 5] {
+        let [anonymous, program] = crate::alloy::status_bytes(["RssAnon:", "RssFile:"]);
+        [
+            ("requests", self.used_bytes.saturating_sub(self.scrape_bytes)),
+            ("scrapes", self.scrape_bytes),
+            ("wal", self.wal_bytes),
+            ("program", program),
+            ("other", anonymous.saturating_sub(self.used_bytes + self.wal_bytes)),
+        ]
+    }
 }
 
 /// The name of the fifth log, beside the four of [`Signal::name`].

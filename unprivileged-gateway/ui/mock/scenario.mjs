@@ -114,7 +114,7 @@ export class Scenario {
       node: { name: 'n1', id: hex(5, 32), version: '0.1.0', started_ms: this.started, role: 'node' },
       ready: { ok: true, why: [] },
       storage: { path: '/var/lib/bulkhead', max_bytes: 8 * GIB, bytes: heldBytes + 3e7, segments: 24, state: this.name === 'full' ? 'high' : 'ok', thresholds: [0.7, 0.85, 0.95], commit: { count: many(180), p50_ms: s ? 0.9 : null, p99_ms: s ? 2.7 : null } },
-      memory: { budget_bytes: 64 * 2 ** 20, used_bytes: 11e6, rss_bytes: 41e6 },
+      memory: { budget_bytes: 64 * 2 ** 20, used_bytes: 11e6, rss_bytes: 41e6, parts: Object.entries({ requests: 9e6, scrapes: 2e6, wal: 4e6, program: 18e6, other: 8e6 }).map(([name, bytes]) => ({ name, bytes })) },
       signals: { logs: signal(logs, refused, heldBytes / (7 * GIB)), traces: signal(spans, 0, 0.001), metrics: signal(many(120), 0, 0.002), profiles: signal(many(16), 0, 0.001) },
       sources: [
         { name: 'otlp/grpc', signal: 'logs', accepted: many(19_024), refused, bytes: many(19_024) * 240 },
@@ -273,7 +273,7 @@ export class Scenario {
       ['node.name', 'n1', 'default', 'host name'],
       ['storage.path', '/var/lib/bulkhead', 'file', 'gateway.yaml:3'],
       ['storage.max', '8GiB', 'file', 'gateway.yaml:4'],
-      ['storage.commit_window', '5ms', 'default', ''],
+      ['storage.commit_window', '20ms', 'default', ''],
       ['http.listen', '127.0.0.1:12345', 'env', 'BULKHEAD_HTTP'],
       ['http.auth.bearer_file', '(masked)', 'file', 'gateway.yaml:8'],
       ['receive.otlp.grpc', '127.0.0.1:4317', 'file', 'gateway.yaml:12'],

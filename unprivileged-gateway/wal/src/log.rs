@@ -270,6 +270,10 @@ impl Log {
         if payload > inner.payload_max || frame.parts.len() > u16::MAX as usize {
             return Err(Refused::TooLarge { log: inner.name.clone(), bytes: payload, max: inner.payload_max });
         }
+        // Outside the lock, which all receiving threads share.
+        let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
+        frame.parts.iter().for_each(|part| hasher.update(part));
+        let hash = hasher.digest128();
         let mut intake = lock(&inner.intake);
         if let Some(why) = &intake.closed {
             return Err(Refused::Closed { log: inner.name.clone(), why: why.clone() });
@@ -304,10 +308,10 @@ impl Log {
             appended_at: frame.appended_at,
             items_before: totals.items,
             bytes_before: totals.bytes,
-            hash: 0,
+            hash,
             payload_crc: 0,
         };
-        intake.group.push(&header, &ext, frame.parts, &totals, true);
+        intake.group.push(&header, &ext, frame.parts, &totals, false);
         if let Some(origin) = frame.origin {
             let seen = ReceivedRange::of(origin, frame.appended_at);
             seen.apply(&mut intake.marks);
@@ -348,6 +352,27 @@ impl Log {
     /// when there is nothing to do. One caller at a time; appends continue meanwhile.
     pub fn commit(&self, now: u64) -> Result<Synced, crate::CommitFailed> {
         self.0.commit(now)
+    }
+
+    /// Bytes in memory: the open group, spare buffers, and the groups kept for readers.
+    pub fn memory_bytes(&self) -> usize {
+        let intake = lock(&self.0.intake);
+        let buffers: usize = intake.spares.iter().chain([&intake.group.buf]).map(BytesMut::capacity).sum();
+        buffers + lock(&self.0.shown).chunk_bytes
+    }
+
+    /// Frees spare buffers, and the groups that every destination has passed.
+    pub fn release_memory(&self) {
+        let mut intake = lock(&self.0.intake);
+        intake.spares.clear();
+        if intake.group.buf.is_empty() {
+            intake.group.buf = BytesMut::new();
+        }
+        let passed = lock(&self.0.registry).by_uid.values().map(|d| d.cursor.seq).min().unwrap_or(u64::MAX);
+        let mut shown = lock(&self.0.shown);
+        while let Some(group) = shown.chunks.pop_front_if(|group| group.next_seq <= passed) {
+            shown.chunk_bytes -= group.capacity;
+        }
     }
 
     /// The cursor of a registered destination.

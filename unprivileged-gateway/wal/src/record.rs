@@ -222,7 +222,7 @@ pub(crate) fn read_ext(ext: &[u8]) -> Option<(Option<Origin>, Vec<String>)> {
     Some((origin, done))
 }
 
-/// A buoy between records: names its segment and place without needing anything else to be readable.
+/// A sync marker between records: names its segment and place without needing anything else to be readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) nonce: u64,

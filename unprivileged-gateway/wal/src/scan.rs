@@ -139,7 +139,9 @@ impl Scanner {
     fn get_some(&mut self, at: u64, len: usize) -> Option<Bytes> {
         let window_end = self.window_at + self.window.len() as u64;
         if at < self.window_at || at + len as u64 > window_end {
-            let want = len.max(WINDOW_BYTES).min(usize::try_from(self.end - at).unwrap_or(usize::MAX));
+            // Of a large record that follows, a window would hold only the beginning, and that would be read twice.
+            let want = if len > WINDOW_BYTES / 8 { len + SECTOR_BYTES } else { WINDOW_BYTES };
+            let want = want.min(usize::try_from(self.end - at).unwrap_or(usize::MAX));
             self.window = read(&*self.file, at, want);
             self.window_at = at;
         }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 const NOTES_MAX: usize = 4_096;
 /// A group larger than this is not used again.
 const SPARE_BYTES_MAX: usize = 8 << 20;
-/// A group that fills less than one part in this many of its group is copied out of it.
+/// A group that fills less than one part in this many of its buffer is copied out of it.
 const COPY_OUT: usize = 4;
 
 /// A written group, kept for readers.
@@ -150,16 +150,14 @@ impl VisibleState {
             return spares;
         }
         let (first_seq, base, records_at) = (group.first_seq, group.base, group.records_at);
-        let bytes = if group.buf.len() * COPY_OUT < group.buf.capacity() {
-            // A small group in a large group would hold the group's memory.
+        let (capacity, bytes) = if group.buf.len() * COPY_OUT < group.buf.capacity() {
+            // A small group in a large buffer would hold all of it.
             let copy = Bytes::copy_from_slice(&group.buf);
             spares.extend(reusable_buffer(group.buf));
-            copy
+            (copy.len(), copy)
         } else {
-            group.buf.freeze()
+            (group.buf.capacity(), group.buf.freeze())
         };
-        // The group may be up to this much larger than what is on it.
-        let capacity = bytes.len();
         self.chunk_bytes += capacity;
         self.chunks.push_back(Arc::new(SyncedGroup { base, records_at, first_seq, next_seq, capacity, bytes }));
         while self.chunk_bytes > limit {

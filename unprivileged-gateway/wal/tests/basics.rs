@@ -113,3 +113,22 @@ fn a_segment_with_frames_is_rolled_after_a_minute_and_an_empty_one_is_not() {
     assert!(log.commit(11 * ROLL_AGE_NS + 1).unwrap().wrote());
     assert_eq!(log.stats().segments, before + 1);
 }
+
+#[test]
+fn memory_is_released_once_every_destination_has_passed_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RealDisk::open(dir.path()).unwrap());
+    let (log, _) = Log::open(disk, options(&Space::new(1 << 30, &["logs"]), 1), 0).unwrap();
+    log.register(&[destination("a"), destination("b")], 1).unwrap();
+    let seq = append(&log, 0, 40_000);
+    log.release_memory();
+    assert!(log.commit(2).unwrap().below() > seq);
+    for destination in log.stats().destinations {
+        assert!(log.memory_bytes() >= 40_000);
+        log.advance(&destination.id, seq + 1, 3, 0);
+        log.release_memory();
+    }
+    assert_eq!(log.memory_bytes(), 0);
+    let [frame] = &read_all(&log, 0)[..] else { panic!("the frame is on the disk") };
+    assert_eq!((frame.payload.len(), frame.hash), (40_000, xxhash_rust::xxh3::xxh3_128(&frame.payload)));
+}

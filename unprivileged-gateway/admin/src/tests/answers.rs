@@ -60,6 +60,7 @@ async fn status_and_metrics_show_the_same_numbers_and_the_ledger_adds_up() {
     let refused = "bulkhead_refused_records_total{signal=\"logs\",source=\"otlp/http\",reason=\"full\"}";
     assert_eq!(logs["refused"]["full"].as_f64().unwrap(), metric(&metrics, refused));
     assert_eq!(logs["bytes"].as_f64().unwrap(), metric(&metrics, "bulkhead_wal_bytes{signal=\"logs\"}"));
+    assert!(metric(&metrics, "bulkhead_memory_bytes{part=\"program\"}") > 1e6);
     assert_eq!(status["signals"]["traces"], serde_json::json!({ "served": false }));
     assert_eq!(status["storage"]["commit"]["p99_ms"], serde_json::Value::Null);
 }

@@ -41,6 +41,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub struct SharedServices {
     pub store: Store,
+    pub otlp_threads: tokio::runtime::Handle,
     pub budget: Budget,
     pub status: Status,
     pub telemetry: Telemetry,
@@ -312,7 +313,8 @@ impl Supervisor {
                 }
                 .unwrap_or(otlp::DRAIN)
             };
-            self.listener_tasks.spawn(bound.serve_until(self.services.store.clone(), until));
+            self.listener_tasks
+                .spawn_on(bound.serve_store(self.services.store.clone(), Box::pin(until)), &self.services.otlp_threads);
         }
         if let Some(before) = before {
             before.stop.send_replace(Some(otlp::LAST_CALLS));

@@ -214,7 +214,7 @@ impl LineAssembler {
                 self.end(piece, walk);
                 continue;
             }
-            let Some(end) = rest.iter().position(|&b| b == b'\n') else {
+            let Some(end) = memchr::memchr(b'\n', rest) else {
                 walk.at = piece.raw.len();
                 self.wait(walk, Slot::Raw, (piece.seq, piece.received_at), rest, at);
                 continue;

@@ -12,6 +12,16 @@ const WORD_WITHIN_BYTES: usize = 96;
 const KEYS: [&[u8]; 8] =
     [b"level", b"lvl", b"severity", b"loglevel", b"levelname", b"severitytext", b"detectedlevel", b"l"];
 
+const NAMES: [(&str, &[&str]); 7] = [
+    ("info", &["info", "information", "inf", "notice"]),
+    ("warn", &["warn", "warning", "wrn"]),
+    ("error", &["error", "err"]),
+    ("debug", &["debug", "dbg"]),
+    ("trace", &["trace", "trc"]),
+    ("fatal", &["fatal", "panic"]),
+    ("critical", &["critical", "crit", "emerg", "alert"]),
+];
+
 /// One of Loki's canonical names, if the line has a level. Pure; never panics.
 pub fn detect(line: &[u8]) -> Option<&'static str> {
     let line = crate::ansi::strip(line.get(..LOOK_BYTES).unwrap_or(line));
@@ -20,20 +30,30 @@ pub fn detect(line: &[u8]) -> Option<&'static str> {
         let inner = &inner[..quoted_len(inner, b'"')];
         return detect(&inner.iter().copied().filter(|byte| *byte != b'\\').collect::<Vec<u8>>());
     }
-    klog(&line).or_else(|| scan(&line))
+    klog(&line).or_else(|| may_name_level(&line).then(|| scan(&line))?)
+}
+
+/// Whether the first three letters of any level occur. It has no branch within a block, so it becomes vector instructions, and spares most lines
+/// without a level the scan.
+fn may_name_level(line: &[u8]) -> bool {
+    const STARTS: [&[u8; 3]; 14] = [
+        b"inf", b"not", b"war", b"wrn", b"err", b"deb", b"dbg", b"tra", b"trc", b"fat", b"pan", b"cri", b"eme", b"ale",
+    ];
+    const BLOCK: usize = 32;
+    let has_start = |block: &[u8; BLOCK + 2]| {
+        let mut found = false;
+        for i in 0..BLOCK {
+            let (a, b, c) = (block[i] | 0x20, block[i + 1] | 0x20, block[i + 2] | 0x20);
+            found |= STARTS.iter().fold(false, |is, start| is | (a == start[0]) & (b == start[1]) & (c == start[2]));
+        }
+        found
+    };
+    let Some(last) = line.last_chunk() else { return true };
+    line.array_windows().step_by(BLOCK).any(has_start) || has_start(last)
 }
 
 /// Loki's canonical name of what programs call a level, in any case.
 pub fn named(name: &[u8]) -> Option<&'static str> {
-    const NAMES: [(&str, &[&str]); 7] = [
-        ("info", &["info", "information", "inf", "notice"]),
-        ("warn", &["warn", "warning", "wrn"]),
-        ("error", &["error", "err"]),
-        ("debug", &["debug", "dbg"]),
-        ("trace", &["trace", "trc"]),
-        ("fatal", &["fatal", "panic"]),
-        ("critical", &["critical", "crit", "emerg", "alert"]),
-    ];
     let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     NAMES.iter().find(|(_, names)| names.iter().any(is)).map(|(level, _)| *level)
 }
@@ -169,6 +189,16 @@ mod tests {
         ];
         for (line, expected) in table {
             assert_eq!(detect(line.as_bytes()), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn every_name_is_found_at_every_place() {
+        for (level, name) in NAMES.iter().flat_map(|(level, names)| names.iter().map(move |name| (*level, name))) {
+            for (before, after) in (0..80).flat_map(|before| [(before, 0), (before, 50)]) {
+                let line = format!("{:before$}{}{:after$}", "", name.to_uppercase(), "");
+                assert_eq!(detect(line.as_bytes()), Some(level), "{line:?}");
+            }
         }
     }
 

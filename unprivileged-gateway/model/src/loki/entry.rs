@@ -11,7 +11,7 @@
 //! ([`EncodeError::DuplicateField`]) and [`super::duplicate_fields`] does it again, slowly.
 
 use super::Limits;
-use super::metadata::{Bits, MetadataLevel, PAIR, Pair, attribute, lone_string, plain_pair};
+use super::metadata::{Bits, MetadataLevel, NameCache, PAIR, Pair, lone_string, plain_pair};
 use super::severity::{FieldNames, Severities};
 use super::value::{Any, EncodeError, hex, text};
 use crate::wire::{Fields, Value, WireError, close, len_key, open, put_bytes, put_varint, varint_len};
@@ -48,6 +48,7 @@ impl<'a> ScopeContext<'a> {
 pub(super) struct EncoderCaches {
     pub(super) severities: Severities,
     pub(super) fields: FieldNames,
+    names: NameCache,
     /// Hashes of the names of this record's attributes.
     seen: Vec<u64>,
 }
@@ -145,7 +146,7 @@ pub(super) fn entry(
                 weight.cut = line(out, any, limits.line_bytes)?;
             }
             (6, Value::Bytes(kv)) => {
-                let Pair { hash, size } = attribute(out, kv, limits.metadata_bytes)?;
+                let Pair { hash, size } = tools.names.attribute(out, kv, limits.metadata_bytes)?;
                 names.add(hash)?;
                 weight.entries += 1;
                 weight.size += size;
@@ -285,9 +286,8 @@ pub(super) fn patch_timestamp(out: &mut [u8], at: usize, nanoseconds: u64) {
 
 #[inline(always)]
 fn five(slot: &mut [u8], v: u64) {
-    for (i, b) in slot.iter_mut().enumerate() {
-        *b = (v >> (7 * i)) as u8 & 0x7f | if i < 4 { 0x80 } else { 0 };
-    }
+    let groups = (0..5).fold(0x8080_8080, |groups, i| groups | (v << i & 0x7f << (8 * i)));
+    slot.copy_from_slice(&u64::to_le_bytes(groups)[..5]);
 }
 
 /// The line of an entry that was just written; empty if it was not finished.

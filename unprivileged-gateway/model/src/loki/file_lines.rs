@@ -11,8 +11,7 @@ use crate::loki::entry::{ENTRY, cut, patch_timestamp, reserve_timestamp};
 use crate::loki::label::Labels;
 use crate::loki::metadata::{MetadataLevel, Pair, plain_pair};
 use crate::loki::{LimitViolation, Limits, Options, fit, label, metadata, resource};
-use crate::wire::{close, open, put_bytes};
-use std::borrow::Cow;
+use crate::wire::{close, is_text, open, put_bytes};
 use std::sync::Arc;
 
 /// Files whose stamps are kept: a chunk has three at most (two outputs, and lines of none).
@@ -55,11 +54,13 @@ impl Encoder {
         let Some(FileStreamHeader { labels, hash, offence, .. }) = self.stamps.get(place) else {
             return LineAdded::Entry { cut: false };
         };
-        let (labels, hash) = (labels.clone(), *hash);
         if let Some(LimitViolation { reason, detail }) = offence.clone() {
-            return LineAdded::Refused(RefusedLine { reason, detail, labels });
+            return LineAdded::Refused(RefusedLine { reason, detail, labels: labels.clone() });
         }
-        let index = self.stream(&labels, hash);
+        let index = match self.by_labels.get(hash) {
+            Some(&index) if self.streams.get(index).is_some_and(|stream| stream.labels == *labels) => index,
+            _ => self.stream(&labels.clone(), *hash),
+        };
         let Encoder { options, streams, snappy, bytes, stamps, .. } = self;
         let (Some(stream), Some(stamp)) = (streams.get_mut(index), stamps.get(place)) else {
             return LineAdded::Entry { cut: false };
@@ -78,8 +79,14 @@ impl Encoder {
         let is = |stamp: &FileStreamHeader| {
             stamp.stream == line.stream && (Arc::ptr_eq(&stamp.source, &line.source) || stamp.source == line.source)
         };
-        if let Some(known) = self.stamps.iter().position(is) {
-            return known;
+        if let Some(known) = self.stamps.iter().rposition(is) {
+            // The next line is most likely of the same chunk, and then found by its pointer.
+            let last = self.stamps.len() - 1;
+            if known != last || !Arc::ptr_eq(&self.stamps[last].source, &line.source) {
+                self.stamps[known..].rotate_left(1);
+                self.stamps[last].source = line.source.clone();
+            }
+            return last;
         }
         if self.stamps.len() >= STAMPS {
             self.stamps.remove(0);
@@ -136,14 +143,13 @@ fn entry(out: &mut Vec<u8>, line: &Line<'_>, stamp: &FileStreamHeader, max: usiz
     let start = open(out, ENTRY);
     let time = reserve_timestamp(out);
     let mut was_cut = line.cut;
-    match String::from_utf8_lossy(&line.text) {
-        Cow::Borrowed(text) if text.len() <= max => put_bytes(out, 2, text.as_bytes()),
-        text => {
-            let at = open(out, 2);
-            out.extend_from_slice(text.as_bytes());
-            was_cut |= cut(out, at, max);
-            close(out, at);
-        }
+    if line.text.len() <= max && is_text(&line.text) {
+        put_bytes(out, 2, &line.text);
+    } else {
+        let at = open(out, 2);
+        out.extend_from_slice(String::from_utf8_lossy(&line.text).as_bytes());
+        was_cut |= cut(out, at, max);
+        close(out, at);
     }
     out.extend_from_slice(&stamp.metadata.rendered);
     if let Some(level) = level::detect(&line.text).filter(|_| stamp.has_level) {
@@ -160,6 +166,7 @@ mod tests {
     use crate::chunk::FileLabels;
     use crate::envelope::FileRef;
     use crate::loki::{self, Packing, Push};
+    use std::borrow::Cow;
 
     const PATH: &str = "shop_cart_0d1c2b3a-0000-4000-8000-00000000abcd/web/0.log";
 

@@ -7,7 +7,8 @@
 
 use super::label::{clean, metadata_name};
 use super::value::{Any, EncodeError, key_value, text};
-use crate::wire::{Fields, Value, close, len_key, open, put_bytes, put_varint, varint, varint_len};
+use crate::otlp::plain_attribute;
+use crate::wire::{Fields, Value, close, len_key, only_bytes, only_varint, open, put_bytes, put_varint, varint_len};
 use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,6 +62,63 @@ pub(super) fn attribute(out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair
     any_attribute(out, name, any, max)
 }
 
+const NAME_SLOTS: usize = 256;
+
+/// Recent names of attributes, cleaned and hashed. A name replaces the one in its slot.
+pub(super) struct NameCache(Box<[CachedName; NAME_SLOTS]>);
+
+#[derive(Default)]
+struct CachedName {
+    name: Vec<u8>,
+    /// The name's field of a pair, and the key of the value's.
+    rendered: Vec<u8>,
+    hash: u64,
+    size: usize,
+}
+
+impl Default for NameCache {
+    fn default() -> NameCache {
+        NameCache(Box::new(std::array::from_fn(|_| CachedName::default())))
+    }
+}
+
+impl NameCache {
+    /// Appends the same pair as [`attribute`].
+    #[inline(always)]
+    pub(super) fn attribute(&mut self, out: &mut Vec<u8>, kv: &[u8], max: usize) -> Result<Pair, EncodeError> {
+        let Some((name @ [.., last], any)) = plain_attribute(kv) else { return attribute(out, kv, max) };
+        let mut digits = itoa::Buffer::new();
+        let value = match (lone_string(any), only_varint(any, 3)) {
+            (Some(text), _) => text,
+            (_, Some(number)) => digits.format(number as i64).as_bytes(),
+            _ => return attribute(out, kv, max),
+        };
+        let slot = name.len() * 37 + usize::from(name[name.len() / 2]) * 11 + usize::from(*last);
+        let cached = &mut self.0[slot % NAME_SLOTS];
+        if cached.name != name {
+            cached.replace(name);
+        }
+        out.push(len_key(PAIR));
+        put_varint(out, (cached.rendered.len() + varint_len(value.len() as u64) + value.len()) as u64);
+        out.extend_from_slice(&cached.rendered);
+        put_varint(out, value.len() as u64);
+        out.extend_from_slice(value);
+        Ok(Pair { hash: cached.hash, size: cached.size + value.len() })
+    }
+}
+
+impl CachedName {
+    #[cold]
+    fn replace(&mut self, name: &[u8]) {
+        let clean = metadata_name(name);
+        name.clone_into(&mut self.name);
+        self.rendered.clear();
+        put_bytes(&mut self.rendered, 1, &clean);
+        self.rendered.push(len_key(2));
+        (self.hash, self.size) = (name_hash(&clean), clean.len());
+    }
+}
+
 fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Result<Pair, EncodeError> {
     let name = metadata_name(name);
     let any = Any::parse(any)?;
@@ -77,9 +135,7 @@ fn any_attribute(out: &mut Vec<u8>, name: &[u8], any: &[u8], max: usize) -> Resu
 /// The string of an AnyValue that holds nothing else.
 #[inline(always)]
 pub(super) fn lone_string(any: &[u8]) -> Option<&[u8]> {
-    let (&first, mut rest) = any.split_first()?;
-    let len = varint(&mut rest).ok()?;
-    (first == len_key(1) && len == rest.len() as u64).then_some(rest)
+    only_bytes(any, 1)
 }
 
 /// Name and value of a rendered pair.

@@ -256,8 +256,7 @@ pub(crate) fn sort_pairs(pairs: &mut Pairs, bytes: usize) {
 }
 
 pub(crate) fn int(out: &mut Vec<u8>, v: i64) {
-    // Writing into a Vec does not fail.
-    let _ = write!(out, "{v}");
+    out.extend_from_slice(itoa::Buffer::new().format(v).as_bytes());
 }
 
 /// The shortest digits that read back as the same number; an exponent below 1e-6 and from 1e21 on, as in JSON.

@@ -5,8 +5,10 @@
 use super::body::RequestMemory;
 use super::errors::RequestError;
 use bytes::{Buf, Bytes};
+use std::cell::RefCell;
 use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use zstd::zstd_safe::{DCtx, get_frame_content_size};
 
 /// First step of unpacking, in bytes; each further one doubles up to [`STEP_MAX`].
 const STEP_FIRST: usize = 64 << 10;
@@ -114,6 +116,11 @@ pub(super) async fn inflate(
     if packing == ContentCoding::Snappy && !packed.starts_with(SNAPPY_STREAM) {
         return snappy_block(packed, max, meter).await;
     }
+    if packing == ContentCoding::Zstd
+        && let Some(out) = small_zstd(&packed, max, meter).await?
+    {
+        return Ok(out);
+    }
     let (scratch, scratch_per_byte) = packing.scratch(&packed);
     meter.grow(scratch).await?;
     let mut decoder = packing.decoder(packed).map_err(broken)?;
@@ -137,6 +144,19 @@ pub(super) async fn inflate(
     drop(decoder);
     meter.shrink_to(out.len() as u64);
     Ok(Bytes::from(out))
+}
+
+/// A frame that states a size of one step needs no window, and no decoder of its own. None: it is something else.
+async fn small_zstd(packed: &[u8], max: usize, meter: &mut RequestMemory) -> Result<Option<Bytes>, RequestError> {
+    thread_local!(static DECODER: RefCell<DCtx<'static>> = RefCell::default());
+    let stated = get_frame_content_size(packed).ok().flatten();
+    let Some(length) = stated.filter(|length| *length <= max.min(STEP_MAX) as u64) else { return Ok(None) };
+    let before = meter.held();
+    meter.grow(length).await?;
+    let mut out = Vec::with_capacity(length as usize);
+    let is_whole = DECODER.with_borrow_mut(|decoder| decoder.decompress(&mut out, packed)).is_ok();
+    meter.shrink_to(if is_whole { length } else { before });
+    Ok(is_whole.then(|| out.into()))
 }
 
 /// A bare block states its size at the front.

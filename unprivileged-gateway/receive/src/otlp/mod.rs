@@ -18,6 +18,7 @@ pub mod ingest;
 pub(crate) mod json;
 mod limits;
 mod request;
+mod threads;
 
 #[cfg(test)]
 mod tests;
@@ -25,10 +26,12 @@ mod tests;
 pub use connection::{DRAIN, LAST_CALLS};
 use net::bind::BindError;
 pub use request::HEADER_BYTES_MAX;
+pub use threads::start_threads;
 
 use config::Auth;
 use connection::OtlpListener;
 use counters::Counters;
+use futures_util::future::BoxFuture;
 use limits::Limits;
 use net::bind::{listen, raise_limit};
 use net::tls;
@@ -165,7 +168,12 @@ impl BoundListeners {
         self.serve_until(intake, shutdown).await;
     }
 
-    /// The same, where `shutdown` specifies how long calls in flight may take.
+    /// [`BoundListeners::serve_until`] for the store. Not generic, so that HTTP is compiled with this crate and its optimisation level.
+    pub fn serve_store(self, store: store::Store, shutdown: BoxFuture<'static, Duration>) -> BoxFuture<'static, ()> {
+        Box::pin(self.serve_until(store, shutdown))
+    }
+
+    /// As [`BoundListeners::serve`], where `shutdown` specifies how long calls in flight may take.
     pub async fn serve_until<I: Intake>(self, intake: I, shutdown: impl Future<Output = Duration>) {
         let limits = Limits::new(self.max_connections, self.budget.limit());
         let shared = Arc::new(ReceiverContext {

@@ -67,7 +67,7 @@ impl LogFile {
     ) -> (IncomingFrame, bool) {
         let len = bytes.len() as u64;
         let (text, is_misread) = self.decoder.map_or((bytes.clone(), false), |decoder| decoder.decode(offset, &bytes));
-        let lines = text.iter().filter(|b| **b == b'\n').count().max(usize::from(!text.is_empty()));
+        let lines = memchr::memchr_iter(b'\n', &text).count().max(usize::from(!text.is_empty()));
         let origin = Origin::LogBytes { file: self.key, offset, len };
         let place = FileRef { len: (text.len() != bytes.len()).then_some(len), ..self.place(offset, None) };
         (offered(known, names, place, u32::try_from(lines).unwrap_or(u32::MAX), text, Some(origin)), is_misread)
@@ -126,7 +126,7 @@ fn offered(
     }
 }
 
-/// The coat-check.
+/// The open files of a connection, by their number.
 #[derive(Default)]
 pub(super) struct AnnouncedFiles {
     open: HashMap<u32, Arc<LogFile>>,

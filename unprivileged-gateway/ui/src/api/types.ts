@@ -86,7 +86,7 @@ export interface Status {
     thresholds: number[];
     commit: { count: number; p50_ms: number | null; p99_ms: number | null };
   };
-  memory: { budget_bytes: number; used_bytes: number; rss_bytes: number };
+  memory: { budget_bytes: number; used_bytes: number; rss_bytes: number; parts: { name: string; bytes: number }[] };
   signals: Partial<Record<SignalName, SignalStatus>>;
   sources: SourceStatus[];
   destinations: DestinationStatus[];

@@ -14,6 +14,7 @@ export function facts(): Part {
         ['Log', `${format.bytes(storage.bytes)} of ${format.size(storage.max_bytes)} in ${format.int(storage.segments)} segments, ${storage.path}`],
         ['Commit', `${format.int(commit.count)} syncs, p50 ${ms(commit.p50_ms)}, p99 ${ms(commit.p99_ms)}`],
         ['Memory', `${format.bytes(memory.used_bytes)} of ${format.size(memory.budget_bytes)} budget, ${format.bytes(memory.rss_bytes)} resident`],
+        ['Memory by part', memory.parts.map(({ name, bytes }) => `${name} ${format.bytes(bytes)}`).join(', ')],
         ['Local view', view.enabled ? `${format.bytes(view.bytes)} of ${format.size(view.max_bytes)}${view.covers ? `, covers ${format.hourMinute(view.covers.from_ms)} to now` : ''}` : 'off'],
         ['Node', `${status.node.name}, id ${status.node.id.slice(0, 8)}…, since ${format.time(status.node.started_ms)}`],
         ...Object.entries(status.addresses).map(([name, at]): [string, string] => [ADDRESSES[name] ?? name, at]),

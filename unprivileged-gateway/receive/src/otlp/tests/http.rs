@@ -52,7 +52,10 @@ async fn a_json_export_is_kept_as_protobuf_and_answered_in_json() -> Outcome {
 async fn every_compression_is_unpacked_before_it_is_kept() -> Outcome {
     let listeners = open_listeners();
     let body = logs(200, 100).encode_to_vec();
-    let packed: [(&str, Vec<u8>); 9] = [
+    let with_size = |bytes| ::zstd::bulk::compress(bytes, 1);
+    let packed: [(&str, Vec<u8>); 11] = [
+        ("zstd", with_size(&body)?),
+        ("zstd", [with_size(&body[..1000])?, with_size(&body[1000..])?].concat()),
         ("identity", body.clone()),
         ("gzip", gzip(&body)),
         ("zstd", zstd(&body)),

@@ -1,0 +1,15 @@
+//! The threads of the OTLP listeners, one a core.
+//!
+//! They are apart from the main runtime because they sleep for [`Store::read_pause`], which must not delay scrapes, gossip or health checks.
+
+use std::io;
+use store::Store;
+use tokio::runtime::{Builder, Handle};
+
+/// The threads end with the process.
+pub fn start_threads(store: Store) -> io::Result<Handle> {
+    let pause = move || std::thread::sleep(store.read_pause());
+    let runtime = Builder::new_multi_thread().enable_all().thread_name("otlp").on_thread_park(pause).build()?;
+    // Dropping a runtime blocks, which its owner, a task of the main runtime, must not.
+    Ok(Box::leak(Box::new(runtime)).handle().clone())
+}

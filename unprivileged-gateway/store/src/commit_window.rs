@@ -1,0 +1,76 @@
+//! Chooses the time between commits, from a quarter of `storage.commit_window` to all of it.
+//!
+//! A sync costs as much CPU as hundreds of records, so waiting pays while requests keep arriving. Senders that wait for their answers fall silent
+//! instead, and waiting would only slow them.
+
+use std::time::Duration;
+
+/// A group of this size is worth its sync.
+const LARGE_GROUP_BYTES: usize = 512 << 10;
+const READ_PAUSE_MAX: Duration = Duration::from_millis(5);
+
+/// How the requests of one commit arrived.
+pub(super) struct Arrivals {
+    pub(super) requests: u64,
+    pub(super) bytes: usize,
+    /// Since the end of the commit before.
+    pub(super) waited: Duration,
+    /// Since the last request.
+    pub(super) silence: Duration,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct CommitWindow {
+    max: Duration,
+    pub(super) current: Duration,
+    is_group_large: bool,
+}
+
+impl CommitWindow {
+    pub(super) fn new(max: Duration) -> CommitWindow {
+        CommitWindow { max, current: max / 4, is_group_large: false }
+    }
+
+    pub(super) fn adapt(&mut self, arrivals: &Arrivals) {
+        self.is_group_large = arrivals.requests > 0 && arrivals.bytes >= LARGE_GROUP_BYTES;
+        let keep_arriving = arrivals.requests > 1 && arrivals.silence < arrivals.waited * 2 / 5;
+        let wanted = if keep_arriving && !self.is_group_large { self.current * 2 } else { self.current / 2 };
+        self.current = wanted.clamp(self.max / 4, self.max);
+    }
+
+    /// Whether many small requests arrive, whatever the answers.
+    pub(super) fn is_widest(&self) -> bool {
+        self.current == self.max && self.max / 4 < self.max
+    }
+
+    /// See [`crate::Store::read_pause`]. None: this WAL gains nothing by a pause, and does not mind one.
+    pub(super) fn read_pause(&self) -> Option<Duration> {
+        if self.is_group_large {
+            Some(Duration::ZERO)
+        } else {
+            self.is_widest().then(|| READ_PAUSE_MAX.min(self.max / 4))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_widens_only_while_small_requests_keep_arriving() {
+        let mut window = CommitWindow::new(Duration::from_millis(20));
+        let mut after_two = |requests, bytes, silent_share| {
+            for _ in 0..2 {
+                let waited = window.current;
+                window.adapt(&Arrivals { requests, bytes, waited, silence: waited.mul_f64(silent_share) });
+            }
+            (window.current.as_millis(), window.read_pause().map(|pause| pause.as_millis()))
+        };
+        assert_eq!(after_two(1, 100, 0.0), (5, None), "one request at a time");
+        assert_eq!(after_two(9, 100, 0.1), (20, Some(5)));
+        assert_eq!(after_two(9, 100, 0.8), (5, None), "all senders wait for their answers");
+        assert_eq!(after_two(9, 1 << 20, 0.0), (5, Some(0)));
+        assert!(!CommitWindow::new(Duration::ZERO).is_widest(), "the commit thread would never sleep");
+    }
+}
