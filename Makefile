@@ -1,5 +1,5 @@
 # Two commands: `make run` shows your own machine's telemetry, `make test` proves the product. Both install what they lack.
-.PHONY: run test real kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes kernels bench bench-probe ui chart fmt lint
+.PHONY: run test real kube sandbox arm64 static chart-archive deb dist dist-check images vm nodes kernels bench load-test bench-probe ui chart fmt lint
 
 run:
 	@scripts/run.sh
@@ -56,6 +56,11 @@ nodes:
 # Figures of this machine only, as ratios within one run. `make bench ROUNDS=1 SECONDS_A_LANE=5` is a smoke run.
 bench:
 	@scripts/bench.sh
+
+# One gateway at 5,000 to 1,000,000 logs/s, with a page of charts; `make load-test ARGS=--help` lists the options.
+load-test:
+	@cargo build --locked --release -p gateway -p loadgen
+	@"$${CARGO_TARGET_DIR:-target}/release/loadgen" report --out target/load-test $(ARGS)
 
 # Whole stacks, cost and memory of the probe; as root.
 bench-probe:

@@ -1,13 +1,32 @@
 #!/usr/bin/env bash
-# `make bench`: builds for users (release) and runs the lanes. Arguments go to bench.py; see docs/performance.md.
+# `make bench`: fetches the programs to compare with, makes a release build and runs the lanes. Arguments go to bench.py.
 set -euo pipefail
 ROOT=$(cd "$(dirname "$0")/.." && pwd)
 . "$ROOT/scripts/lib.sh"
 cd "$ROOT"
 need_build_tools
+need_bpf_tools || fail "the probe's BPF program cannot be compiled: apt-get install clang libbpf-dev"
 need python3 python3 "driving the benchmark" || fail "python3 is missing"
-[ -n "${BENCH_PROMETHEUS:-}" ] || { BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus) && export BENCH_PROMETHEUS; } || true
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
-cargo build --locked --release -p gateway -p loadgen -p floor-twin
-exec python3 unprivileged-gateway/benches/bench.py --bin-dir "$CARGO_TARGET_DIR/release" "$@"
+tools=$ROOT/target/tools
+
+otelcol() {
+    local manifest=$ROOT/unprivileged-gateway/benches/otelcol.yaml version
+    version=$(sed -n 's/.*otlpreceiver //p' "$manifest")
+    mkdir -p "$tools/otelcol-$version" && cd "$tools/otelcol-$version" || return 1
+    [ -x otelcol ] || go run "go.opentelemetry.io/collector/cmd/builder@$version" --config "$manifest" >&2 || return 1
+    echo "$PWD/otelcol"
+}
+
+rotel() {
+    [ -d "$tools/rotel" ] || python3 -m pip install -q --no-deps --target "$tools/rotel" rotel==0.0.1a15 >&2
+    find "$tools/rotel" -type f -name rotel-agent
+}
+
+# A program that is missing gets the row "not measured".
+: "${BENCH_OTELCOL=$(otelcol)}" "${BENCH_ROTEL=$(rotel)}"
+: "${BENCH_PROMETHEUS=$(unpacked prometheus usr/bin/prometheus)}" "${BENCH_VMAGENT=$(unpacked victoria-metrics usr/bin/vmagent)}"
+export BENCH_OTELCOL BENCH_ROTEL BENCH_PROMETHEUS BENCH_VMAGENT
+[ -n "${BENCH_BIN_DIR:-}" ] || cargo build --locked --release -p gateway -p privileged-probe -p loadgen -p floor-twin
+exec python3 -B unprivileged-gateway/benches/bench.py --bin-dir "${BENCH_BIN_DIR:-$CARGO_TARGET_DIR/release}" "$@"

@@ -20,16 +20,17 @@ import time
 
 from far import far
 from hop import hop
-from lanes import kill_gate, parse, saturation, small_disk, stall
+from lanes import LOADS, backlog, kill_gate, parse, small_disk, stall, throughput
+from pod_logs import Node, pod_logs
 from reading import calibrate
 from report import OUT, ROOT, machine, markdown
 from scraping import Testbed, scrapers, scraping
-from stage import SUT_CORE, Invalid, Stage, systems
+from stage import LZ4, SUT_CORE, Invalid, Stage, systems
 
 # performance.md 4.2 item 8: a window is discarded above these.
 DRIFT_MAX = 0.05
 FOREIGN_LOAD_MAX = 0.3
-RETRIES_A_ROUND = 2
+LANES = [*LOADS, "kill", "backlog", "pod-logs", "stall", "small-disk", "parse", "scrape", "hop", "far"]
 
 
 class Bench:
@@ -42,47 +43,50 @@ class Bench:
         self.calibrations = [calibrate(SUT_CORE) for _ in range(5)]
         self.rows, self.invalid = [], []
 
-    def once(self, lane, system, round_, kind=Stage, **stage):
+    def once(self, lane, system, round_, kind=Stage, name=None, arguments=(), **stage):
         """One round of one system; discarded and repeated when the machine was not quiet."""
-        for attempt in range(RETRIES_A_ROUND + 1):
+        name = name or lane.__name__
+        for attempt in range(self.settings.retries + 1):
             # What the round before left to be written would be this round's noise.
             os.sync()
             time.sleep(1)
             drift = calibrate(SUT_CORE) / statistics.median(self.calibrations) - 1
-            with kind(system, OUT / "stage" / f"{lane.__name__}-{system.kind}", self.loadgen, **stage) as on:
-                try:
-                    result = lane(on, self.settings)
-                except (Invalid, OSError) as why:
-                    self.invalid.append({"lane": lane.__name__, "system": system.name, "round": round_, "why": str(why)})
-                    print(f"  {system.name}: no number: {why}", flush=True)
-                    return None
+            try:
+                with kind(system, OUT / "stage" / f"{name}-{system.kind}", self.loadgen, **stage) as on:
+                    result = lane(on, self.settings, *arguments)
+            except (Invalid, OSError) as why:
+                self.invalid.append({"lane": name, "system": system.name, "round": round_, "why": str(why)})
+                print(f"  {system.name}: no number: {why}", flush=True)
+                return None
             noise = []
             if abs(drift) > DRIFT_MAX:
                 noise.append(f"calibrator drifted {drift:+.1%}")
             if result.get("foreign_load", 0) > FOREIGN_LOAD_MAX:
                 noise.append(f"foreign load {result['foreign_load']:.2f}")
-            if noise and attempt < RETRIES_A_ROUND and not self.settings.short:
+            if noise and attempt < self.settings.retries and not self.settings.short:
                 print(f"  {system.name}: discarded ({', '.join(noise)})", flush=True)
                 continue
-            row = {"lane": lane.__name__, "system": system.name, "round": round_, "noise": noise, **result}
+            row = {"lane": name, "system": system.name, "round": round_, "noise": noise, **result}
             self.rows.append(row)
             return row
         return None
 
     def present(self, *kinds):
-        return [s for s in self.systems if s.binary and (not kinds or s.kind in kinds)]
+        return [s for s in self.systems if s.binary and (not kinds or s.kind in kinds and s.name != LZ4)]
 
     def run(self):
         lanes = self.settings.lanes
-        if "saturation" in lanes:
-            for round_ in range(self.settings.rounds):
-                for system in self.present():
-                    row = self.once(saturation, system, round_)
-                    if row:
-                        print(f"  round {round_ + 1} {system.name}: {row['cpu_s_per_m']:.3f} CPU-s/M, peak {row['VmHWM']} MiB"
-                              f" {'; '.join(row['noise'])}", flush=True)
-            for system in self.present("ours"):
+        for name in filter(LOADS.get, lanes):
+            self.compare(name)
+        if "kill" in lanes:
+            for system in self.present("ours", "alloy", "otelcol", "rotel"):
                 self.once(kill_gate, system, 0)
+        for system in self.present("ours"):
+            if "backlog" in lanes:
+                self.once(backlog, system, 0)
+            if "pod-logs" in lanes:
+                for rotate_mib in (10, 50):
+                    self.once(pod_logs, system, 0, Node, arguments=[rotate_mib])
         if "stall" in lanes:
             for system in self.present("ours", "alloy", "otelcol", "rotel"):
                 self.once(stall, system, 0)
@@ -110,6 +114,15 @@ class Bench:
                         print(f"  {count:,} x {series} {system.name}: {row['cpu_s_per_m']:.2f} CPU-s/M samples, {row['rss_mib']:.0f} MiB,"
                               f" late p99 {row['late_p99_ms']:.0f} ms", flush=True)
 
+    def compare(self, name):
+        _, arguments, otlp_out = LOADS[name]
+        kinds = [] if name == "saturation" else ["ours", "otelcol", *([] if "--compression" in arguments else ["alloy", "rotel"])]
+        for round_ in range(self.settings.rounds):
+            for system in self.present(*kinds):
+                if row := self.once(throughput, system, round_, name=name, arguments=[arguments.format(batch=self.settings.batch)], otlp_out=otlp_out):
+                    print(f"  {name}, round {round_ + 1}, {system.name}: {row['cpu_s_per_m']:.3f} CPU-s/M, peak {row['VmHWM']} MiB"
+                          f" {'; '.join(row['noise'])}", flush=True)
+
     def slow_links(self):
         if os.geteuid():
             self.invalid.append({"lane": "far", "system": "all", "round": 0, "why": "not measured: network namespaces need root"})
@@ -131,11 +144,14 @@ def settings_of(arguments):
     seconds = os.environ.get("SECONDS_A_LANE")
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--short", action="store_true", help="seconds instead of minutes; proves the benchmark runs, measures nothing")
-    parser.add_argument("--lanes", default="saturation,stall,small-disk,parse,scrape,hop,far", type=lambda t: t.split(","))
+    parser.add_argument("--lanes", default=LANES, type=lambda t: t.split(","), help=",".join(LANES))
     parser.add_argument("--rounds", type=int, default=int(os.environ.get("ROUNDS", 5)))
     parser.add_argument("--window", type=float, default=float(seconds or 30))
     parser.add_argument("--warmup", type=float, default=5)
-    parser.add_argument("--batch", type=int, default=1000)
+    parser.add_argument("--retries", type=int, default=2, help="of a round in which the machine was not quiet")
+    parser.add_argument("--batch", type=int, default=1000, help="records a request in the lane `saturation`")
+    parser.add_argument("--outage", type=int, default=3600, help="seconds of backlog; an hour takes 6 GB")
+    parser.add_argument("--line-rate", type=int, default=700_000, help="lines a second that the pods write")
     parser.add_argument("--stall", type=float, default=float(seconds or 60), help="seconds the sink stalls")
     parser.add_argument("--small", type=float, default=float(seconds or 20), help="seconds of the small-disk lane")
     parser.add_argument("--small-max", default="16MiB", help="storage.max of the small-disk lane")
@@ -150,12 +166,14 @@ def settings_of(arguments):
     parser.add_argument("--settle", type=float, default=5, help="seconds before counting begins there")
     parser.add_argument("--bin-dir", type=pathlib.Path, default=ROOT / "target" / "release")
     settings = parser.parse_args(arguments)
+    if unknown := set(settings.lanes) - set(LANES):
+        parser.error(f"no lane {', '.join(unknown)}; there are {', '.join(LANES)}")
     # (targets, series of each), as in the goals.
     settings.target_sets = [(2_000, 500), (10_000, 100)]
     if settings.short:
         settings.rounds, settings.window, settings.warmup, settings.stall, settings.small = 1, 3, 1, 5, 6
         settings.target_sets, settings.interval, settings.intervals = [(100, 50)], 2, 2
-        settings.far_rounds = 1
+        settings.far_rounds, settings.outage = 1, 10
     return settings
 
 

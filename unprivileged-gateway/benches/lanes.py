@@ -8,8 +8,18 @@ import time
 from reading import memory, reset_peak
 from stage import SUT_CORE, Invalid, Meter, http
 
-# Bytes a line after decompression at the sink, for 95-byte bodies: below, lines are missing; above, something else was sent.
-DECODED_BYTES_A_LINE = (100, 420)
+# Bytes a line after decompression at the sink, for bodies of 95 to 300 bytes: below, lines are missing; above, something else was sent.
+DECODED_BYTES_A_LINE = (100, 620)
+
+
+# Lane: its title, the generator's arguments, and the compression of OTLP to the sink where that replaces Loki.
+LOADS = {
+    "saturation": ("Saturation, {batch:,} records a request", "--batch {batch} --saturate", None),
+    "50k": ("50,000 records/s, 100 a request", "--batch 100 --rate 50000 --in-flight 32", None),
+    "10k": ("10,000 records/s, 10 a request", "--batch 10 --rate 10000 --in-flight 32", None),
+    "gzip": ("Saturation, 512 records of 300 bytes a request, gzip", "--batch 512 --body-bytes 300 --saturate --compression gzip", None),
+    "zstd": ("The same with zstd, and OTLP with zstd to the sink", "--batch 512 --body-bytes 300 --saturate --compression zstd", "zstd"),
+}
 
 
 def gates(stage, summary, verdict, report, *, refusals_allowed=False, duplicates_allowed=0):
@@ -34,19 +44,22 @@ def gates(stage, summary, verdict, report, *, refusals_allowed=False, duplicates
     return {"decoded_bytes_a_line": round(decoded, 1), "wire_bytes_a_line": round(listener["wire_bytes"] / listener["records"], 1)}
 
 
-def saturation(stage, settings):
-    warm = stage.load("--batch", settings.batch, "--saturate", "--connections", 4, "--duration", settings.warmup)
+def throughput(stage, settings, arguments):
+    idle_mib = memory(stage.sut.pid)["VmRSS"]
+    warm = stage.load(*arguments.split(), "--connections", 4, "--duration", settings.warmup)
     warm.wait(settings.warmup + 60)
     stage.verify(warm, 10)
     http(stage.control, "/reset", b"")
     meter = Meter(stage, [stage.sink])
-    load = stage.load("--batch", settings.batch, "--saturate", "--connections", 4, "--duration", settings.window)
+    load = stage.load(*arguments.split(), "--connections", 4, "--duration", settings.window)
     summary = load.wait(settings.window + 60)
     verdict = stage.verify(load, 15)
     measured = meter.read()
     sizes = gates(stage, summary, verdict, stage.report())
+    if summary["late"] > 0.01 * summary["calls_acked"]:
+        raise Invalid(f"offered rate not reached: {summary['late']} batches did not leave")
     records = verdict["unique_at_sink"]
-    return {**measured, **sizes, "records": records, "cpu_s_per_m": measured["cpu_s"] / records * 1e6,
+    return {**measured, **sizes, "idle_mib": idle_mib, "records": records, "cpu_s_per_m": measured["cpu_s"] / records * 1e6,
             "acked_per_s": summary["acked_rate"], "delivered_per_s": records / measured["seconds"],
             "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3, "verdict": verdict}
 
@@ -69,6 +82,27 @@ def stall(stage, settings):
             "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3, "ack_max_ms": summary["acked_latency_us"]["max"] / 1e3}
 
 
+def backlog(stage, settings):
+    """What an outage at 10,000 records/s leaves is drained while that load goes on."""
+    rate = 10_000
+    stage.fault(status=503)
+    outage = stage.load("--batch", 1000, "--saturate", "--connections", 4, "--duration", 600, "--records", rate * settings.outage)
+    filled = outage.wait(660)
+    load = stage.load("--batch", 100, "--rate", rate, "--in-flight", 32, "--duration", 3600)
+    try:
+        meter = Meter(stage, [stage.sink, load.process])
+        stage.fault()
+        drained = stage.verify(outage, 30)
+        measured = meter.read()
+    finally:
+        load.process.terminate()
+    summary = load.wait(60)
+    gates(stage, filled, drained, stage.report())
+    gates(stage, summary, stage.verify(load, 15), stage.report())
+    return {**measured, "records": drained["acked"], "multiple": drained["acked"] / measured["seconds"] / rate,
+            "ack_p99_ms": summary["acked_latency_us"]["p99"] / 1e3}
+
+
 def small_disk(stage, settings):
     seconds = settings.small
     stage.fault(stall=True)
@@ -88,7 +122,7 @@ def small_disk(stage, settings):
 
 
 def kill_gate(stage, settings):
-    """Durable systems earn their row by losing nothing through a kill -9 in mid-window."""
+    """What a kill -9 at saturation loses; for the gateway any loss fails the run."""
     load = stage.load("--batch", 1000, "--saturate", "--connections", 4, "--duration", 4)
     time.sleep(2)
     stage.sut.kill()
@@ -98,9 +132,9 @@ def kill_gate(stage, settings):
     ready = time.monotonic() - begun
     summary = load.wait(60)
     verdict = stage.verify(load, 15)
-    if verdict["lost"]:
+    if verdict["lost"] and stage.system.kind == "ours":
         raise Invalid(f"{verdict['lost']} acknowledged records lost through kill -9")
-    return {"acked": verdict["acked"], "lost": 0, "duplicated": verdict["duplicated"], "ready_s": round(ready, 3),
+    return {"acked": verdict["acked"], "lost": verdict["lost"], "duplicated": verdict["duplicated"], "ready_s": round(ready, 3),
             "broken_calls": summary["calls_broken"]}
 
 

@@ -9,7 +9,9 @@ import subprocess
 
 import far
 import hop
+import pod_logs
 import scraping
+from lanes import LOADS
 from stage import LOAD_CORE, SUT_CORE
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -36,24 +38,25 @@ def of(bench, lane, system):
     return [r for r in bench.rows if r["lane"] == lane and r["system"] == system.name]
 
 
-def saturation_table(bench):
-    lines = ["| system | what it does | CPU-s/M | to bulkhead | user / system | peak MiB (anon) | acked/s | delivered/s | ack p99 ms |"
-             " bytes a line |", "|---|---|---|---|---|---|---|---|---|---|"]
-    ours = {r["round"]: r["cpu_s_per_m"] for r in bench.rows if r["lane"] == "saturation" and r["system"] == "bulkhead"}
+def throughput_table(bench, lane):
+    lines = ["", f"## {LOADS[lane][0].format(batch=bench.settings.batch)}", "",
+             "| system | at the answer | CPU-s/M | bulkhead to it | records/s a core | idle, peak MiB (anon) | acked/s | delivered/s | ack p99 ms |"
+             " bytes a line: disk / sent |", "|---|---|---|---|---|---|---|---|---|---|"]
+    ours = {r["round"]: r["cpu_s_per_m"] for r in bench.rows if r["lane"] == lane and r["system"] == "bulkhead"}
     for system in bench.systems:
-        rows = of(bench, "saturation", system)
+        rows = of(bench, lane, system)
         if not rows:
-            why = "not measured" if not system.binary else "no valid round"
+            why = "no valid round" if any((i["lane"], i["system"]) == (lane, system.name) for i in bench.invalid) else "not measured"
             lines.append(f"| {system.name} | {system.note} | {why} | | | | | | | |")
             continue
         cost = [r["cpu_s_per_m"] for r in rows]
-        ratios = [r["cpu_s_per_m"] / ours[r["round"]] for r in rows if r["round"] in ours]
+        ratios = [ours[r["round"]] / r["cpu_s_per_m"] for r in rows if r["round"] in ours]
         mid = lambda key: statistics.median(r[key] for r in rows)  # noqa: E731
         lines.append(
-            f"| {system.name} | {system.note} | {spread(cost)} | {f'{statistics.median(ratios):.2f}x' if ratios else ''} |"
-            f" {mid('user_s'):.1f} / {mid('system_s'):.1f} s | {max(r['VmHWM'] for r in rows):.0f} ({mid('RssAnon'):.0f}) |"
+            f"| {system.name} | {system.note} | {spread(cost)} | {f'{statistics.median(ratios):.2f}' if ratios else ''} |"
+            f" {1e6 / mid('cpu_s_per_m'):,.0f} | {mid('idle_mib'):.0f}, {mid('VmHWM'):.0f} ({mid('RssAnon'):.0f}) |"
             f" {mid('acked_per_s'):,.0f} | {mid('delivered_per_s'):,.0f} | {mid('ack_p99_ms'):.1f} |"
-            f" {mid('decoded_bytes_a_line'):.0f} / {mid('wire_bytes_a_line'):.0f} |")
+            f" {(rows[0]['disk_bytes'] or 0) / rows[0]['records']:.0f} / {mid('wire_bytes_a_line'):.0f} |")
     return lines
 
 
@@ -80,8 +83,11 @@ def fault_tables(bench):
             lines.append(f"| {r['system']} | {r['refused_calls']} {r['codes']} | {r['refused_with_retry']} | {r['refused_max_ms']:.1f} |"
                          f" {r['stored_though_refused']} | {r['acked']:,} | {r['lost']} | {r['VmHWM']} |")
     for r in [r for r in bench.rows if r["lane"] == "kill_gate"]:
-        lines += ["", f"Gate, `kill -9` in mid-window: {r['acked']:,} acknowledged, lost {r['lost']}, twice {r['duplicated']}, "
+        lines += ["", f"`kill -9` of {r['system']} at saturation: {r['acked']:,} acknowledged, lost {r['lost']}, twice {r['duplicated']}, "
                       f"ready again after {r['ready_s']} s."]
+    for r in [r for r in bench.rows if r["lane"] == "backlog"]:
+        lines += ["", f"A backlog of {r['records']:,} records drained in {r['seconds']:.0f} s, {r['multiple']:.0f} times the intake, in"
+                      f" {r['VmHWM']:.0f} MiB; new records were acknowledged within {r['ack_p99_ms']:.0f} ms (p99)."]
     return lines
 
 
@@ -101,8 +107,9 @@ def markdown(bench, info):
              f"{SUT_CORE}, generator and sink on core {LOAD_CORE}. {s.rounds} interleaved rounds of {s.window} s, median (min-max)."]
     if s.short:
         lines += ["", "**Short mode: a smoke test of the benchmark. The numbers mean nothing.**"]
-    if "saturation" in s.lanes:
-        lines += ["", f"## OTLP gRPC n = {s.batch} -> synced -> Loki sink, saturation", "", *saturation_table(bench)]
+    for lane in filter(LOADS.get, s.lanes):
+        lines += throughput_table(bench, lane)
+    lines += pod_logs.table([r for r in bench.rows if r["lane"] == "pod_logs"])
     lines += fault_tables(bench)
     lines += parse_table(bench)
     lines += hop.table([r for r in bench.rows if r["lane"] == "hop"])

@@ -1,6 +1,6 @@
-"""The metrics lanes: thousands of targets -> the gateway, or Prometheus as an agent -> a remote-write sink.
+"""The metrics lanes: thousands of targets -> the gateway, vmagent, or Prometheus as an agent -> a remote-write sink.
 
-Both read the same `file_sd` list, scrape the same process of targets (`loadgen targets`: an address and a connection each, gzip as client
+All read the same `file_sd` list, scrape the same process of targets (`loadgen targets`: an address and a connection each, gzip as client
 libraries send it) and write to the same kind of sink, one after the other. CPU is counted over whole intervals after the first ones,
 when every series is known, and divided by the samples that arrived. Lateness is checked by the targets: how much later than at its
 earliest a target is scraped.
@@ -19,14 +19,17 @@ from reading import memory
 from stage import LOAD_CORE, SUT_CORE, Invalid, Meter, System, free_port, http, spawn, stop, tail, wait_port
 
 # What a scraper adds to the series of a target: up, scrape_duration_seconds and so on.
-REPORT_SERIES = 5
+REPORT_SERIES = {"ours": 5, "prometheus": 5, "vmagent": 6}
 
 
 def scrapers(bin_dir):
-    """`make bench` unpacks Debian's Prometheus and names it in BENCH_PROMETHEUS."""
-    gateway, prometheus = bin_dir / "gateway", os.environ.get("BENCH_PROMETHEUS")
-    return [System("bulkhead", gateway if gateway.exists() else None, "ours", "synced -> remote write"),
-            System("Prometheus agent", pathlib.Path(prometheus) if prometheus else None, "prometheus", "not synced -> remote write")]
+    def named(variable):
+        return pathlib.Path(os.environ[variable]) if os.environ.get(variable) else None
+
+    gateway = bin_dir / "gateway"
+    return [System("bulkhead", gateway if gateway.exists() else None, "ours", "synced"),
+            System("Prometheus agent", named("BENCH_PROMETHEUS"), "prometheus", "not synced"),
+            System("vmagent", named("BENCH_VMAGENT"), "vmagent", "in memory")]
 
 
 class Testbed:
@@ -77,13 +80,20 @@ send: {{ remote_write: {{ sink: {{ url: "http://127.0.0.1:{self.write_to}/api/v1
 """)
         return [self.system.binary, "run", "-c", config]
 
-    def prometheus_command(self):
+    def prometheus_config(self, more=""):
         config = self.folder / "prometheus.yaml"
         config.write_text(f"""\
 global: {{ scrape_interval: {self.interval}s, scrape_timeout: {min(self.interval, 10)}s }}
 scrape_configs: [ {{ job_name: nodes, file_sd_configs: [ {{ files: [ {self.list} ] }} ] }} ]
-remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]
-""")
+{more}""")
+        return config
+
+    def vmagent_command(self):
+        return [self.system.binary, f"-promscrape.config={self.prometheus_config()}", f"-remoteWrite.tmpDataPath={self.folder}/data",
+                f"-remoteWrite.url=http://127.0.0.1:{self.write_to}/api/v1/write", f"-httpListenAddr=127.0.0.1:{self.http}", "-loggerLevel=WARN"]
+
+    def prometheus_command(self):
+        config = self.prometheus_config(f'remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]\n')
         return [self.system.binary, "--enable-feature=agent", f"--config.file={config}", f"--storage.agent.path={self.folder}/data",
                 f"--web.listen-address=127.0.0.1:{self.http}", "--log.level=warn"]
 
@@ -97,7 +107,7 @@ remote_write: [ {{ url: "http://127.0.0.1:{self.write_to}/api/v1/write" }} ]
 
 def scraping(testbed, settings):
     """Whole intervals, once every series is known and the first crowd has passed."""
-    intervals, wanted = settings.intervals, testbed.count * (testbed.series + REPORT_SERIES)
+    intervals, wanted = settings.intervals, testbed.count * (testbed.series + REPORT_SERIES[testbed.system.kind])
     end = time.monotonic() + 4 * testbed.interval + 30
     while testbed.received()["series"] < wanted:
         if time.monotonic() > end or testbed.sut.poll() is not None:

@@ -16,6 +16,7 @@ import urllib.request
 from reading import cpu, machine_busy, memory, reset_peak, written
 
 SUT_CORE, LOAD_CORE = 0, 1
+LZ4 = "bulkhead, storage.compress"
 
 
 class Invalid(Exception):
@@ -99,17 +100,18 @@ def systems(bin_dir):
             sys.exit(f"{variable}={path} is not an executable file")
         return pathlib.Path(path) if path else None
 
-    return [System("bulkhead", ours("gateway"), "ours", "synced before the answer -> Loki"),
-            System("floor twin", ours("floor-twin"), "twin", "synced before the answer -> Loki, nothing else"),
-            System("Alloy", named("BENCH_ALLOY"), "alloy", "nothing on disk -> Loki"),
-            System("otelcol", named("BENCH_OTELCOL"), "otelcol", "nothing on disk -> OTLP/HTTP, uncompressed"),
-            System("rotel", named("BENCH_ROTEL"), "rotel", "nothing on disk -> OTLP gRPC")]
+    return [System("bulkhead", ours("gateway"), "ours", "synced"),
+            System(LZ4, ours("gateway"), "ours", "synced"),
+            System("floor twin", ours("floor-twin"), "twin", "synced"),
+            System("Alloy", named("BENCH_ALLOY"), "alloy", "in memory"),
+            System("otelcol", named("BENCH_OTELCOL"), "otelcol", "in memory"),
+            System("rotel", named("BENCH_ROTEL"), "rotel", "in memory")]
 
 
 class Stage:
     """One system between a generator and a sink of its own, in a folder of its own."""
 
-    def __init__(self, system, folder, loadgen, storage_max="16GiB"):
+    def __init__(self, system, folder, loadgen, storage_max="16GiB", otlp_out=None):
         self.system, self.folder, self.loadgen = system, folder, loadgen
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
@@ -117,6 +119,8 @@ class Stage:
         self.out_grpc, self.out_http, self.http = free_port(), free_port(), free_port()
         self.log = folder / "system.log"
         self.storage_max = storage_max
+        # A compression: the gateway sends OTLP with it, instead of pushing to Loki.
+        self.otlp_out = otlp_out
         self.sink = self.sut = None
         self.sender = 0
 
@@ -165,13 +169,16 @@ class Stage:
         path.write_text(text)
         return path
 
-    def ours_command(self):
+    def ours_command(self, more=""):
+        send = f'loki: {{ sink: {{ url: "http://127.0.0.1:{self.loki}/loki/api/v1/push" }} }}'
+        if self.otlp_out:
+            send = f'otlp: {{ sink: {{ endpoint: "http://127.0.0.1:{self.out_http}", protocol: http, compression: {self.otlp_out} }} }}'
         config = self.write("gateway.yaml", f"""\
-storage: {{ path: {self.folder}/data, max: {self.storage_max} }}
+storage: {{ path: {self.folder}/data, max: {self.storage_max}{", compress: true" if self.system.name == LZ4 else ""} }}
 http: {{ listen: "127.0.0.1:{self.http}", auth: none }}
 receive: {{ otlp: {{ grpc: "127.0.0.1:{self.grpc}", http: off }} }}
-send: {{ loki: {{ sink: {{ url: "http://127.0.0.1:{self.loki}/loki/api/v1/push" }} }} }}
-""")
+send: {{ {send} }}
+{more}""")
         return [self.system.binary, "run", "-c", config]
 
     def twin_command(self):
@@ -194,10 +201,11 @@ loki.write "w" {{ endpoint {{ url = "http://127.0.0.1:{self.loki}/loki/api/v1/pu
     def otelcol_command(self):
         config = self.write("otelcol.yaml", f"""\
 receivers: {{ otlp: {{ protocols: {{ grpc: {{ endpoint: "127.0.0.1:{self.grpc}" }} }} }} }}
-exporters: {{ otlphttp: {{ endpoint: "http://127.0.0.1:{self.out_http}", compression: none }} }}
+exporters: {{ otlphttp: {{ endpoint: "http://127.0.0.1:{self.out_http}", compression: {self.otlp_out or "none"} }} }}
+processors: {{ batch: {{}} }}
 service:
   telemetry: {{ metrics: {{ level: none }} }}
-  pipelines: {{ logs: {{ receivers: [ otlp ], exporters: [ otlphttp ] }} }}
+  pipelines: {{ logs: {{ receivers: [ otlp ], processors: [ batch ], exporters: [ otlphttp ] }} }}
 """)
         return [self.system.binary, "--config", config]
 
@@ -216,10 +224,12 @@ service:
 
     def load(self, *arguments):
         self.sender += 100
+        return self.generate("run", "--endpoint", f"grpc://127.0.0.1:{self.grpc}", "--first-sender", self.sender, *arguments)
+
+    def generate(self, *arguments):
         ledger = self.folder / f"ledger-{self.sender}.json"
         log = self.folder / f"load-{self.sender}.json"
-        command = [self.loadgen, "run", "--endpoint", f"grpc://127.0.0.1:{self.grpc}", "--first-sender", self.sender, "--out",
-                   ledger, *arguments]
+        command = [self.loadgen, *arguments, "--out", ledger]
         errors = open(self.folder / "load.log", "ab")
         process = subprocess.Popen([str(c) for c in command], stdin=subprocess.DEVNULL, stdout=open(log, "wb"), stderr=errors,
                                    preexec_fn=lambda: os.sched_setaffinity(0, {LOAD_CORE}))

@@ -2,6 +2,7 @@
 //! The load generator and the test servers: sends numbered OTLP, receives it behind the system under test, and compares.
 //!
 //! [`payload`] builds requests, [`run`] sends them and writes the [`send_log`], [`sink`] acts as every backend, [`verify`] compares.
+//! [`report`] does all of it at rising rates and draws the result; [`pod_logs`] writes files instead of sending.
 //! [`targets`] are scrape targets, [`kube`] an API server, [`link_emulation`] a lossy network. It shares no code with the gateway, so
 //! they share no mistakes.
 
@@ -9,6 +10,8 @@ pub mod certificates;
 pub mod kube;
 pub mod link_emulation;
 pub mod payload;
+pub mod pod_logs;
+pub mod report;
 pub mod run;
 pub mod send_log;
 pub mod sequence_set;
@@ -36,7 +39,8 @@ pub enum Signal {
     Traces,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
 pub enum Compression {
     None,
     Gzip,

@@ -1,5 +1,5 @@
 #![forbid(unsafe_code)]
-//! `loadgen sink | run | judge | targets | kube | certificates | weather`: the ends of a measurement, each a process of its own.
+//! `loadgen report | sink | run | pod-logs | judge | targets | kube | certificates | weather`: the ends of a measurement, each a process of its own.
 
 use clap::{Args, Parser, Subcommand};
 use loadgen::certificates::Authority;
@@ -9,7 +9,7 @@ use loadgen::sink::fault::Fault;
 use loadgen::sink::{self, Sink};
 use loadgen::targets::script::Script;
 use loadgen::targets::{self, Targets};
-use loadgen::{Compression, Endpoint, Signal, kube, run, verify};
+use loadgen::{Compression, Endpoint, Signal, kube, pod_logs, report, run, verify};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,6 +31,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
+    /// Load a gateway at rising rates; write a page with charts, CSV and JSON. Exit 3 if anything is lost.
+    Report(report::Options),
+    /// Write numbered lines to pod log files, and rotate them as the kubelet does.
+    PodLogs(pod_logs::Options),
     /// Be a Loki, an OTLP gRPC, an OTLP HTTP, a Pyroscope and a remote-write backend that count unique records.
     Sink(SinkArgs),
     /// Send numbered records and write down what became of each.
@@ -223,6 +227,15 @@ fn main() -> ExitCode {
         Err(e) => return failed(1, &format!("cannot start the runtime: {e}")),
     };
     match Cli::parse().verb {
+        Verb::Report(options) => match runtime.block_on(report::run(&options, stopped())) {
+            Ok(0) => ExitCode::SUCCESS,
+            Ok(lost) => failed(EXIT_LOST, &format!("{lost} acknowledged records did not reach the sink")),
+            Err(e) => failed(1, &format!("{e:#}")),
+        },
+        Verb::PodLogs(options) => match pod_logs::write(&options) {
+            Ok(summary) => print_json(&summary),
+            Err(e) => failed(74, &format!("{e:#}")),
+        },
         Verb::Sink(args) => runtime.block_on(sink_verb(args)),
         Verb::Run(args) => runtime.block_on(run_verb(args)),
         Verb::Judge(args) => verify_command(&args),
@@ -399,6 +412,7 @@ async fn run_verb(args: RunArgs) -> ExitCode {
         first_sender: args.first_sender,
         out: args.out,
         progress: true,
+        live: None,
     };
     let (stop, stopping) = watch::channel(false);
     tokio::spawn(async move {

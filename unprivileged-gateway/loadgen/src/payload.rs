@@ -58,6 +58,12 @@ fn hex(digits: &[u8]) -> Option<u64> {
     })
 }
 
+/// Numbers a text of [`body`].
+pub(crate) fn put_id(text: &mut [u8], sender: u32, seq: u64) {
+    put_hex(&mut text[3..11], u64::from(sender));
+    put_hex(&mut text[12..ID_LEN], seq);
+}
+
 fn put_hex(slot: &mut [u8], mut value: u64) {
     for digit in slot.iter_mut().rev() {
         *digit = b"0123456789abcdef"[(value & 15) as usize];
@@ -125,8 +131,7 @@ impl Template {
         for (i, place) in self.places.iter().enumerate() {
             let seq = from + i as u64;
             let id = offset + place.id;
-            put_hex(&mut target[id + 3..id + 11], u64::from(sender));
-            put_hex(&mut target[id + 12..id + ID_LEN], seq);
+            put_id(&mut target[id..], sender, seq);
             let mut put =
                 |at: usize, bytes: &[u8]| target[offset + at..offset + at + bytes.len()].copy_from_slice(bytes);
             put(place.start, &(now_ns + i as u64).to_le_bytes());
@@ -180,7 +185,7 @@ fn shares(batch: usize) -> Vec<usize> {
 }
 
 /// A text like an access log's, different from record to record and from variant to variant.
-fn body(shape: Shape, variant: usize, i: usize) -> String {
+pub(crate) fn body(shape: Shape, variant: usize, i: usize) -> String {
     const PATHS: [&str; 5] = ["/api/v1/cart", "/api/v1/orders", "/healthz", "/static/app.js", "/api/v1/search?q=lamp"];
     let mix = (variant * 7919 + i * 104_729) % 65_521;
     let mut line = format!(

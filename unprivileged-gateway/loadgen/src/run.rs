@@ -52,6 +52,35 @@ pub struct Options {
     pub out: Option<PathBuf>,
     /// A line on stderr every five seconds.
     pub progress: bool,
+    pub live: Option<Arc<Live>>,
+}
+
+/// The acknowledgements of a run, while it runs.
+#[derive(Debug)]
+pub struct Live(Mutex<(u64, Histogram<u64>)>);
+
+impl Live {
+    pub fn new() -> io::Result<Live> {
+        Ok(Live(Mutex::new((0, histogram()?))))
+    }
+
+    /// Acknowledged records and their latency since the last call.
+    pub fn take(&self) -> (u64, Latency) {
+        let (records, latencies) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let latency = Latency::of(latencies);
+        latencies.reset();
+        (std::mem::take(records), latency)
+    }
+
+    fn add(&self, count: u64, us: u64) {
+        let (records, latencies) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *records += count;
+        latencies.saturating_record(us);
+    }
+}
+
+fn histogram() -> io::Result<Histogram<u64>> {
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).map_err(io::Error::other)
 }
 
 impl Options {
@@ -71,6 +100,7 @@ impl Options {
             first_sender: 1,
             out: None,
             progress: false,
+            live: None,
         }
     }
 }
@@ -194,7 +224,6 @@ pub async fn run(options: Options, stop: watch::Receiver<bool>) -> io::Result<Su
 
 impl Shared {
     fn new(options: Options, stop: watch::Receiver<bool>) -> io::Result<Shared> {
-        let histogram = || Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).map_err(io::Error::other);
         let mut ledger = Writer::create(options.out.as_deref())?;
         ledger.write(&send_log::Line::Begin {
             version: 1,
@@ -262,6 +291,9 @@ impl Shared {
                 (s.acked, s.calls_acked) = (s.acked + count, s.calls_acked + 1);
                 s.seconds[row].acked += count;
                 acked.saturating_record(us);
+                if let Some(live) = &self.options.live {
+                    live.add(count, us);
+                }
             }
             Outcome::Refused(refusal) => {
                 (s.refused, s.calls_refused) = (s.refused + count, s.calls_refused + 1);

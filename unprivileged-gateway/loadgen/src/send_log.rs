@@ -61,7 +61,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `None`: keep no diary.
+    /// `None`: keep no ledger.
     pub fn create(path: Option<&Path>) -> io::Result<Writer> {
         let out = path.map(File::create).transpose()?.map(BufWriter::new);
         Ok(Writer { out, open: BTreeMap::new(), failed: None })
@@ -101,14 +101,14 @@ impl Writer {
         }
     }
 
-    /// The first error met: a diary with a hole must not be checked.
+    /// The first error met: a ledger with a hole must not be checked.
     pub fn finish(mut self) -> io::Result<()> {
         self.flush();
         self.failed.map_or(Ok(()), Err)
     }
 }
 
-/// A diary read back.
+/// A ledger read back.
 #[derive(Clone, Debug, Default)]
 pub struct SendLog {
     pub signal: Option<Signal>,

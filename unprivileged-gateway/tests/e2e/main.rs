@@ -18,6 +18,7 @@ mod disk_full;
 mod edge;
 mod kubernetes;
 mod leave;
+mod load_report;
 mod log_files;
 mod membership_churn;
 mod operations;
