@@ -11,11 +11,12 @@ need() {
         return 1
     fi
     if [ -z "${APT_UPDATED:-}" ]; then
-        apt-get update -qq >/dev/null 2>&1 || true
+        flock /var/lib/apt apt-get update -qq >/dev/null 2>&1 || true
         APT_UPDATED=1
     fi
     printf 'installing %s for %s\n' "$2" "$3"
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" >/dev/null 2>&1 || true
+    # Steps of `make test` run side by side.
+    DEBIAN_FRONTEND=noninteractive flock /var/lib/apt apt-get install -y -qq --no-install-recommends "$2" >/dev/null 2>&1 || true
     command -v "$1" >/dev/null 2>&1
 }
 

@@ -8,10 +8,11 @@ cd "$ROOT" || exit 1
 need_build_tools
 CARGO_TARGET_DIR=$(target_dir)
 export CARGO_TARGET_DIR
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
 started=$(date +%s)
-failed=()
+log=$scratch/log
+: >"$scratch/failed"
 
 # step NAME COMMAND...: its output goes to the screen and, for the list of skips, to a file.
 step() {
@@ -23,8 +24,18 @@ step() {
         printf -- '-- %s: ok in %s s\n' "$name" "$(($(date +%s) - begin))"
     else
         printf -- '-- %s: FAILED after %s s\n' "$name" "$(($(date +%s) - begin))"
-        failed+=("$name")
+        echo "$name" >>"$scratch/failed"
     fi
+}
+
+cargo_test() { cargo test --locked --workspace --profile ci --no-fail-fast "$@"; }
+
+all_but_e2e() {
+    local tests
+    tests=$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
+print(*{"--test=" + t["name"] for p in json.load(sys.stdin)["packages"] for t in p["targets"] if t["kind"] == ["test"] and t["name"] != "e2e"})') || return 1
+    # shellcheck disable=SC2086
+    cargo_test --lib --bins $tests && cargo_test --doc
 }
 
 page() {
@@ -89,18 +100,32 @@ step "advisories" scripts/advisories.sh
 # With the tests: `cargo build --bins` would choose other features for a third of all dependencies and compile those twice.
 step "binaries" cargo test --locked --workspace --profile ci --no-run
 export BULKHEAD_BIN_DIR=$CARGO_TARGET_DIR/ci
-step "tests" cargo test --locked --workspace --profile ci --no-fail-fast
+# These two depend on having the cores to themselves. Most scenarios wait, so more of them run than there are cores.
+step "scenarios" cargo_test --test e2e -- --test-threads 4
 step "languages" python3 -B privileged-probe/tests/languages/run.py "$BULKHEAD_BIN_DIR"
-step "compatibility" contract
-step "real backends" scripts/real.sh --short
-step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh
-step "nix" nix_files
-step "packages" packages
-step "whole machine" smoke
-step "chart" helm/tests/run.sh
-step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
-# After the scenarios, which unpack third-party SDKs under target/tools.
-step "page" page
+
+crates() {
+    step "tests" all_but_e2e
+    step "sabotage: the log's tests turn red when a rule is taken away" unprivileged-gateway/wal/tests/sabotage/run.sh
+}
+
+product() {
+    # After the scenarios, which unpack third-party SDKs under target/tools.
+    step "page" page
+    step "compatibility" contract
+    step "real backends" scripts/real.sh --short
+    step "nix" nix_files
+    step "packages" packages
+    step "whole machine" smoke
+    step "chart" helm/tests/run.sh
+    step "alerts and dashboards" python3 -B helm/monitoring/check.py "${promtool:-}"
+}
+
+(trap - INT; log=/dev/null product >"$scratch/product" 2>&1) &
+crates
+wait
+tee -a "$log" <"$scratch/product"
+mapfile -t failed <"$scratch/failed"
 
 say "skipped here"
 grep -h '^ *SKIP ' "$log" | sed 's/^ *//' | sort -u || true
