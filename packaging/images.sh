@@ -22,7 +22,7 @@ work=$(mktemp -d)
 images() { buildah --root "$store" --runroot "$work/run" "$@"; }
 trap 'images rm --all >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 
-# stand_in NAME FOLDER: an image of that name with what is in the folder.
+# stand_in NAME FOLDER: an image of that name with the folder's contents.
 stand_in() {
     local container
     container=$(images from scratch)

@@ -23,7 +23,7 @@ DATA = "/var/lib/private/bulkhead/identity"
 
 
 def with_destinations():
-    """gateway.yaml of the package, as an operator would change it: the # taken away, and their own addresses."""
+    """gateway.yaml of the package, as an operator would change it: uncommented, and with their own addresses."""
     text = re.sub(r"^#(?=[a-z]|  )", "", (ROOT / "packaging/deb/gateway.yaml").read_text(), flags=re.M)
     for example, here in {"loki": 3100, "prometheus": 9090, "tempo": 14317, "pyroscope": 4040}.items():
         text = re.sub(rf"{example}\.example:\d+", f"127.0.0.1:{here}", text)

@@ -39,7 +39,7 @@ install -d -m 0755 /var/cache/bulkhead "$bin"
 install -m 0755 "$CARGO_TARGET_DIR/$profile/gateway" "$CARGO_TARGET_DIR/$profile/probe" "$bin/"
 if link "$bin/gateway" /usr/local/bin; then trap 'rm -f /usr/local/bin/gateway' EXIT; fi
 
-# The gateway: the person who called sudo, else an identity of its own; no capability. It reads the journal as that group.
+# The gateway: the user who called sudo, else an identity of its own; no capability. It reads the journal as that group.
 uid=${SUDO_UID:-62473}
 gid=${SUDO_GID:-$uid}
 state=/var/lib/bulkhead

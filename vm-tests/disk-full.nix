@@ -1,4 +1,4 @@
-# On a full disk senders are refused and keep their data; what was acknowledged before is kept, and with room again the work continues.
+# On a full disk senders are refused and keep their data; what was acknowledged before is kept, and with space again the work continues.
 {
   name = "disk-full";
   nodes.machine = {

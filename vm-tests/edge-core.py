@@ -15,7 +15,7 @@ def send(signal, port):
 
 
 def verify(signal):
-    """The edge knows what was promised, the core's backends what came."""
+    """Compares what the edge acknowledged with what reached the core's backends."""
     text = base64.b64encode(edge.succeed(f"cat /root/{signal}").encode()).decode()
     core.succeed(f"echo {text} | base64 -d >/root/{signal}")
     output = core.succeed(f"loadgen verify --ledger /root/{signal} --report http://127.0.0.1:9999 --wait 60 | jq -c '[.acked > 100, .lost, .duplicated]'")

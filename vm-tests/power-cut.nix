@@ -1,4 +1,4 @@
-# Pulling the plug loses nothing that was acknowledged.
+# A power cut loses nothing that was acknowledged.
 {
   name = "power-cut";
   nodes.machine = ./nodes/appliance.nix;

@@ -1,4 +1,4 @@
-# What the probe and the gateway may not do, tried in their own place.
+# Operations that the probe and the gateway must be denied, tried within their own confinement.
 {
   name = "probe-confinement";
   nodes.machine = ./nodes/appliance.nix;

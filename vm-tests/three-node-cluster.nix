@@ -1,4 +1,4 @@
-# Three gateways share thirty targets; one loses its network and finds back.
+# Three gateways share thirty targets; one loses its network and rejoins.
 let
   # In the order of the alphabet, in which a test's nodes get their addresses.
   names = [

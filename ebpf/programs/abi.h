@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT OR GPL-2.0-only
  *
- * Layouts shared with user space. The twin of this file is ebpf/abi/src/lib.rs; sizes and offsets are asserted on both
+ * Layouts shared with user space. The Rust side is ebpf/abi/src/lib.rs; sizes and offsets are asserted on both
  * sides, so one cannot change alone.
  */
 #ifndef BULKHEAD_ABI_H
@@ -74,7 +74,7 @@ enum language {
 #define LANGUAGE_SHIFT 60
 #define BOUNDARY_SHIFT 59
 
-/* Why the walk of the user stack stopped. The twin is ipc's stacks::UnwindEnd. */
+/* Why the walk of the user stack stopped. The Rust side is ipc's stacks::UnwindEnd. */
 enum end {
 	END_COMPLETE = 0,
 	END_NO_MAPPING = 1,
@@ -100,12 +100,12 @@ struct sample {
 	__u16 user_frames;
 	__u16 end;       /* enum end */
 	__u16 gaps;      /* frames that were stepped over by frame pointer, for want of a row */
-	__u32 sleeps;    /* 0: a tick of the clock; else the thread goes to sleep, and stands for so many that do */
+	__u32 sleeps;    /* 0: a clock sample; else the thread goes to sleep, and the sample represents so many sleeps */
 	char comm[16];   /* of the process (its first thread), not of the thread */
 	__u64 frames[KERNEL_FRAMES_MAX + USER_FRAMES_MAX];
 };
 
-/* A thread whose sleep was sampled runs again. The record is told from the others by its length. */
+/* A thread whose sleep was sampled runs again. The record is distinguished from the others by its length. */
 struct wake_up {
 	__u64 tid;
 	__u64 time_ns;
@@ -146,7 +146,7 @@ enum counter {
 	COUNT_BAD_FRAME = 6, /* a runtime's frame is unreadable, or of the wrong type */
 	COUNT_BAD_NAME = 7,  /* the name of such a frame is unreadable */
 	COUNT_TOO_DEEP = 8,  /* an interpreter's list of frames did not end */
-	COUNT_SLEEP_LOST = 9, /* a sampled sleep found no place */
+	COUNT_SLEEP_LOST = 9, /* a sampled sleep could not be recorded */
 	COUNT_WAKE_LOST = 10, /* the ring refused the end of a sleep */
 };
 

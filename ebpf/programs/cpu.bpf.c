@@ -129,7 +129,7 @@ VERIFIED_ALONE int walk_user_stack(void)
 	return w->language == LANGUAGE_PHP ? walk_php() : 0;
 }
 
-/* Those that the kernel saved at the top of its stack on the way in. */
+/* The user registers that the kernel saved at the top of its stack on entry. */
 static __always_inline void read_user_registers(struct walk *w, struct task_struct *task)
 {
 	__u64 *saved;
@@ -230,7 +230,7 @@ int cpu_sample(struct bpf_perf_event_data *ctx)
 /* The threads whose sleep was sampled, by their id. */
 CELLS(sleepers, SLEEPERS, 0);
 
-/* How many sleeps this one stands for; 0: it is not sampled. Within each second the chance halves after every SLEEPS_A_LEVEL stacks,
+/* How many sleeps this one represents; 0: it is not sampled. Within each second the chance halves after every SLEEPS_A_LEVEL stacks,
  * which bounds the cost and keeps the expected sums right. */
 static __always_inline __u32 sample_sleep(struct walk *w)
 {

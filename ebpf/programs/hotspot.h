@@ -12,7 +12,7 @@
 #define INLINED_MAX 24
 #define JVM_STATICS 3
 
-/* The twin is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets when it starts, so user space gives
+/* The Rust side is privileged-probe/src/parser/runtime/hotspot.rs. The JVM fills its table of offsets when it starts, so user space gives
  * the address of each entry and jvm_begin reads it. What a version lacks is 0. */
 struct jvm {
 	__u64 heaps, only_heap, major_version;

@@ -5,7 +5,7 @@
 #pragma once
 #include "walk.h"
 
-/* The twin is privileged-probe/src/parser/runtime/php.rs. */
+/* The Rust side is privileged-probe/src/parser/runtime/php.rs. */
 struct php {
 	__u64 loop_start, loop_end, current_frame;
 	__u64 function_file;

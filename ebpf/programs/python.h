@@ -12,7 +12,7 @@
 #define THREADS_MAX 512
 #define LINE_STEPS_MAX 4096 /* entries of line tables in one sample */
 
-/* The twin is privileged-probe/src/parser/runtime/python.rs. */
+/* The Rust side is privileged-probe/src/parser/runtime/python.rs. */
 struct python {
 	__u64 loop_start, loop_end, runtime, code_type;
 	__u64 minor;

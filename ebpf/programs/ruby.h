@@ -10,7 +10,7 @@
 
 #define THREAD_LOCALS_MAX 64 /* words */
 
-/* The twin is privileged-probe/src/parser/runtime/ruby.rs. */
+/* The Rust side is privileged-probe/src/parser/runtime/ruby.rs. */
 struct ruby {
 	__u64 version; /* 31 is 3.1 */
 	__u64 frame_size;

@@ -7,7 +7,7 @@
 #pragma once
 #include "walk.h"
 
-/* The twin is privileged-probe/src/parser/runtime/v8.rs. */
+/* The Rust side is privileged-probe/src/parser/runtime/v8.rs. */
 struct v8 {
 	__u64 map_type, first_non_string, first_function, last_function, shared_type, scope_type, script_type;
 	__u64 function_shared, shared_name, shared_script, script_name, scope_locals, scope_first_variable, string_length, string_data;

@@ -44,7 +44,7 @@ groups:
 
 
 class Strict(yaml.SafeLoader):
-    """A key that is there twice is an error; Kubernetes would take the last one in silence."""
+    """A duplicate key is an error; Kubernetes would silently take the last one."""
 
     def construct_mapping(self, node, deep=False):
         keys = [self.construct_object(key, deep=True) for key, _ in node.value]
@@ -98,7 +98,7 @@ def against_golden(case, files, update):
 
 
 def verified(gateway, objects):
-    """What `gateway check` says against the configurations."""
+    """The findings of `gateway check` for the configurations."""
     for workload, files in rules.folders(objects):
         with tempfile.TemporaryDirectory() as folder:
             for file, text in files.items():

@@ -2,7 +2,7 @@
 """Rendered pods, started on this machine the way a container runtime starts them.
 
 The real programs with the real arguments, users, capabilities, read-only roots and mounts of the rendered objects, in a
-network of their own. What a schema cannot say shows here: who may write into which folder, and whether the probe gets by with its capabilities.
+network of their own. This shows what a schema cannot: who may write into which folder, and whether the probe's capabilities suffice.
 Needs root. Limitation: no seccomp and AppArmor profile of a runtime, and volumes are folders of this machine.
 """
 import json
@@ -116,7 +116,7 @@ class Pod:
             assert code == 0, f"{container['name']} ended with {code}"
 
     def until(self, what, true):
-        """Polls until it is so; a clock ends only what has failed, and so does a container that has."""
+        """Polls until the condition holds; fails at the timeout, or when a container has failed."""
         last = time.monotonic() + START_WITHIN_S
         while not true():
             ended = {name: child.returncode for name, child in self.alive.items() if child.poll() is not None}

@@ -1,4 +1,4 @@
-# What a person might get wrong: the values, and words that the refusal must hold.
+# Mistakes that a user might make: the values, and text that the refusal must contain.
 - { says: "additional properties 'replica'", values: { gateway: { replica: 3 } } }
 - { says: "additional properties 'receiv'", values: { gateway: { config: { receiv: {} } } } }
 - { says: "additional properties 'adress'", values: { send: { loki: { logs: { url: "http://loki", adress: x } } } } }

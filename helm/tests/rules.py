@@ -1,8 +1,7 @@
 """What Kubernetes checks only when it is too late, as rules over rendered objects.
 
-The schemas check that every object is well formed, these check that they fit each other. A rule
-is a generator of complaints over all objects of one rendering. Beside it is the damage that it must see; `check.py` does that damage to a copy
-and insists on a complaint.
+The schemas check that every object is well formed, these check that they fit each other. A rule is a generator of complaints over all objects of one
+rendering. Each comes with a mutation that it must detect; `check.py` applies it to a copy and requires a complaint.
 """
 import re
 
@@ -16,7 +15,7 @@ RULES = []
 
 
 def rule(damage):
-    """Registers a rule with what it must see."""
+    """Registers a rule with the mutation that it must detect."""
     return lambda check: RULES.append((check.__name__.replace("_", " "), check, damage)) or check
 
 

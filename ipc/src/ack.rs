@@ -1,6 +1,6 @@
 //! Acknowledgements, the only messages from gateway to probe: 16 bytes that name a stream and its synced sequence number.
 //!
-//! Invariant: the number never decreases and never exceeds what was sent. [`AckValidator`] checks this; a [`InvalidAck`] ends the connection. Within
+//! Invariant: the number never decreases and never exceeds what was sent. [`AckValidator`] checks this; an [`InvalidAck`] ends the connection. Within
 //! these bounds the gateway is trusted.
 
 use crate::StreamId;
@@ -12,7 +12,7 @@ pub const ACK_BYTES: usize = 16;
 /// One record: index u32, zero u32, seq u64, little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// Number of an [`StreamId`].
+    /// Number of a [`StreamId`].
     pub index: u32,
     /// Must be 0.
     pub zero: u32,
@@ -46,12 +46,12 @@ impl Ack {
     }
 }
 
-/// Why a record is not believed.
+/// Why an acknowledgement is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidAck {
     /// No such stream.
     Index(u32),
-    /// The zero is not zero.
+    /// The reserved field is not zero.
     Zero(u32),
     /// Below what was reported before on this connection.
     Backwards { last: u64, seq: u64 },
@@ -109,7 +109,7 @@ impl AckValidator {
         }
     }
 
-    /// Checks a record: the stream and number to discard up to, or why not to believe it.
+    /// Validates a record; returns the stream and the number to discard up to.
     ///
     /// The first record of a stream may name anything that was ever sent in this probe start; later ones only what was
     /// sent on this connection, and never less than before.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sixteen_bytes_make_the_judge_believe_more_than_was_sent() {
+    fn no_record_acknowledges_more_than_was_sent() {
         // A splitmix of seeds: a million records against one connection, no clock, no socket.
         let mut validator = is_synchronised();
         validator.sent(StreamId::Logs, 40);
@@ -190,7 +190,7 @@ mod tests {
             let mut z = state;
             z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
             z ^= z >> 27;
-            // Mostly near the truth: wild numbers are all refused alike and teach nothing.
+            // Mostly near the valid range: distant numbers are all refused alike and test little.
             let record = Ack { index: (z >> 60) as u32 & 3, zero: (z >> 56) as u32 & 1, seq: z & 63 };
             if let Ok((index, seq)) = validator.validate(record) {
                 assert!(seq <= if index == StreamId::Logs { 40 } else { 0 });

@@ -33,18 +33,18 @@ pub const CONTROL_DEPTH_MAX: usize = 8;
 pub struct Frame {
     /// Number in its stream, from 1; 0 for unnumbered kinds.
     pub seq: u64,
-    /// The form.
+    /// The control part.
     pub message: Message,
-    /// What follows the form.
+    /// The raw bytes after the control part.
     pub bulk: Vec<u8>,
 }
 
-/// Why bytes are no frame. The connection has no meaning behind it.
+/// Why bytes are not a frame. The rest of the connection cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The first four bytes are not the socket's.
+    /// The first four bytes are not [`MAGIC`].
     Magic([u8; 4]),
-    /// Another version of the socket.
+    /// Another version of the protocol.
     Version(u8),
     /// No such kind of message.
     Kind(u8),
@@ -54,7 +54,7 @@ pub enum Malformed {
     Length { what: &'static str, len: u64, max: u64 },
     /// A numbered kind without a number, or an unnumbered one with one.
     Seq { kind: u8, seq: u64 },
-    /// The form cannot be read.
+    /// The control part cannot be decoded.
     Control { kind: u8, why: String },
 }
 
@@ -186,7 +186,7 @@ pub fn encode_head(seq: u64, message: &Message, bulk_len: usize) -> Result<Vec<u
     out[..4].copy_from_slice(&MAGIC);
     out[4] = kind;
     out[5] = VERSION;
-    // Both lengths were just held against caps far below u32::MAX.
+    // Both lengths were just checked against caps far below u32::MAX.
     out[8..12].copy_from_slice(&(control as u32).to_le_bytes());
     out[12..16].copy_from_slice(&(bulk_len as u32).to_le_bytes());
     out[16..24].copy_from_slice(&seq.to_le_bytes());
@@ -209,7 +209,7 @@ pub fn write_frame(to: &mut impl Write, seq: u64, message: &Message, bulk: &[u8]
 
 fn take<T: DeserializeOwned>(kind: u8, control: &[u8]) -> Result<T, Malformed> {
     let refuse = |why: String| Malformed::Control { kind, why };
-    // A map and nothing else: serde would also read a struct from a list, by position.
+    // Only a map is accepted: serde would also read a struct from a list, by position.
     if !matches!(control.first(), Some(0x80..=0x8f | 0xde | 0xdf)) {
         return Err(refuse("it is no MessagePack map".into()));
     }
@@ -238,7 +238,7 @@ fn message(kind: u8, control: &[u8]) -> Result<Message, Malformed> {
 /// Takes a byte stream apart into frames; fed as bytes come, in pieces of any size.
 ///
 /// Memory: at most one control and one bulk part, each reserved only after the header passed its caps. After an error the
-/// decoder stays in error: nothing behind a broken frame has a meaning.
+/// decoder stays in error: nothing after a broken frame can be decoded.
 #[derive(Debug, Default)]
 pub struct Decoder {
     head: [u8; HEADER_BYTES],

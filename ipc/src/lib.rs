@@ -23,7 +23,7 @@ pub use message::{
 
 pub use text::{ByteOrder, Mark, Text, container_log_base, whole_lines};
 
-/// Version of the socket, in every frame header and in Hello.
+/// Version of the protocol, in every frame header and in Hello.
 pub const VERSION: u8 = 1;
 
 /// The two numbered streams; each counts its frames from 1 per probe start.

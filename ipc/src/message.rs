@@ -45,7 +45,7 @@ impl Message {
     }
 }
 
-/// Who speaks. `start` is random per probe start; numbers of frames belong to it.
+/// Identifies the probe. `start` is random per probe start; sequence numbers are relative to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// [`crate::VERSION`].
@@ -202,7 +202,7 @@ pub struct LogCounts {
     pub read: u64,
     /// Bytes written to the socket, repetitions included.
     pub sent: u64,
-    /// Bytes whose number returned.
+    /// Bytes that were acknowledged.
     pub durable: u64,
     /// Bytes read and not yet durable.
     pub waiting: u64,
@@ -219,9 +219,9 @@ pub struct CapabilitySets {
     pub effective: u64,
     /// What may be raised.
     pub permitted: u64,
-    /// What crosses an exec with file capabilities.
+    /// What is kept across an exec with file capabilities.
     pub inheritable: u64,
-    /// What crosses any exec.
+    /// What is kept across any exec.
     pub ambient: u64,
     /// What can ever be gained.
     pub bounding: u64,
@@ -246,7 +246,7 @@ pub struct ParserSandboxStatus {
 pub struct Status {
     /// When this was written, unix nanoseconds.
     pub at_ns: u64,
-    /// Samples a second and CPU at this moment (thinned under pressure).
+    /// Samples a second and CPU at this moment (reduced under pressure).
     pub hz_now: u32,
     /// Samples by CPU.
     pub cpus: Vec<CpuCount>,
@@ -282,7 +282,7 @@ pub struct Status {
     pub sandbox: ParserSandboxStatus,
     /// Unwind rows in use.
     pub rows_used: u64,
-    /// Unwind rows there is room for.
+    /// Capacity of the unwind table, in rows.
     pub rows_max: u64,
     /// Processes known to the profiler.
     pub processes: u64,
@@ -296,6 +296,6 @@ pub struct Status {
     pub ring_bytes: u64,
     /// Its size, bytes.
     pub ring_max: u64,
-    /// Samples that left the stacks ring before their number returned.
+    /// Samples that were dropped from the stacks ring before they were acknowledged.
     pub stacks_dropped: u64,
 }

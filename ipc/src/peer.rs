@@ -43,7 +43,7 @@ pub struct PeerPolicy {
 }
 
 impl PeerPolicy {
-    /// Whether this peer may come in.
+    /// Whether this peer may connect.
     pub fn allows(&self, peer: &Peer) -> bool {
         self.uid == Some(peer.uid) || self.group.is_some_and(|g| g == peer.gid || peer.groups.contains(&g))
     }
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_wants_the_uid_or_a_membership_and_an_empty_rule_admits_none() {
+    fn a_rule_requires_the_uid_or_a_membership_and_an_empty_rule_admits_none() {
         let peer = Peer { pid: 1, uid: 1000, gid: 1000, groups: vec![4, 27] };
         assert!(PeerPolicy { uid: Some(1000), group: None }.allows(&peer));
         assert!(PeerPolicy { uid: None, group: Some(27) }.allows(&peer));

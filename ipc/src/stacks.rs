@@ -39,7 +39,7 @@ pub enum UnwindEnd {
     Unsupported = 3,
     /// The stack could not be read.
     ReadFault = 4,
-    /// More frames than there is room for.
+    /// More frames than the limit.
     Depth = 5,
     /// A return address that cannot be one.
     BadPc = 6,
@@ -167,7 +167,7 @@ pub struct Table {
     pub strings: Vec<String>,
     /// Mapped files.
     pub mappings: Vec<Mapping>,
-    /// Places.
+    /// Locations in code.
     pub locations: Vec<Location>,
     /// Stacks.
     pub stacks: Vec<Stack>,
@@ -179,7 +179,7 @@ impl Default for Table {
     }
 }
 
-/// Why bytes are no table.
+/// Why bytes are not a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
     /// Not this layout.
@@ -278,7 +278,7 @@ impl Table {
         Ok(table)
     }
 
-    /// Whether every stack's process is below `count`, the length of the form's list.
+    /// Whether every stack's process is below `count`, the length of [`crate::Stacks::processes`].
     pub fn process_indexes_valid(&self, count: usize) -> bool {
         self.stacks.iter().all(|s| (s.process as usize) < count)
     }

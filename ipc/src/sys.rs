@@ -16,9 +16,9 @@ const GROUPS_FIRST: usize = 64;
 pub(crate) fn peer_groups(socket: BorrowedFd<'_>, max: usize) -> io::Result<Vec<u32>> {
     let mut groups = vec![0u32; GROUPS_FIRST.min(max)];
     loop {
-        let room = groups.len() * size_of::<u32>();
-        let mut bytes = libc::socklen_t::try_from(room).map_err(|_| io::ErrorKind::InvalidInput)?;
-        // SAFETY: the pointer leads to `room` bytes of an owned buffer, the kernel writes at most `bytes` (= room) of them
+        let capacity = groups.len() * size_of::<u32>();
+        let mut bytes = libc::socklen_t::try_from(capacity).map_err(|_| io::ErrorKind::InvalidInput)?;
+        // SAFETY: the pointer leads to `capacity` bytes of an owned buffer, the kernel writes at most `bytes` (= capacity) of them
         // and then sets `bytes`; any bit pattern is a valid u32; the descriptor is borrowed, hence open.
         let rc = unsafe {
             libc::getsockopt(

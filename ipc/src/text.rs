@@ -62,9 +62,9 @@ impl ByteOrder {
 /// Length of the whole lines in `bytes`, which begin at `offset` of their file. None: there is no newline.
 pub fn whole_lines(utf16: Option<ByteOrder>, offset: u64, bytes: &[u8]) -> Option<usize> {
     let Some(order) = utf16 else { return bytes.iter().rposition(|b| *b == b'\n').map(|at| at + 1) };
-    let odd = (offset % 2) as usize;
-    let units = bytes.get(odd..)?.as_chunks::<2>().0;
-    units.iter().rposition(|unit| *unit == order.newline()).map(|at| odd + 2 * at + 2)
+    let misalignment = (offset % 2) as usize;
+    let units = bytes.get(misalignment..)?.as_chunks::<2>().0;
+    units.iter().rposition(|unit| *unit == order.newline()).map(|at| misalignment + 2 * at + 2)
 }
 
 /// `7.log` of `7.log`, `7.log.20260101-101010` and `7.log.20260101-101010.gz`; `None` for a file that is no container log.

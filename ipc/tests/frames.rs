@@ -93,7 +93,7 @@ fn every_message_comes_out_as_it_went_in_whatever_the_pieces() {
 }
 
 #[test]
-fn the_header_looks_as_it_is_drawn() {
+fn the_header_has_the_documented_layout() {
     let head = encode_head(0x0102, &Message::LogBytes(LogBytes { file: 1, offset: 2 }), 5).expect("small");
     assert_eq!(&head[..8], b"BKD1\x03\x01\0\0");
     assert_eq!(head[8..12], (head.len() as u32 - 24).to_le_bytes());
@@ -102,7 +102,7 @@ fn the_header_looks_as_it_is_drawn() {
 }
 
 #[test]
-fn a_field_from_the_future_is_passed_over() {
+fn an_unknown_field_is_skipped() {
     let control = b"\x83\xa4file\x01\xa3new\x93\x01\xc0\xa1x\xa6offset\x02";
     let mut frame = encode_head(9, &Message::LogBytes(LogBytes { file: 0, offset: 0 }), 0).expect("small");
     frame.truncate(24);
@@ -140,7 +140,7 @@ fn a_header_is_refused_before_any_memory_is_taken_for_it() {
 }
 
 #[test]
-fn what_the_other_end_would_refuse_is_not_written() {
+fn a_frame_above_the_limits_is_not_written() {
     let bytes = Message::LogBytes(LogBytes { file: 1, offset: 0 });
     assert_eq!(encode_head(1, &bytes, 1 << 20).map(|_| ()), Ok(()));
     assert_eq!(encode_head(1, &bytes, (1 << 20) + 1), Err(TooLarge { what: "bulk", len: (1 << 20) + 1, max: 1 << 20 }));
@@ -267,7 +267,7 @@ proptest! {
             bytes[i] = value;
         }
         if let Ok(t) = Table::decode(&bytes) {
-            // The reader's own promise: everything below is plain indexing.
+            // The decoder guarantees valid indexes, so plain indexing must not panic.
             for s in &t.stacks {
                 for l in &s.locations {
                     let l = t.locations[*l as usize];

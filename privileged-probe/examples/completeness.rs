@@ -1,4 +1,4 @@
-//! How complete are stacks on this machine? Samples everything for a while and prints a table by program.
+//! Samples all processes for a while and prints, by program, how many stacks are complete.
 //!
 //! `cargo run -p privileged-probe --example completeness -- --seconds 120 [--hz 97] [--no-tables] [--keep-caps]`; as root. Like the real probe it
 //! loads first, gives up every capability but SYS_PTRACE, and only then looks at any process. Windows of a second are decoded as the gateway would;
@@ -42,7 +42,7 @@ struct Row {
     named: u64,
     ends: BTreeMap<&'static str, u64>,
     stacks: BTreeMap<Vec<String>, u64>,
-    /// Where incomplete stacks break off: reason and outermost function.
+    /// Where incomplete stacks end: reason and outermost function.
     cut: BTreeMap<(&'static str, String), u64>,
 }
 

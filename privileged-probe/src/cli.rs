@@ -107,7 +107,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// `15s`: whole seconds, 1 to 60. Shorter ones cost a profile each, longer ones hold more stacks than the outbox should.
+/// `15s`: whole seconds, 1 to 60. Each window costs a profile, and longer ones hold more stacks than the outbox should.
 pub(crate) fn window(text: &str) -> Result<Duration, String> {
     let seconds = text.strip_suffix('s').and_then(|n| n.parse::<u64>().ok()).filter(|n| (1..=60).contains(n));
     seconds.map(Duration::from_secs).ok_or_else(|| format!("{text:?} is no window; wanted 1s to 60s, for example 15s"))
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn run_is_what_happens_without_a_verb() {
+    fn run_is_the_default_verb() {
         let bare = Cli::try_parse_from(["probe", "--hz", "19", "--files", "s=/var/log/s*"]).expect("parses");
         assert!(bare.command.is_none());
         assert_eq!((bare.flags.hz, bare.flags.files), (Some(19), vec![("s".into(), "/var/log/s*".into())]));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_flag_is_refused_with_what_was_wanted() {
+    fn a_wrong_flag_is_refused_with_the_expected_form() {
         for wrong in [
             ["probe", "--files", "x"],
             ["probe", "--files", "x=relative"],

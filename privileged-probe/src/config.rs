@@ -14,23 +14,23 @@ use thiserror::Error;
 
 /// Where the gateway looks for the socket.
 pub const SOCKET: &str = "/run/bulkhead/probe.sock";
-/// Where positions are kept unless something else is reported.
+/// Default folder for positions.
 pub const STATE: &str = "/var/lib/bulkhead-probe";
 /// Where Kubernetes keeps pod logs.
 pub const LOG_ROOT: &str = "/var/log/pods";
-/// Samples a second and CPU: not a divisor of anything that ticks.
+/// Samples a second and CPU; a prime, so that sampling does not align with periodic timers.
 pub const HZ: u32 = 97;
 /// Largest configuration file, bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// What to do, complete.
+/// The effective settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The socket.
     pub socket: PathBuf,
     /// Folder for positions.
     pub state: PathBuf,
-    /// Who may connect.
+    /// Peers that may connect.
     pub peer: PeerPolicy,
     /// CPU profiles, unless off.
     pub cpu: Option<Cpu>,
@@ -55,10 +55,10 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What happened.
+        /// The cause.
         why: std::io::Error,
     },
-    /// The file is not one page.
+    /// The file is larger than 1 MiB.
     #[error("{0}: larger than 1 MiB; this is not the probe's configuration")]
     Size(PathBuf),
     /// The file has an unknown key.
@@ -69,7 +69,7 @@ pub enum ConfigError {
         /// Line, column, excerpt.
         why: String,
     },
-    /// A value that makes no sense.
+    /// An invalid value.
     #[error("{0}")]
     Value(String),
 }
@@ -214,7 +214,7 @@ fn merge(file: File, flags: &Flags) -> Result<Options, ConfigError> {
 }
 
 fn default_state() -> PathBuf {
-    // systemd may name several folders, divided by colons; ours requests one.
+    // systemd may name several folders, separated by colons; our unit declares one.
     match std::env::var("STATE_DIRECTORY") {
         Ok(dirs) if !dirs.is_empty() => dirs.split(':').next().unwrap_or(STATE).into(),
         _ => STATE.into(),
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place() {
+    fn errors_name_their_position() {
         let why = |yaml: &str| with(yaml, Flags::default()).expect_err("refused").to_string();
         assert!(why("sokcet: /a\n").contains("sokcet"), "{}", why("sokcet: /a\n"));
         assert!(why("cpu: { hertz: 4 }\n").contains("hertz"));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn off_is_off() {
+    fn features_can_be_turned_off() {
         let got = with("cpu: { enabled: false }\n", Flags { no_logs: true, ..Flags::default() }).expect("fine");
         assert_eq!((got.cpu, got.logs), (None, None));
     }

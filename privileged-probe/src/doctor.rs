@@ -1,7 +1,7 @@
 //! `probe doctor`: checks what the kernel and the user's rights allow, and prints the fix for what is missing.
 //!
-//! The same rows turn features off at a start, so the two never disagree. Limitation: it looks with the rights it was started with; run
-//! it the way the probe runs.
+//! The same checks turn features off at startup, so the two never disagree. Limitation: it checks with the rights it was started with; run it the way
+//! the probe runs.
 
 use crate::config::{Logs, Options};
 use crate::privilege;
@@ -18,15 +18,15 @@ const PARANOID_MAX: i32 = 2;
 /// One row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CheckResult {
-    /// What was looked at.
+    /// The name of the check.
     pub check: &'static str,
-    /// What is there.
+    /// The observed value.
     pub found: String,
-    /// What is needed.
+    /// The required value.
     pub needed: &'static str,
-    /// How to get there; empty when it is there.
+    /// How to meet the requirement; empty when it is met.
     pub fix: String,
-    /// Whether it is there.
+    /// Whether the requirement is met.
     pub ok: bool,
 }
 
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn every_missing_row_says_what_to_do_and_every_row_is_printed() {
+    fn every_failed_check_has_a_fix_and_every_row_is_printed() {
         let options = crate::config::load(&crate::cli::Flags {
             state: Some("/proc/nowhere".into()),
             socket: Some("/proc/nowhere/x.sock".into()),

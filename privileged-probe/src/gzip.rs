@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 
-/// A file that holds more counts as damaged there.
+/// Content beyond this size counts as damaged.
 const CONTENT_BYTES_MAX: u64 = 16 << 30;
 /// Offsets of one [`Request::Survey`].
 pub(crate) const OFFSETS_MAX: usize = 128;
@@ -87,7 +87,7 @@ impl Survey {
     }
 }
 
-/// Answers one request. Errors: `out` takes no more.
+/// Answers one request. Errors: writing to `out` failed.
 pub fn serve(file: &File, request: &Request, out: &mut impl Write) -> io::Result<()> {
     let mut blocks = Blocks::new(file);
     let mut answer = match request {

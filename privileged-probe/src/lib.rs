@@ -2,6 +2,7 @@
 //!
 //! [`profiler`] and [`pod_log`] collect, [`outbox`] buffers, [`serve`] sends to the gateway. It uses threads and `poll`, no runtime. It
 //! drops capabilities ([`privilege`]) and installs a filter ([`seccomp`]) before it reads untrusted bytes.
+//! The types to know are [`config::Options`], [`outbox::Outbox`] and [`parser_sandbox::ParserSandbox`].
 
 pub mod cli;
 pub mod config;

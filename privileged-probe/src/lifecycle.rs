@@ -28,9 +28,9 @@ use thiserror::Error;
 
 /// Threads have this long to end after SIGTERM; positions are written well within it.
 const END_WITHIN: Duration = Duration::from_secs(4);
-/// How often the list of CPUs is looked at, milliseconds.
+/// How often the list of CPUs is polled, milliseconds.
 const WATCH_EVERY_MS: u16 = 1000;
-/// Kernel's list of CPUs that are on.
+/// The kernel's list of online CPUs.
 const CPUS_ONLINE: &str = "/sys/devices/system/cpu/online";
 
 /// Why the probe ended, as an exit code and a sentence.
@@ -42,7 +42,7 @@ pub enum ExitReason {
     /// 69.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// 75: start me again.
+    /// 75: the probe should be restarted.
     #[error("{0}; start the probe again (systemd: Restart=always does)")]
     Restart(String),
     /// 77.
@@ -96,7 +96,7 @@ fn log(format: LogFormat) {
 
 fn start(options: &Options) -> Result<(), ExitReason> {
     privilege::become_probe_user()?;
-    // Before there is a thread, a socket or a program in the kernel: what does not exist yet cannot be inherited.
+    // Before there is a thread, a socket or a BPF program, so that the sandbox inherits none of them.
     let sandbox = Arc::new(ParserSandbox::start().map_err(failed("starting the parser sandbox"))?);
     let signals = signals().map_err(failed("taking signals"))?;
     let cpus = online_cpus();
@@ -145,7 +145,7 @@ fn start(options: &Options) -> Result<(), ExitReason> {
     outbox.stop();
     supervisor.end();
     if let Some(path) = probe_socket.made {
-        // The folder may be ours no more; a socket that stays is replaced at the next start.
+        // The folder may no longer be writable; a leftover socket is replaced at the next start.
         let _ = std::fs::remove_file(path);
     }
     watched
@@ -168,7 +168,7 @@ fn online_cpus() -> Option<String> {
 fn load_profiler(options: &Options, sandbox: Arc<ParserSandbox>, features: &mut Vec<Feature>) -> Option<Profiler> {
     let loaded = match &options.cpu {
         Some(cpu) => {
-            // What the doctor finds missing explains a refusal better than the refusal.
+            // The doctor's findings explain the failure better than the kernel's error.
             Profiler::load(cpu, sandbox).map_err(|off| match doctor::cpu_profiling_blockers() {
                 why if why.is_empty() => off.to_string(),
                 why => why,
@@ -278,7 +278,7 @@ impl Threads {
     }
 }
 
-/// What the first thread does from here on. `Ok`: a termination signal was received.
+/// The main thread's loop after startup. `Ok`: a termination signal was received.
 fn supervise(
     signals: &SignalFd,
     cpus: Option<&str>,
@@ -287,14 +287,14 @@ fn supervise(
 ) -> Result<(), ExitReason> {
     loop {
         let mut fds = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        // Nothing comes out of the sandbox; a hang-up is reported without being requested.
+        // The sandbox writes nothing to this socket; `poll` always reports a hang-up.
         fds.push(PollFd::new(sandbox.exit_fd(), PollFlags::empty()));
         match poll(&mut fds, PollTimeout::from(WATCH_EVERY_MS)) {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(e) => return Err(failed("waiting")(e)),
         }
         while let Ok(Some(signal)) = signals.read_signal() {
-            // A hang-up requests a new configuration, and there is none to reload.
+            // SIGHUP is ignored: the probe does not reload its configuration.
             if signal.ssi_signo != Signal::SIGHUP as u32 {
                 tracing::info!("received termination signal, shutting down");
                 return Ok(());

@@ -25,7 +25,7 @@ fn pair<N: std::str::FromStr>(text: &str) -> Result<(PathBuf, N), String> {
     parts.filter(|(path, _)| path.is_absolute()).ok_or_else(|| "wanted an absolute path, = and a number".into())
 }
 
-/// Does it all, and returns what was done. Errors: a sentence on the first folder that could not be given away.
+/// Prepares the folders and settings, and returns what was done. Errors: the first folder whose owner could not be changed.
 pub fn run(wanted: &Prepare) -> Result<String, String> {
     let mut reported = String::new();
     for (folder, owner) in &wanted.folders {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pair_is_refused() {
+    fn an_argument_that_is_not_a_pair_is_refused() {
         assert_eq!(pair::<u32>("/a=b=7"), Ok(("/a=b".into(), 7)));
         assert!(["/a", "/a=", "a=1", "/a=-1"].iter().all(|text| pair::<u32>(text).is_err()));
     }

@@ -40,10 +40,10 @@ pub enum PrivilegeError {
     Step {
         /// What was tried.
         step: &'static str,
-        /// What happened.
+        /// The cause.
         why: String,
     },
-    /// A socket that should be locked opened.
+    /// After the drop, a forbidden operation was not refused.
     #[error(
         "after the drop, {what} was not refused ({answer}); the probe does not run with privileges it cannot give up"
     )]
@@ -90,14 +90,14 @@ pub fn holds(capability: Capability) -> bool {
     caps::has_cap(None, CapSet::Effective, capability).unwrap_or(false)
 }
 
-/// First act: become a user of our own if we are user 0, and hold nothing that is not needed.
+/// The first step: changes from user 0 to an unprivileged user, and drops all capabilities that are not needed.
 ///
 /// Before any thread exists: capabilities are a thread's, and threads inherit them.
 pub fn become_probe_user() -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
     let wanted: CapsHashSet =
         STARTUP_CAPABILITIES.into_iter().chain(RUNTIME_CAPABILITIES).filter(|c| permitted.contains(c)).collect();
-    // Nothing is ever executed again, so nothing has to survive an exec. Without SETPCAP this is the starter's to do.
+    // Nothing is ever executed again, so nothing has to survive an exec. Without SETPCAP this is left to the parent process.
     if permitted.contains(&Capability::CAP_SETPCAP) {
         caps::raise(None, CapSet::Effective, Capability::CAP_SETPCAP).map_err(step("raising SETPCAP"))?;
         for capability in caps::all() {
@@ -142,13 +142,13 @@ fn set_capabilities(wanted: &CapsHashSet) -> Result<(), PrivilegeError> {
     caps::set(None, CapSet::Effective, wanted).map_err(step("reducing effective capabilities"))
 }
 
-/// After everything is loaded and attached: BPF and PERFMON leave. Before any thread exists.
+/// Drops BPF and PERFMON. Call after everything is loaded and attached, and before any thread exists.
 pub fn drop_startup_capabilities() -> Result<(), PrivilegeError> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(step("reading capabilities"))?;
     set_capabilities(&RUNTIME_CAPABILITIES.into_iter().filter(|c| permitted.contains(c)).collect())
 }
 
-/// Tries what must be refused to a process that dropped its capabilities, whether or not a filter is before the calls.
+/// Tries operations that must fail without the dropped capabilities, with or without the seccomp filter.
 pub fn prove_drop() -> Vec<DropCheck> {
     let mut proofs: Vec<DropCheck> = STARTUP_CAPABILITIES
         .into_iter()
@@ -190,7 +190,7 @@ pub fn prove_filter() -> Vec<DropCheck> {
     ]
 }
 
-/// The first thing that was not refused ends the start.
+/// Fails at the first operation that was not refused.
 pub fn require_refused(proofs: &[DropCheck]) -> Result<(), PrivilegeError> {
     match proofs.iter().find(|p| !p.refused) {
         None => Ok(()),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn one_open_socket_ends_the_start_and_is_named() {
+    fn one_operation_that_is_not_refused_fails_the_start_and_is_named() {
         let shut = DropCheck { what: "a".into(), refused: true, answer: "EPERM".into() };
         let open = DropCheck { what: "raising CAP_BPF".into(), refused: false, answer: "done".into() };
         assert!(require_refused(std::slice::from_ref(&shut)).is_ok());

@@ -9,10 +9,10 @@ use seccompiler::{
 };
 use std::collections::BTreeMap;
 
-/// What of a call is let through.
+/// Which arguments of a call are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgFilter {
-    /// All of it.
+    /// Any arguments.
     Any,
     /// With one of these values in this argument (32 bits).
     Arg(u8, &'static [u64]),
@@ -29,9 +29,9 @@ pub struct AllowedCall {
     pub number: c_long,
     /// Name.
     pub name: &'static str,
-    /// What of it.
+    /// The allowed arguments.
     pub only: ArgFilter,
-    /// Who needs it, for what.
+    /// What it is needed for.
     pub why: &'static str,
 }
 
@@ -43,7 +43,7 @@ macro_rules! calls {
 
 /// `PROCMAP_QUERY`: one mapping of `/proc/PID/maps` with its build id, without text.
 const PROCMAP_QUERY: u64 = 0xc068_6611;
-/// `PERF_EVENT_IOC_PERIOD`: thins the sampling rate.
+/// `PERF_EVENT_IOC_PERIOD`: changes the sampling rate.
 const PERF_EVENT_IOC_PERIOD: u64 = 0x4008_2404;
 /// `PERF_EVENT_IOC_ENABLE` and `_DISABLE`.
 const PERF_EVENT_IOC_ENABLE: u64 = 0x2400;
@@ -187,7 +187,7 @@ fn program() -> Result<BpfProgram, seccompiler::BackendError> {
     SeccompFilter::new(all, refuse, SeccompAction::Allow, std::env::consts::ARCH.try_into()?)?.try_into()
 }
 
-/// Installs the filter on every thread of this process, permanently. Wants `no_new_privs`.
+/// Installs the filter on every thread of this process, permanently. Requires `no_new_privs`.
 pub fn apply() -> Result<(), String> {
     let program = program().map_err(|e| format!("the list of calls does not compile: {e}"))?;
     seccompiler::apply_filter_all_threads(&program).map_err(|e| format!("the kernel does not take the filter: {e}"))
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_start_load_or_reach_something_new_is_not_on_the_list() {
+    fn calls_that_start_load_or_reach_something_new_are_not_on_the_list() {
         let numbers: BTreeSet<c_long> = CALLS.iter().chain(CALLS_OF_ARCH).map(|c| c.number).collect();
         for forbidden in [
             libc::SYS_execve,

@@ -1,4 +1,4 @@
-//! Paths that want to lead somewhere else, or to make the reader wait: each is refused under its own name and not read.
+//! Paths that lead outside their root or would block the reader: each is refused with its own reason and not read.
 
 mod common;
 
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const SECRET: &str = "root:secret\n";
 
-/// Whatever happens, the secret never crosses.
+/// Asserts that the secret was not sent.
 fn nothing_leaks(gateway: &FakeGateway) {
     gateway.with(|held| {
         for stream in held.streams.values() {
@@ -23,7 +23,7 @@ fn nothing_leaks(gateway: &FakeGateway) {
 }
 
 #[test]
-fn whatever_is_no_plain_file_of_its_own_is_refused_by_name() {
+fn anything_but_a_regular_file_with_one_name_is_refused_with_its_reason() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let secret = node.path("secret");
     append(&secret, SECRET);
@@ -45,7 +45,7 @@ fn whatever_is_no_plain_file_of_its_own_is_refused_by_name() {
     let devices = match mknod(&folder.join("10.log"), SFlag::S_IFCHR, Mode::S_IRUSR, nix::sys::stat::makedev(1, 5)) {
         Ok(()) => 1,
         Err(e) => {
-            println!("skipped: a device as a log file: mknod says {e}: root with CAP_MKNOD");
+            println!("skipped: a device as a log file: mknod failed with {e}: root with CAP_MKNOD");
             0
         }
     };
@@ -98,7 +98,7 @@ fn swap(path: &Path, secret: &Path, stop: &AtomicBool) -> u64 {
 }
 
 #[test]
-fn a_swap_between_look_and_open_is_met_by_the_second_look() {
+fn a_swap_between_check_and_open_is_caught_by_the_second_check() {
     let node = Node::new();
     append(&node.path("secret"), SECRET);
     let path = node.container().join("0.log");

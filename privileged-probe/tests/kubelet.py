@@ -5,12 +5,12 @@
 
 Writes below ROOT the folders and files that a node has below /var/log/pods: records `<time> <stream> <P|F> <content>`, long lines cut
 into pieces of 16 KiB, both outputs interleaved, rotations by rename (sometimes two in quick succession), compression of all but the newest rotated
-file, container restarts, pods that come and go. Every line says who wrote it and which number it has:
+file, container restarts, pods that come and go. Every line names its writer and its number:
 
     <pod> <container> <restart> <stream> <number> <filler>|<length of filler>
 
 At the end it prints one JSON object: {"<pod>/<container>/<restart>/<stream>": <lines written>}. A line may be cut by the end of its
-container; then it is not counted. It knows nothing of who reads.
+container; then it is not counted. It is independent of the reader.
 """
 import datetime
 import gzip
@@ -24,7 +24,7 @@ import uuid
 
 PIECE = 16 * 1024
 KEPT = 4
-# A reader that is there has this long before what it did not read is removed.
+# A running reader has this long before unread files are removed.
 # With --keep nothing is removed: a reader that is restarted cannot hold files open.
 READ_WITHIN_S = float("inf") if "--keep" in sys.argv else 6.0
 

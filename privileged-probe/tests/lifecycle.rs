@@ -171,7 +171,7 @@ fn assert_locked_in(probe: &Running, status: &Status) {
         assert!(text.contains("Seccomp:\t2"), "every thread is under the filter: {text}");
         assert!(text.contains(&format!("CapEff:\t{SYS_PTRACE:016x}")), "every thread dropped: {text}");
     }
-    // The probe's own words about itself are the kernel's.
+    // The probe's status matches what the kernel reports.
     assert_eq!((status.uid, status.gid, status.groups.as_slice()), (USER, 0, &[0][..]));
     assert_eq!(status.caps.effective, SYS_PTRACE);
     assert_eq!(status.caps.bounding, probe.capabilities("CapBnd"));
@@ -254,8 +254,8 @@ fn a_process_with_the_probes_privileges_cannot_read_the_shadow_file_of_process_1
 }
 
 #[test]
-fn user_0_without_a_way_out_is_refused_with_what_to_do() {
-    if !can_hand_out("user_0_without_a_way_out_is_refused_with_what_to_do") {
+fn user_0_that_cannot_change_its_uid_is_refused_with_the_fix() {
+    if !can_hand_out("user_0_that_cannot_change_its_uid_is_refused_with_the_fix") {
         return;
     }
     let place = TestDir::new();
@@ -276,7 +276,7 @@ fn user_0_without_a_way_out_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn without_capabilities_it_serves_the_rest_and_says_what_is_missing() {
+fn without_capabilities_it_serves_the_rest_and_reports_what_is_missing() {
     let place = TestDir::new();
     let root = nix::unistd::geteuid().is_root();
     let before = if root { as_user("-all") } else { vec!["env".to_owned()] };
@@ -317,7 +317,7 @@ fn run(args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn exit_codes_tell_usage_from_configuration() {
+fn exit_codes_distinguish_usage_from_configuration() {
     assert_eq!(run(&["--hz", "many"]).0, Some(2));
     let (code, _, reported) = run(&["-c", "/nowhere/probe.yaml"]);
     assert_eq!(code, Some(78));
@@ -326,7 +326,7 @@ fn exit_codes_tell_usage_from_configuration() {
 }
 
 #[test]
-fn doctor_says_the_same_to_users_and_to_programs() {
+fn doctor_reports_the_same_as_text_and_as_json() {
     let (code, json, _) = run(&["doctor", "--json"]);
     let rows: Vec<serde_json::Value> = serde_json::from_str(&json).expect("an array");
     assert!(rows.len() > 8);

@@ -1,7 +1,7 @@
-//! What a kubelet writes, read by the probe's part and joined by the gateway's: every line once, whole, in order.
+//! Scenario: a simulated kubelet writes logs, the probe's code reads them and the gateway's joins them. Guarantee: every line once, whole, in order.
 //!
-//! The writer (`kubelet.py`) is a program of its own that knows nothing of the reader: lines with numbers, pieces, rotations (two in quick succession
-//! too), restarts, pods that go. What is proved is the whole way from the file to the line, kills included.
+//! The writer (`kubelet.py`) is a separate program, independent of the reader: numbered lines, pieces, rotations (two in quick succession too),
+//! restarts, deleted pods. The whole path from the file to the line is tested, kills included.
 
 mod common;
 
@@ -51,8 +51,8 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
             ..FileRef::default()
         };
         let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let notified = history.entry(folder.to_owned()).or_default();
-        notified.push(format!(
+        let recent = history.entry(folder.to_owned()).or_default();
+        recent.push(format!(
             "{seq}: {} {:x?}/{} {offset}+{} {end:?}",
             file.path,
             &key.0[..4],
@@ -65,7 +65,7 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
         while let Some(line) = joiner.next(&piece, &mut walk) {
             assert!(line.source.pod.is_some(), "{:?}", line.source);
             let text = String::from_utf8(line.text.into_owned()).expect("the writer writes text");
-            if let Some((who, number)) = check(&text, line.stream.map(|s| s.name()), notified) {
+            if let Some((who, number)) = check(&text, line.stream.map(|s| s.name()), recent) {
                 out.entry(who).or_default().push(number);
             }
         }
@@ -73,15 +73,15 @@ fn lines(events: &[Event]) -> BTreeMap<String, Vec<u64>> {
     out
 }
 
-/// Who wrote a line and which number it has; panics if it is not whole. None: one of the lines without a number.
-fn check(text: &str, stream: Option<&str>, notified: &[String]) -> Option<(String, u64)> {
+/// The writer and number of a line; panics if it is not whole. None: one of the lines without a number.
+fn check(text: &str, stream: Option<&str>, recent: &[String]) -> Option<(String, u64)> {
     if text == "between two rotations" || text == "written to the renamed file" {
         return None;
     }
     let words: Vec<&str> = text.splitn(6, ' ').collect();
     let [pod, container, restart, reported, number, rest] = words[..] else {
-        let notified = notified[notified.len().saturating_sub(40)..].join("\n");
-        panic!("not a line of ours: {text:.100} ({} bytes, {stream:?}) after\n{notified}", text.len())
+        let recent = recent[recent.len().saturating_sub(40)..].join("\n");
+        panic!("not a line of ours: {text:.100} ({} bytes, {stream:?}) after\n{recent}", text.len())
     };
     let number: u64 = number.parse().expect("a number");
     // The last line of a container that ended in the middle of it.
@@ -153,14 +153,14 @@ fn a_reader_that_is_killed_and_loses_its_positions_now_and_then_loses_no_line_an
     // Small files, so that rotations meet scans.
     let Some(mut child) = writer(&node, 10, 2, "150000", &["--keep"]) else { return };
     let mut kills = 0;
-    while child.try_wait().expect("the writer can be asked").is_none() {
+    while child.try_wait().expect("the writer can be polled").is_none() {
         let positions = node.path("state/positions");
         let before = std::fs::read(&positions).ok();
         let reader = Reader::start(&gateway, &node.options());
         // A moment of reading, so that the stop happens anywhere; no result depends on its length.
         std::thread::sleep(Duration::from_millis(700));
         reader.stop();
-        // As after `kill -9`: what was recorded at the end was not.
+        // As after `kill -9`: the positions saved at shutdown are lost.
         match before {
             Some(bytes) if kills % 4 != 3 => std::fs::write(&positions, bytes).expect("put back"),
             _ => drop(std::fs::remove_file(&positions)),

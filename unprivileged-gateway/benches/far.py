@@ -4,12 +4,12 @@ Edge and core live in network namespaces of their own; `loadgen emulate-link` ca
 fills with log records faster than the link takes them, and a few spans a second travel beside them: how many records get through, and how
 long do the spans take, whose signal is not the one that recovers? Needs root.
 
-With `--beside` a competing transfer goes the same way (TCP with CUBIC, as fast as it can): what does the edge protocol leave it?
+With `--beside` a competing transfer uses the same link (TCP with CUBIC, as fast as it can): what does the edge protocol leave it?
 
 Two times are taken of each span: until the core has it in its log, which is the edge protocol, and until the core has passed it on, which adds the
 core's own linger time (200 ms at most) and is the same for both.
 
-Limitation: one seed a round, and losses are random; more rounds tell more.
+Limitation: one seed a round, and losses are random; more rounds give a better estimate.
 """
 
 import contextlib
@@ -48,69 +48,69 @@ def ip(*words):
         raise Invalid(f"ip {' '.join(map(str, words))}: {output.stderr.strip()}")
 
 
-class Valley:
-    """Two rooms and the cable between them, which ends in a third."""
+class Network:
+    """Network namespaces for the edge and the core, linked through a third that runs the link emulation."""
 
     def __init__(self, folder, loadgen):
-        self.rooms = {name: f"bench{os.getpid()}{name}" for name in ("edge", "core", "link")}
-        self.folder, self.loadgen, self.ferry = folder, loadgen, None
+        self.namespaces = {name: f"bench{os.getpid()}{name}" for name in ("edge", "core", "link")}
+        self.folder, self.loadgen, self.emulator = folder, loadgen, None
 
     def __enter__(self):
         try:
-            for room in self.rooms.values():
-                ip("netns", "add", room)
-                ip("-n", room, "link", "set", "lo", "up")
-            for name in self.rooms:
-                # Its own chatter would be carried, too.
+            for netns_name in self.namespaces.values():
+                ip("netns", "add", netns_name)
+                ip("-n", netns_name, "link", "set", "lo", "up")
+            for name in self.namespaces:
+                # IPv6's own traffic would be forwarded, too.
                 self.run(name, ["sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6"])
             for name, address in (("edge", EDGE), ("core", CORE)):
-                room = self.rooms[name]
-                ip("link", "add", "name", "way", "netns", room, "type", "veth", "peer", "name", name, "netns", self.rooms["link"])
-                ip("-n", room, "addr", "add", f"{address}/24", "dev", "way")
-                # One packet a frame: the ferry takes no others.
-                ip("-n", room, "link", "set", "dev", "way", "gso_max_segs", 1)
-                ip("-n", room, "link", "set", "dev", "way", "up")
-                ip("-n", self.rooms["link"], "link", "set", "dev", name, "up")
+                netns_name = self.namespaces[name]
+                ip("link", "add", "name", "way", "netns", netns_name, "type", "veth", "peer", "name", name, "netns", self.namespaces["link"])
+                ip("-n", netns_name, "addr", "add", f"{address}/24", "dev", "way")
+                # One packet a frame: the link emulation takes no others.
+                ip("-n", netns_name, "link", "set", "dev", "way", "gso_max_segs", 1)
+                ip("-n", netns_name, "link", "set", "dev", "way", "up")
+                ip("-n", self.namespaces["link"], "link", "set", "dev", name, "up")
             return self
         except BaseException:
             self.__exit__()
             raise
 
     def __exit__(self, *_):
-        stop(self.ferry)
-        for room in self.rooms.values():
-            subprocess.run(["ip", "netns", "del", room], capture_output=True)
+        stop(self.emulator)
+        for netns_name in self.namespaces.values():
+            subprocess.run(["ip", "netns", "del", netns_name], capture_output=True)
 
-    def inside(self, room, command):
-        return ["ip", "netns", "exec", self.rooms[room], *map(str, command)]
+    def inside(self, role, command):
+        return ["ip", "netns", "exec", self.namespaces[role], *map(str, command)]
 
-    def run(self, room, command):
-        return subprocess.run(self.inside(room, command), capture_output=True)
+    def run(self, role, command):
+        return subprocess.run(self.inside(role, command), capture_output=True)
 
-    def query(self, room, port, path):
-        output = self.run(room, [sys.executable, "-c", QUERY, f"http://127.0.0.1:{port}{path}"])
+    def query(self, role, port, path):
+        output = self.run(role, [sys.executable, "-c", QUERY, f"http://127.0.0.1:{port}{path}"])
         if output.returncode:
             raise OSError(output.stderr.decode(errors="replace")[-200:])
         return json.loads(output.stdout)
 
     def controller(self, name):
         """Of all TCP between the two; QUIC's is part of the edge's configuration."""
-        for room in ("edge", "core"):
-            ip("-n", self.rooms[room], "route", "replace", "10.77.1.0/24", "dev", "way", "congctl", name)
+        for role in ("edge", "core"):
+            ip("-n", self.namespaces[role], "route", "replace", "10.77.1.0/24", "dev", "way", "congctl", name)
 
     def conditions(self, *words):
-        stop(self.ferry)
+        stop(self.emulator)
         log = self.folder / "link.log"
-        self.ferry = spawn(self.inside("link", [self.loadgen, "emulate-link", "edge", "core", *words]), LOAD_CORE, log)
+        self.emulator = spawn(self.inside("link", [self.loadgen, "emulate-link", "edge", "core", *words]), LOAD_CORE, log)
         time.sleep(0.2)
-        if self.ferry.poll() is not None:
+        if self.emulator.poll() is not None:
             raise Invalid(tail(log))
 
-    def calm(self):
-        """Ends the link emulation; what it says of the journey."""
-        stop(self.ferry)
+    def stop_emulation(self):
+        """Ends the link emulation and returns its report."""
+        stop(self.emulator)
         log = (self.folder / "link.log").read_text()
-        self.ferry = None
+        self.emulator = None
         try:
             return json.loads(log[log.rindex("{\n  \"back\""):])
         except ValueError:
@@ -136,16 +136,16 @@ def configure(folder, kind, controller):
                                       f"otlp: {{ sink: {{ endpoint: \"127.0.0.1:{TEMPO}\", signals: [ traces ], tls: off, compression: none }} }} }}\n")
 
 
-def ready(valley, room, process, log, limit=20):
+def ready(network, role, process, log, limit=20):
     end = time.monotonic() + limit
     while time.monotonic() < end:
         if process.poll() is not None:
-            raise Invalid(f"{room} ended with {process.returncode}: {tail(log)}")
+            raise Invalid(f"{role} ended with {process.returncode}: {tail(log)}")
         with contextlib.suppress(OSError):
-            valley.query(room, PAGE, "/api/v1/status")
+            network.query(role, PAGE, "/api/v1/status")
             return
         time.sleep(0.1)
-    raise Invalid(f"{room} is not ready: {tail(log)}")
+    raise Invalid(f"{role} is not ready: {tail(log)}")
 
 
 def far(gateway, loadgen, folder, kind, controller, s, seed):
@@ -157,21 +157,21 @@ def far(gateway, loadgen, folder, kind, controller, s, seed):
     configure(folder, kind, controller)
     started = []
 
-    def start(room, core, name, *command):
-        started.append(spawn(valley.inside(room, command), core, folder / f"{name}.log"))
+    def start(role, core, name, *command):
+        started.append(spawn(network.inside(role, command), core, folder / f"{name}.log"))
         return started[-1]
 
-    with Valley(folder, loadgen) as valley:
+    with Network(folder, loadgen) as network:
         try:
-            valley.controller("cubic" if s.beside else controller)
-            valley.conditions("--delay-ms", s.rtt / 2, "--loss", s.loss, "--rate-mbit", s.rate, "--queue-ms", s.rtt, "--seed", seed)
+            network.controller("cubic" if s.beside else controller)
+            network.conditions("--delay-ms", s.rtt / 2, "--loss", s.loss, "--rate-mbit", s.rate, "--queue-ms", s.rtt, "--seed", seed)
             unlimited = ["--settings", '{"accept_all":true}']
             start("core", LOAD_CORE, "sink", loadgen, "sink", "--loki", f"127.0.0.1:{LOKI}", "--control", f"127.0.0.1:{CONTROL}", *unlimited)
             # Separately: what is kept of spans would be pushed out by the logs.
             start("core", LOAD_CORE, "spans-sink", loadgen, "sink", "--otlp-grpc", f"127.0.0.1:{TEMPO}", "--control", f"127.0.0.1:{SPANS}",
                   "--keep", 100_000, *unlimited)
-            for room in ("core", "edge"):
-                ready(valley, room, start(room, SUT_CORE, room, gateway, "run", "-c", folder / f"{room}.yaml"), folder / f"{room}.log")
+            for role in ("core", "edge"):
+                ready(network, role, start(role, SUT_CORE, role, gateway, "run", "-c", folder / f"{role}.yaml"), folder / f"{role}.log")
             send = [loadgen, "run", "--endpoint", f"grpc://127.0.0.1:{GRPC}", "--duration", s.settle + s.window]
             start("edge", LOAD_CORE, "logs", *send, "--batch", 100, "--rate", s.fill, "--first-sender", 100)
             start("edge", LOAD_CORE, "spans", *send, "--signal", "traces", "--batch", 1, "--rate", 50, "--connections", 1, "--first-sender", 200)
@@ -181,18 +181,18 @@ def far(gateway, loadgen, folder, kind, controller, s, seed):
                 start("edge", LOAD_CORE, "given", sys.executable, "-c", GIVE, CORE, OTHERS)
             taken = lambda: int((folder / "taken.log").read_text()[-20:] or 0) if s.beside else 0  # noqa: E731
             time.sleep(s.settle)
-            count = lambda: valley.query("core", CONTROL, "/report")["doors"].get("loki", {}).get("records", 0)  # noqa: E731
+            count = lambda: network.query("core", CONTROL, "/report")["doors"].get("loki", {}).get("records", 0)  # noqa: E731
             begun, before, since_ms, others = time.monotonic(), count(), time.time() * 1e3, taken()
             time.sleep(s.window)
             rate, others, seconds = count() - before, taken() - others, time.monotonic() - begun
-            waits = [d["waiting"]["records"] for d in valley.query("edge", PAGE, "/api/v1/status")["destinations"] if d["name"] == "far"]
+            waits = [d["waiting"]["records"] for d in network.query("edge", PAGE, "/api/v1/status")["destinations"] if d["name"] == "far"]
             # Nothing piles up: the generator was the limit, and the link takes more than this.
             took_all = sum(waits) < s.fill / 10
-            passed_on = delays_of(valley.query("core", SPANS, "/recent?limit=100000"), since_ms)
+            passed_on = delays_of(network.query("core", SPANS, "/recent?limit=100000"), since_ms)
         finally:
             for process in reversed(started):
                 stop(process)
-            conditions = valley.calm()
+            conditions = network.stop_emulation()
     delays = delays_of(logged(gateway, folder), since_ms)
     for name in ("edge-data", "core-data"):
         shutil.rmtree(folder / name, ignore_errors=True)
@@ -240,6 +240,6 @@ def table(rows, s):
         left = [f"{r['others_mbit']:.1f} ({r['kind']}, {r['controller']})" for r in rows]
         lines += ["", f"A competing transfer beside them got, Mbit/s: {', '.join(left)}."]
     ways = [way for r in rows for way in r["weather"].values()]
-    lines += ["", f"The ferry could carry {min(way['ceiling'] for way in ways):,} packets a second each way and was at most"
+    lines += ["", f"The link emulation could carry {min(way['ceiling'] for way in ways):,} packets a second each way and was at most"
                   f" {max(way['late_p99_us'] for way in ways) / 1e3:.1f} ms late for 99 of 100."]
     return lines

@@ -1,6 +1,6 @@
 """The edge protocol: what a million log records cost from one gateway's disk to another's.
 
-An edge takes the records while no core is there. Then the core starts, and CPU of both is counted until the edge has marked as delivered the last
+An edge takes the records while no core is there. Then the core starts, and CPU of both is counted until the edge has delivered the last
 record: reading, QUIC with TLS on both sides, the core's log with its syncs, and nothing else; the core's own destination is a closed port.
 Both share one core, so their sum is what the edge protocol costs.
 
@@ -24,7 +24,7 @@ class Link:
         self.gateway, self.loadgen, self.folder = gateway, loadgen, folder
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        self.hop, self.grpc, self.nobody = free_port(), free_port(), free_port()
+        self.hop, self.grpc, self.closed_port = free_port(), free_port(), free_port()
         self.pages = {"edge": free_port(), "core": free_port()}
         self.processes = {}
 
@@ -47,7 +47,7 @@ class Link:
             "edge": f"receive: {{ otlp: {{ grpc: \"127.0.0.1:{self.grpc}\", http: off }} }}\n"
                     f"send: {{ edge: {{ core: {{ endpoint: \"127.0.0.1:{self.hop}\", tls: {{ {tls}, ca_file: {ca} }} }} }} }}\n",
             "core": f"receive: {{ edge: {{ listen: \"127.0.0.1:{self.hop}\", tls: {{ {tls}, client_ca_file: {ca} }} }} }}\n"
-                    f"send: {{ loki: {{ nobody: {{ url: \"http://127.0.0.1:{self.nobody}/loki/api/v1/push\" }} }} }}\n",
+                    f"send: {{ loki: {{ closed_port: {{ url: \"http://127.0.0.1:{self.closed_port}/loki/api/v1/push\" }} }} }}\n",
         }
         config = self.folder / f"{name}.yaml"
         config.write_text(f"storage: {{ path: {self.folder}/{name}, max: 16GiB }}\n"

@@ -1,7 +1,7 @@
 """The same guests without a kernel of their own: systemd starts in a container, in seconds.
 
 Every unit, sandbox and capability is real, on the kernel below. Limitation: memory that was never
-synced survives a power cut here, so scenarios that pull the plug prove it in a virtual machine only.
+synced survives a power cut here, so scenarios that cut the power prove it in a virtual machine only.
 """
 import os
 import signal

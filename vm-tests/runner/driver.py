@@ -1,8 +1,8 @@
 """Runs the script of a NixOS test against Debian guests under qemu.
 
-A script sees one global a node, `start_all` and `subtest`, as under NixOS's
-own driver; the guest offers the same root shell on its first virtual console. Only what our scripts use is here; a name that is missing fails
-at once. Limitation: without KVM a guest is some ten times slower than the machine below it, so nothing here measures time.
+A script sees one global a node, `start_all` and `subtest`, as under NixOS's own driver; the guest offers the same root shell on its first virtual
+console. Only what our scripts use is here; a missing name fails immediately. Limitation: without KVM a guest is some ten times slower than its host,
+so nothing here measures time.
 """
 import base64
 import contextlib
@@ -20,7 +20,7 @@ import time
 GREETING = b"Spawning backdoor root shell..."
 BOOT_MAX_S = 300
 TIMEOUT_S = 900
-# "kvm" where the machine lends its processor. Detection is unreliable: some machines advertise it and then run nothing.
+# "kvm" where the host supports it. Detection is unreliable: some machines advertise it and then run nothing.
 ACCELERATOR = os.environ.get("BULKHEAD_VM_ACCELERATOR", "tcg")
 # no_timer_check: on a busy machine the emulated timer is late, and the kernel takes it for broken.
 KERNEL_LINE = (
@@ -38,7 +38,7 @@ def report(text, who="", start=time.monotonic()):
 
 
 class Guest:
-    """What a script says to a node; how it is started and reached is for those below."""
+    """The interface of a node for scripts; subclasses start and reach it."""
 
     def succeed(self, *commands, timeout=TIMEOUT_S):
         return "".join(self._demand(command, True, timeout) for command in commands)
@@ -145,7 +145,7 @@ class Machine(Guest):
         return data
 
     def crash(self):
-        """Pulls the plug."""
+        """Cuts the power."""
         if self.process:
             report("loses its power", self.name)
             self.process.kill()
@@ -158,7 +158,7 @@ class Machine(Guest):
         self.process.wait(TIMEOUT_S)
         self.process, self.received = None, b""
 
-    # The cable.
+    # The network link.
 
     def _control(self, command, **arguments):
         with socket.socket(socket.AF_UNIX) as control:

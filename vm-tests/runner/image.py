@@ -1,4 +1,4 @@
-"""Disks for the guests: Debian with its cloud kernel, our programs and what the modules say of a node.
+"""Disks for the guests: Debian with its cloud kernel, our programs, and the files that the modules generate for a node.
 
 The base (debootstrap) is kept, everything else is copied over it and
 baked into an ext4 image, without loop device, initramfs or mount. Limitation: one distribution, one kernel.

@@ -140,7 +140,7 @@ pub struct SampleHeader {
     pub end: u16,
     /// Frames stepped over by frame pointer.
     pub gaps: u16,
-    /// 0: a tick of the clock. Otherwise the thread goes to sleep, and stands for so many that do.
+    /// 0: a clock sample. Otherwise the thread goes to sleep, and this is the number of sleeps that the sample represents.
     pub sleeps: u32,
     /// Name of the process.
     pub comm: [u8; 16],
@@ -215,7 +215,7 @@ pub enum Counter {
     BadName = 7,
     /// An interpreter's list of frames did not end.
     TooDeep = 8,
-    /// A sampled sleep found no place.
+    /// A sampled sleep could not be recorded.
     SleepLost = 9,
     /// The ring refused the end of a sleep.
     WakeLost = 10,

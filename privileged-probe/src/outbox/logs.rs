@@ -8,7 +8,7 @@ use ipc::{Closed, LOG_BULK_BYTES_MAX, LogBytes, LogCounts, Message, Opened, enco
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Most announcements and ends kept on the tape behind which no bytes follow; the oldest go first.
+/// Limit of queued [`Opened`] and [`Closed`] entries; beyond it the oldest are dropped, unless bytes precede them.
 pub(super) const EVENTS_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -20,15 +20,15 @@ enum Entry {
 
 #[derive(Debug, Default)]
 pub(super) struct LogQueue {
-    /// Files open at the tape's beginning, each with the position from which its bytes follow.
+    /// Files that are open at the front of the queue, each with the position from which its bytes follow.
     open_at_front: BTreeMap<u32, Opened>,
     entries: VecDeque<Entry>,
-    /// What of `base` is still to be sent on this connection.
+    /// Files of `open_at_front` that are still to be announced on this connection.
     announce: VecDeque<u32>,
-    /// Entries of the tape that were given on this connection.
+    /// Entries that were sent on this connection.
     sent_count: usize,
     connected: bool,
-    /// Entries of the tape that are not bytes.
+    /// Entries that are not bytes.
     events: usize,
     last_seq: u64,
     waiting: usize,
@@ -49,7 +49,7 @@ impl LogQueue {
     fn event(&mut self, entry: Entry) {
         self.entries.push_back(entry);
         self.events += 1;
-        // Files that come and go without a byte would lengthen the tape for ever.
+        // Files that open and close without a byte would otherwise grow the queue without bound.
         while self.events > EVENTS_MAX
             && !matches!(self.entries.front(), Some(Entry::Bytes { .. }) | None)
             && (self.sent_count > 0 || !self.connected)
@@ -58,7 +58,7 @@ impl LogQueue {
         }
     }
 
-    pub(super) fn has_room(&self, len: usize) -> bool {
+    pub(super) fn has_capacity(&self, len: usize) -> bool {
         self.waiting == 0 || self.waiting + len <= LOG_BYTES_MAX
     }
 
@@ -119,7 +119,7 @@ impl LogQueue {
         None
     }
 
-    /// Winds past everything up to `seq`; whether bytes became durable.
+    /// Removes all entries up to `seq`. Returns whether bytes became durable.
     pub(super) fn durable(&mut self, seq: u64) -> bool {
         let Some(last) = self.entries.iter().rposition(|e| matches!(e, Entry::Bytes { seq: s, .. } if *s <= seq))
         else {
@@ -167,7 +167,7 @@ impl LogQueue {
     }
 }
 
-/// `None`: a message above the caps of the socket. A path that long cannot be opened in one call, so none comes here.
+/// `None`: the message exceeds the protocol's limits. A path that long cannot be opened in one call, so this does not occur.
 fn item(seq: u64, message: &Message, bulk: Option<&Arc<Vec<u8>>>) -> Option<OutgoingFrame> {
     let bulk = bulk.cloned().unwrap_or_default();
     match encode_head(seq, message, bulk.len()) {

@@ -25,7 +25,7 @@ pub const RING_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub(crate) struct OutgoingFrame {
     /// Header and control part.
     pub(crate) head: Vec<u8>,
-    /// What follows, shared with the bay that keeps it.
+    /// The bulk part, shared with the queue that keeps it.
     pub(crate) bulk: Arc<Vec<u8>>,
     /// Stream and number, for numbered kinds.
     pub(crate) number: Option<(StreamId, u64)>,
@@ -40,7 +40,7 @@ pub struct Outbox {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Room in the log bay, or the end.
+    /// Signalled when the log queue has space, or on stop.
     space_available: Condvar,
     /// Readable: something became durable.
     durable: EventFd,
@@ -95,10 +95,10 @@ impl Outbox {
     }
 
     /// Hands over bytes of an announced file, from `offset` on. Waits while [`LOG_BYTES_MAX`] bytes are unacknowledged.
-    /// Longer than a frame takes: cut into several. `false`: stopping, the bytes were not taken.
+    /// Bytes that exceed a frame are split into several. `false`: stopping, the bytes were not taken.
     pub fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool {
         let mut state = self.lock();
-        while !self.stopping() && !state.logs.has_room(bytes.len()) {
+        while !self.stopping() && !state.logs.has_capacity(bytes.len()) {
             state = self.shared.space_available.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         if self.stopping() {
@@ -110,10 +110,10 @@ impl Outbox {
         true
     }
 
-    /// What became durable since the last call: file number and the end of what is safe, in order.
+    /// File numbers and end offsets that became durable since the last call, in order.
     pub fn take_durable(&self) -> Vec<(u32, u64)> {
         let mut state = self.lock();
-        // Reset under the lock: a number that comes in after it makes the descriptor readable again.
+        // Reset under the lock: a later acknowledgement makes the descriptor readable again.
         let _ = self.shared.durable.read();
         state.logs.take_durable()
     }
@@ -123,19 +123,19 @@ impl Outbox {
         self.shared.durable.as_fd()
     }
 
-    /// Hands over one window's stacks. Never waits: the oldest leave when the ring is full, counted in samples.
+    /// Queues one window's stacks. Never waits: when the ring is full the oldest are dropped, counted in samples.
     pub fn stacks(&self, stacks: Stacks, bulk: Vec<u8>) {
         self.lock().ring.push(stacks, bulk);
         self.wake();
     }
 
-    /// How full the stacks ring is, 0 to 1: the profiler thins its rate by it.
+    /// How full the stacks ring is, 0 to 1: the profiler lowers its rate accordingly.
     pub fn stacks_fill(&self) -> f64 {
         self.lock().ring.fill()
     }
 
-    /// Changes the numbers that go out each second. Fields that the outbox counts itself (log bytes sent, durable and
-    /// waiting; the ring) are overwritten when they go.
+    /// Updates the status that is sent each second. Fields that the outbox counts itself (log bytes sent, durable and waiting; the ring) are
+    /// overwritten at sending.
     pub fn status(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.lock().status);
     }
@@ -176,21 +176,21 @@ impl Outbox {
         let _ = self.shared.work.read();
     }
 
-    /// A client connected and reported what it holds: from here on [`Outbox::next`] starts again behind that.
+    /// A client connected and acknowledged what it has stored: [`Outbox::next`] resumes after that.
     pub(crate) fn connected(&self) {
         let mut state = self.lock();
         state.logs.connected();
         state.ring.connected();
     }
 
-    /// The client is gone: nothing is given until the next one came.
+    /// The client disconnected: [`Outbox::next`] returns nothing until the next one connects.
     pub(crate) fn disconnected(&self) {
         let mut state = self.lock();
         state.logs.disconnected();
         state.ring.disconnected();
     }
 
-    /// Everything of `index` up to `seq` is on a disk elsewhere.
+    /// The gateway has synced stream `index` up to `seq`.
     pub(crate) fn durable(&self, index: StreamId, seq: u64) {
         let mut state = self.lock();
         match index {
@@ -212,7 +212,7 @@ impl Outbox {
         if *logs_first { logs.next().or_else(|| ring.next()) } else { ring.next().or_else(|| logs.next()) }
     }
 
-    /// Takes all stacks that wait, as a gateway that acknowledges immediately would; for tools and tests that stand in for one.
+    /// Takes all queued stacks, as a gateway that acknowledges immediately would; for tools and tests.
     pub fn take_stacks(&self) -> Vec<(Stacks, Vec<u8>)> {
         self.connected();
         let mut out = Vec::new();

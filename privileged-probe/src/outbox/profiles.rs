@@ -26,7 +26,7 @@ pub(super) struct Ring {
     entries: VecDeque<Entry>,
     bytes: usize,
     last_seq: u64,
-    /// Highest number given on this connection.
+    /// Highest sequence number sent on this connection.
     given: u64,
     connected: bool,
     dropped: u64,

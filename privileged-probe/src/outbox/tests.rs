@@ -63,7 +63,7 @@ fn nothing_leaves_before_a_client_reported_what_it_holds() {
 }
 
 #[test]
-fn what_was_not_acknowledged_is_sent_again_behind_the_files_it_belongs_to() {
+fn unacknowledged_bytes_are_resent_after_their_files_are_announced() {
     let outbox = Outbox::new().expect("eventfd");
     outbox.connected();
     outbox.opened(opened(1));
@@ -106,20 +106,20 @@ fn durable_ends_are_given_once_and_announced_by_a_descriptor() {
 }
 
 #[test]
-fn a_full_log_bay_makes_its_reader_wait_until_a_number_returns() {
+fn a_full_log_queue_blocks_its_reader_until_an_acknowledgement() {
     let outbox = Outbox::new().expect("eventfd");
     outbox.connected();
     outbox.opened(opened(1));
     assert!(outbox.log_bytes(1, 0, vec![0; LOG_BYTES_MAX]), "larger than a frame: cut, not refused");
-    let (notified, received) = std::sync::mpsc::channel();
-    let (other, reader) = (outbox.clone(), notified.clone());
+    let (sender, received) = std::sync::mpsc::channel();
+    let (other, reader) = (outbox.clone(), sender.clone());
     let thread = std::thread::spawn(move || {
-        reader.send("began").expect("heard");
+        reader.send("began").expect("received");
         let taken = other.log_bytes(1, LOG_BYTES_MAX as u64, vec![0; 1]);
-        reader.send(if taken { "taken" } else { "refused" }).expect("heard");
+        reader.send(if taken { "taken" } else { "refused" }).expect("received");
     });
     assert_eq!(received.recv(), Ok("began"));
-    notified.send("acknowledging").expect("heard");
+    sender.send("acknowledging").expect("received");
     assert_eq!(drain(&outbox).len(), 1 + LOG_BYTES_MAX / ipc::LOG_BULK_BYTES_MAX);
     assert_eq!(outbox.snapshot().log.waiting, LOG_BYTES_MAX as u64, "the byte that waits is not in");
     outbox.durable(StreamId::Logs, 1);
@@ -142,7 +142,7 @@ fn stopping_ends_the_wait_and_takes_nothing_more() {
 }
 
 #[test]
-fn a_full_stacks_bay_drops_the_oldest_and_counts_its_samples() {
+fn a_full_stacks_queue_drops_the_oldest_and_counts_its_samples() {
     let outbox = Outbox::new().expect("eventfd");
     for samples in 1..=9 {
         outbox.stacks(Stacks { samples, ..Stacks::default() }, vec![0; 1024 * 1024]);
@@ -208,7 +208,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The other end: knows files only by what it was sent on this connection; keeps what it has for ever.
+/// The gateway's model: knows files only from announcements on this connection, and never loses stored bytes.
 #[derive(Default)]
 struct Reader {
     open: BTreeMap<u32, u64>,

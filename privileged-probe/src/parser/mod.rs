@@ -1,6 +1,6 @@
 //! Parses one executable into unwind rows, or into names for addresses.
 //!
-//! This runs in a process of its own without a single right ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
+//! This runs in a process of its own without privileges ([`crate::parser_sandbox`]) and may die on a hostile file; [`wire`] is all
 //! that comes back, and it is checked by the reader. Algorithm: ELF by `object`, `.eh_frame` by `gimli` ([`rows`]), names from
 //! `.symtab` and `.dynsym`, else the start of the function from `.eh_frame` ([`names`]). Files are read with `pread` and never mapped:
 //! a file's owner may truncate it at any moment. Limitation: no DWARF line tables.
@@ -29,7 +29,7 @@ const SECTION_BYTES_MAX: u64 = 256 << 20;
 pub const ROWS_PER_FILE_MAX: usize = 3 << 19;
 /// Most executable segments of one file.
 pub const SEGMENTS_MAX: usize = 64;
-/// Most addresses in one question.
+/// Most addresses in one request.
 pub const ADDRESSES_MAX: usize = 4096;
 /// Longest name that comes back, bytes.
 pub const NAME_BYTES_MAX: usize = 4096;
@@ -45,9 +45,9 @@ pub enum ParseRequest {
     PerfMap(Vec<u64>),
 }
 
-/// Answers from bytes. Whatever they are, this returns or the process ends; it never reads outside them.
-pub fn answer<'d, R: ReadRef<'d>>(data: R, question: &ParseRequest) -> ParseReply {
-    let got = match question {
+/// Answers a request from a file's bytes. For any input this returns or the process ends; it never reads out of bounds.
+pub fn answer<'d, R: ReadRef<'d>>(data: R, request: &ParseRequest) -> ParseReply {
+    let got = match request {
         ParseRequest::Layout => parse(data).and_then(|elf| layout(&elf)).map(ParseReply::Layout),
         ParseRequest::Names(addresses) => {
             parse(data).and_then(|elf| names::functions(&elf, addresses)).map(ParseReply::Names)
@@ -70,7 +70,7 @@ fn parse<'d, R: ReadRef<'d>>(data: R) -> Result<Elf<'d, R>, String> {
 fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     let mut segments = Vec::new();
     for header in elf.elf_program_headers() {
-        // Neighbouring segments may share a page, so only the one that is executed will do (lld lays them out that way).
+        // Adjacent segments may share a page (lld's layout), so only the executable one counts.
         if header.p_type(LittleEndian) == elf::PT_LOAD && header.p_flags(LittleEndian).0 & elf::PF_X.0 != 0 {
             segments.push(Segment {
                 offset: header.p_offset(LittleEndian),
@@ -103,7 +103,7 @@ fn layout<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Layout, String> {
     })
 }
 
-/// The unwind section and where it and its neighbours are; `None` if there is none.
+/// The `.eh_frame` section and the base addresses that it refers to; `None` if there is none.
 fn eh_frame<'d, R: ReadRef<'d>>(elf: &Elf<'d, R>) -> Result<Option<(&'d [u8], BaseAddresses)>, String> {
     let Some(section) = elf.section_by_name(".eh_frame") else { return Ok(None) };
     if section.size() > SECTION_BYTES_MAX {
@@ -129,7 +129,7 @@ pub(crate) struct PreadFile {
 }
 
 impl PreadFile {
-    /// Fails on what is no regular file or is too large.
+    /// Fails if the file is not regular or is too large.
     pub(crate) fn new(file: File) -> io::Result<PreadFile> {
         let meta = file.metadata()?;
         if !meta.is_file() || meta.len() > FILE_BYTES_MAX {

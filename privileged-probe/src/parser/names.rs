@@ -170,19 +170,19 @@ fn demangled(name: &str) -> Option<String> {
     let mut out = BoundedString(String::new());
     match symbol.structured_demangle(&mut out, &show) {
         Ok(()) => Some(out.0),
-        // Cut on purpose, or too deep: the raw name is at least true.
+        // Truncated or nested too deeply: fall back to the mangled name.
         Err(_) => None,
     }
 }
 
-/// Takes text up to [`NAME_BYTES_MAX`] and then refuses: a short mangled name may stand for gigabytes.
+/// Takes text up to [`NAME_BYTES_MAX`] and then fails: a short mangled name may expand to gigabytes.
 struct BoundedString(String);
 
 impl std::fmt::Write for BoundedString {
     fn write_str(&mut self, s: &str) -> std::fmt::Result {
-        let room = NAME_BYTES_MAX - self.0.len().min(NAME_BYTES_MAX);
-        self.0.push_str(&s[..s.floor_char_boundary(room)]);
-        if s.len() > room { Err(std::fmt::Error) } else { Ok(()) }
+        let space = NAME_BYTES_MAX - self.0.len().min(NAME_BYTES_MAX);
+        self.0.push_str(&s[..s.floor_char_boundary(space)]);
+        if s.len() > space { Err(std::fmt::Error) } else { Ok(()) }
     }
 }
 

@@ -134,7 +134,7 @@ pub(crate) fn row<'a>(
             row.kind = Kind::End as u8;
             return row;
         }
-        // The walker reads the return address below the frame; a rule that puts it elsewhere is not for it.
+        // The walker reads the return address below the frame; it does not support other locations.
         Some(RegisterRule::Offset(-8)) => {}
         _ => return row,
     }

@@ -1,4 +1,4 @@
-//! Rows against gimli's own answer, names, segments, and files that mean harm.
+//! Tests of the parser: rows compared with gimli's, names, segments, and hostile files.
 
 use super::*;
 use ebpf_abi::{Kind, RBP_AT_RBP, RBP_LOST, UnwindRow};
@@ -84,8 +84,8 @@ fn same(
             let first = if kind == Kind::RbpDeref { 0x76 } else { 0x77 };
             assert_eq!(code[0], first, "{pc:#x}");
             if kind != Kind::Plt {
-                let mut notified = EndianSlice::new(&code[1..], gimli::LittleEndian);
-                assert_eq!(notified.read_sleb128().expect("a number"), offset, "{pc:#x}");
+                let mut operand = EndianSlice::new(&code[1..], gimli::LittleEndian);
+                assert_eq!(operand.read_sleb128().expect("a number"), offset, "{pc:#x}");
             }
         }
         Kind::Unsupported => {
@@ -107,7 +107,7 @@ fn same(
 }
 
 #[test]
-fn rows_of_the_c_library_say_what_gimli_says_for_every_address() {
+fn rows_of_the_c_library_match_gimli_at_every_address() {
     let bytes = read(&libc_path());
     let (compared, unsupported) = compare_with_gimli(&bytes);
     assert!(compared > 500_000, "{compared} addresses");
@@ -115,13 +115,13 @@ fn rows_of_the_c_library_say_what_gimli_says_for_every_address() {
 }
 
 #[test]
-fn rows_of_this_very_program_say_what_gimli_says_for_every_address() {
+fn rows_of_this_program_match_gimli_at_every_address() {
     let (compared, _) = compare_with_gimli(&read("/proc/self/exe"));
     assert!(compared > 500_000, "{compared} addresses");
 }
 
 #[test]
-fn rows_of_python_say_what_gimli_says_for_every_address() {
+fn rows_of_python_match_gimli_at_every_address() {
     let Some(path) = ["/usr/bin/python3", "/usr/local/bin/python3"].into_iter().find(|p| PathBuf::from(p).exists())
     else {
         return skip("rows of python", "no python3", "apt-get install python3");
@@ -131,7 +131,7 @@ fn rows_of_python_say_what_gimli_says_for_every_address() {
 }
 
 #[test]
-fn rows_of_hand_written_ciphers_say_what_gimli_says_for_every_address() {
+fn rows_of_hand_written_ciphers_match_gimli_at_every_address() {
     let Some(path) = ["/usr/lib/x86_64-linux-gnu/libcrypto.so.3", "/usr/lib64/libcrypto.so.3"]
         .into_iter()
         .find(|p| PathBuf::from(p).exists())
@@ -159,7 +159,7 @@ fn frames_of_half_a_megabyte_have_rows_too() {
     }
     let bytes = std::fs::read(&out).expect("built");
     let far = layout_of(&bytes).rows.iter().filter(|r| r.kind >= ebpf_abi::RSP_FAR).count();
-    assert!(far > 0, "no row says more than 256 KiB");
+    assert!(far > 0, "no row has a frame above 256 KiB");
     compare_with_gimli(&bytes);
 }
 
@@ -230,7 +230,7 @@ fn victim() -> Vec<u8> {
 fn ten_thousand_mutations_of_a_system_binary_give_an_answer_or_none_and_never_a_panic() {
     let original = victim();
     let elf = parse(&original[..]).expect("ELF");
-    // Half of the hits go to headers and unwind section, where they hurt.
+    // Half of the mutations hit the headers and the unwind section, where they matter most.
     let (at, len) = elf.section_by_name(".eh_frame").and_then(|s| s.file_range()).expect("a range");
     let table = elf.elf_header().e_shoff.get(LittleEndian) as usize;
     let mut chance = Prng(0x5eed_0000_0001);
@@ -268,7 +268,7 @@ fn ten_thousand_mutations_of_a_system_binary_give_an_answer_or_none_and_never_a_
 }
 
 #[test]
-fn sections_of_absurd_size_and_place_are_refused_in_words() {
+fn sections_of_absurd_size_and_place_are_refused_with_a_reason() {
     let original = victim();
     let header = |bytes: &mut Vec<u8>, field: usize, value: u64| {
         let elf = parse(&original[..]).expect("ELF");
@@ -282,7 +282,7 @@ fn sections_of_absurd_size_and_place_are_refused_in_words() {
         match answer(&bytes[..], &ParseRequest::Layout) {
             ParseReply::Rejected(why) => assert!(!why.is_empty()),
             ParseReply::Layout(layout) => assert!(layout.rows.is_sorted_by(|a, b| a.pc < b.pc)),
-            ParseReply::Names(_) => panic!("a layout was asked for"),
+            ParseReply::Names(_) => panic!("a layout was requested"),
         }
     }
     for cut in [0, 1, 4, 63, 64, 100, original.len() / 2] {

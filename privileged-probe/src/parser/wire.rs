@@ -82,11 +82,11 @@ pub enum ParseReply {
     Layout(Layout),
     /// To [`super::ParseRequest::Names`].
     Names(Vec<Function>),
-    /// The file gives no answer; why.
+    /// The file was rejected, with the reason.
     Rejected(String),
 }
 
-/// Why bytes are no answer.
+/// Why bytes are not a valid reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Malformed {
     /// It ends too early: the parser died or was ended.

@@ -23,9 +23,9 @@ pub(crate) const PARSERS_MAX: usize = 24;
 const PARSER_MEMORY_BYTES: u64 = 512 << 20;
 /// Processor time of a parser, seconds. On an emulated machine node and libjvm need more than 2.
 const PARSER_CPU_SECONDS: u64 = 8;
-/// The same for decompressing a log file. It has no limit by the clock: it waits for as long as the gateway does.
+/// The same for decompressing a log file. It has no wall-clock limit: it blocks for as long as the gateway does not read.
 const GUNZIP_CPU_SECONDS: u64 = 300;
-/// Files other than standard error and the control socket that the sandbox holds.
+/// The sandbox keeps only this descriptor and its control socket.
 const STDERR: RawFd = 2;
 
 /// The sandbox's main loop. Ends with the probe.
@@ -81,7 +81,7 @@ fn drop_privileges(control: &OwnedFd, parent: Pid) -> Result<(), String> {
     fn step<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> String {
         move |e| format!("{what}: {e}")
     }
-    // Same user as the probe, so that the kernel may deliver this when the probe dies; and a second line: the socket ends.
+    // Same user as the probe, so that the kernel may deliver this when the probe dies. As a fallback, the socket closes.
     prctl::set_pdeathsig(Signal::SIGKILL).map_err(step("setting the signal that ends it with the probe"))?;
     if getppid() != parent {
         return Err("the probe is gone already".into());

@@ -48,7 +48,7 @@ const SANDBOX: &[(libc::c_long, &str)] = &[
     (libc::SYS_seccomp, "a parser's own filter"),
 ];
 
-/// Memory that may be had, but never to be executed.
+/// Calls that are allowed only without `PROT_EXEC`.
 const NOT_EXECUTABLE: [libc::c_long; 2] = [libc::SYS_mmap, libc::SYS_mprotect];
 
 fn program(

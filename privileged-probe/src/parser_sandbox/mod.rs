@@ -23,13 +23,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// A parser's time by the clock on the wall, seconds. It ends itself by alarm. More than its processor time ([`child`]): in a pod with
-/// little of the processor, or on a node that is as busy as those worth profiling, an honest file takes long.
+/// A parser's wall-clock limit, seconds; an alarm ends it. More than its CPU limit ([`child`]): in a pod with little CPU, or on a busy node, a valid
+/// file takes long.
 pub const PARSER_SECONDS: u32 = 10;
-/// How long the probe waits for an answer: the parser's time, and some for the machine to be busy.
+/// How long the probe waits for a reply: the parser's limit, and a margin for a busy machine.
 const ANSWER_WITHIN: Duration = Duration::from_secs(PARSER_SECONDS as u64 + 2);
-/// Questions under way at one time.
-const AT_ONCE: usize = 4;
+/// Maximum number of concurrent requests.
+const IN_FLIGHT_MAX: usize = 4;
 /// How much is read from a pipe at a time, bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -42,7 +42,7 @@ pub enum ParseFailure {
     /// The parser rejected the file: not an ELF file, too large, ...
     #[error("{0}")]
     Rejected(String),
-    /// The parser died, was ended for time or memory, or wrote what is no answer.
+    /// The parser died, was ended for time or memory, or wrote an invalid reply.
     #[error("its parser died or was ended")]
     ParserDied,
     /// The sandbox is gone.
@@ -82,7 +82,7 @@ impl ParserSandbox {
         ParserSandbox { control, run: AtomicU64::new(0), failed: AtomicU64::new(0), killed: AtomicU64::new(0) }
     }
 
-    /// Hung up (`POLLHUP`) once the sandbox is gone; nothing ever comes out of it.
+    /// Reports `POLLHUP` once the sandbox has exited; never readable otherwise.
     pub fn exit_fd(&self) -> BorrowedFd<'_> {
         self.control.as_fd()
     }
@@ -110,7 +110,7 @@ impl ParserSandbox {
         let mut waiting: VecDeque<usize> = (0..jobs.len()).collect();
         let mut context = ParserRequests::default();
         while !waiting.is_empty() || context.in_flight() > 0 {
-            while context.in_flight() < AT_ONCE
+            while context.in_flight() < IN_FLIGHT_MAX
                 && let Some(job) = waiting.pop_front()
                 && let Some((file, question)) = jobs.get(job)
             {
@@ -149,13 +149,13 @@ impl ParserSandbox {
 impl gzip::Sandbox for ParserSandbox {
     fn gunzip(&self, file: &File, request: &gzip::Request) -> io::Result<File> {
         let pipe = self.send(file, &[&[GUNZIP], &request.encode()[..]].concat())?;
-        // Room for a whole chunk saves wake-ups; the default size works too.
+        // A pipe that holds a whole chunk saves wake-ups; the default size works too.
         let _ = nix::fcntl::fcntl(&pipe, nix::fcntl::FcntlArg::F_SETPIPE_SZ(512 << 10));
         Ok(pipe)
     }
 }
 
-/// A question as bytes: kind, then addresses.
+/// Encodes a request: kind, then addresses.
 fn request(question: &ParseRequest) -> Vec<u8> {
     match question {
         ParseRequest::Layout => vec![0],
@@ -167,11 +167,11 @@ fn request(question: &ParseRequest) -> Vec<u8> {
     }
 }
 
-/// Questions under way, each with a name of the asker's choice. Answers come in any order.
+/// Requests in flight, each with a tag of the caller's choice. Replies come in any order.
 #[derive(Debug)]
 pub struct ParserRequests<T> {
     running: Vec<(T, Running)>,
-    /// Never went out.
+    /// Requests that could not be sent.
     lost: Vec<T>,
 }
 
@@ -182,17 +182,17 @@ impl<T> Default for ParserRequests<T> {
 }
 
 impl<T> ParserRequests<T> {
-    /// Questions without an answer yet.
+    /// Requests without a reply yet.
     pub fn in_flight(&self) -> usize {
         self.running.len() + self.lost.len()
     }
 
-    /// Whether another question may go out.
-    pub fn has_room(&self) -> bool {
-        self.in_flight() < AT_ONCE
+    /// Whether another request may be sent.
+    pub fn has_capacity(&self) -> bool {
+        self.in_flight() < IN_FLIGHT_MAX
     }
 
-    /// Sends a question.
+    /// Sends a request.
     pub fn submit(&mut self, sandbox: &ParserSandbox, name: T, file: &File, question: &ParseRequest) {
         sandbox.run.fetch_add(1, Ordering::Relaxed);
         match sandbox.send(file, &request(question)) {
@@ -201,7 +201,7 @@ impl<T> ParserRequests<T> {
         }
     }
 
-    /// Answers that are there; waits for one, at most this long.
+    /// Returns the completed replies; waits at most `at_most` for the first.
     pub fn wait(&mut self, sandbox: &ParserSandbox, at_most: Duration) -> Vec<(T, Result<ParseReply, ParseFailure>)> {
         if self.lost.is_empty() && !self.running.is_empty() {
             let left = self.running.iter().map(|(_, r)| ANSWER_WITHIN.saturating_sub(r.begun.elapsed())).min();
@@ -232,7 +232,7 @@ struct Running {
 }
 
 impl Running {
-    /// Reads what there is; `Some` when this question is done with.
+    /// Reads the available bytes; `Some` when this request is complete.
     fn advance(&mut self) -> Option<Result<ParseReply, ParseFailure>> {
         let mut chunk = [0; CHUNK_BYTES];
         loop {

@@ -1,4 +1,4 @@
-//! Two calls that a type cannot vouch for: a fork, and descriptors that arrive as numbers.
+//! Unsafe wrappers for `fork` and for receiving descriptors.
 //!
 //! Why unsafe: `fork` copies only the calling thread, so it is sound where there is only one: the sandbox is started first thing in `main`, and the
 //! sandbox itself never has a second thread. Descriptors in a control message are plain numbers until an `OwnedFd` owns them; the kernel made them

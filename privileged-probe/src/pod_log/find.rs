@@ -1,4 +1,4 @@
-//! Finds the log files of all places by scanning their folders.
+//! Finds the log files of all roots by scanning their folders.
 //!
 //! Only folders are opened, and names stay bytes. Names that do not match a pattern cost no memory and count towards no limit.
 
@@ -30,7 +30,7 @@ pub(super) struct LogRoot {
     pub(super) root: Option<Root>,
 }
 
-/// A file that was seen.
+/// A file that a scan found.
 #[derive(Clone, Debug)]
 pub(super) struct FoundFile {
     pub(super) place: usize,
@@ -45,7 +45,7 @@ pub(super) struct FoundFile {
     pub(super) changed: i128,
 }
 
-/// What a walk gave.
+/// The result of a scan.
 #[derive(Debug, Default)]
 pub(super) struct ScanResult {
     pub(super) files: Vec<FoundFile>,
@@ -100,7 +100,7 @@ impl LogRoot {
         self.wants(level, name).then(|| join(dir, name))
     }
 
-    /// The file at a path. `index`: of this place. None: there is none.
+    /// The file at a path, if there is one. `index`: of this root.
     pub(super) fn find(&self, index: usize, path: &[u8]) -> Result<Option<FoundFile>, Refusal> {
         let Some(root) = &self.root else { return Ok(None) };
         let mut target: Option<Vec<u8>> = None;
@@ -137,7 +137,7 @@ impl LogRoot {
         Some((dir, self.absolute(dir).join(self.root.as_ref()?.read_link(link)?)))
     }
 
-    /// Where a link leads, if that is beneath its own folder: who can write the link can also rename that file.
+    /// Where a link leads, if that is beneath its own folder: a user who can write the link can also rename that file.
     fn follow(&self, link: &[u8]) -> Option<Vec<u8>> {
         let (dir, target) = self.link_target(link)?;
         let beneath = target.strip_prefix(self.absolute(dir)).ok()?;
@@ -172,14 +172,14 @@ impl LogRoot {
         let Some(pattern) = self.levels.get(level) else { return false };
         match (self.is_pods(), level + 1 == self.levels.len()) {
             (true, true) => ipc::container_log_base(name).is_some() && !name.ends_with(b".tmp"),
-            // A folder of a pod may begin with a dot as far as we know; it is named `invalid` later.
+            // A pod's folder may begin with a dot; it is named `invalid` later.
             (true, false) => true,
             (false, _) => fits(pattern, name),
         }
     }
 }
 
-/// Walks all places whose roots are open.
+/// Scans all roots that are open.
 pub(super) fn scan(places: &[LogRoot]) -> ScanResult {
     let mut scanned = ScanResult::default();
     for (i, place) in places.iter().enumerate() {
@@ -229,7 +229,7 @@ fn walk(scanned: &mut ScanResult, index: usize, place: &LogRoot) {
         }
         match listed {
             Ok(()) => scanned.dirs.push((index, dir)),
-            // Gone between two looks is no refusal.
+            // A folder that vanished during the scan is not counted as refused.
             Err(Refusal::Other) => {}
             Err(refusal) => scanned.refused.push(((index, dir), refusal)),
         }

@@ -1,6 +1,6 @@
 //! Patterns of plain log files, matched name by name.
 //!
-//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be requested. The longest part
+//! `*` any run of characters, `?` one, `[a-z]` or `[!a-z]` one of a set; never across a `/`, and a leading dot must be explicit. The longest part
 //! without a wildcard is the root beneath which files are opened. There is no `**`.
 
 use std::path::PathBuf;
@@ -146,7 +146,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_pattern_and_any_name_end_in_an_answer(pattern in "[ab*?\\[\\]!-]{0,12}", name in "[ab\\[\\]-]{0,24}") {
+        fn matching_terminates_for_any_pattern_and_name(pattern in "[ab*?\\[\\]!-]{0,12}", name in "[ab\\[\\]-]{0,24}") {
             let _ = fits(pattern.as_bytes(), name.as_bytes());
         }
 

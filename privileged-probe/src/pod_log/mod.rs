@@ -35,15 +35,15 @@ use watch::{Changes, Watch};
 
 /// Where a container runtime writes; the default root.
 pub const PODS_ROOT: &str = "/var/log/pods";
-/// A walk over all directories, received or not. Unit: milliseconds.
+/// Interval of full scans, with or without inotify events. Unit: milliseconds.
 const WALK_EVERY_MS: u64 = 5_000;
-/// After an event about names, a walk follows within this time, and not more often. Unit: milliseconds.
+/// After an event about names, a scan follows within this time, and not more often. Unit: milliseconds.
 const WALK_PACE_MS: u64 = 100;
-/// Walks and saves of positions get at most one part in so many of the time, however many files there are.
+/// Scans and saves of positions get at most one part in so many of the time, however many files there are.
 const UPKEEP_ONE_IN: u64 = 10;
-/// A look at every open file, received or not. Unit: milliseconds.
+/// Interval of polling all open files, with or without inotify events. Unit: milliseconds.
 const LOOK_EVERY_MS: u64 = 1_000;
-/// After an event about contents. Paced: ten lines in one chunk cost as much as one. Unit: milliseconds.
+/// Delay of the poll after an event about contents: ten lines in one chunk cost as much as one. Unit: milliseconds.
 const LOOK_PACE_MS: u64 = 50;
 /// Positions are written at most this often, and at the latest so long after they changed. Unit: milliseconds.
 const SAVE_EVERY_MS: u64 = 1_000;
@@ -64,7 +64,7 @@ pub struct Options {
 /// Why log files are not read at all.
 #[derive(Debug, thiserror::Error)]
 pub enum LogsError {
-    /// A pattern is no pattern, a name no name.
+    /// An invalid pattern or name.
     #[error("--files {name}: {why}")]
     Files {
         /// As given.
@@ -79,21 +79,21 @@ pub enum LogsError {
 
 /// The consumer of log bytes; implemented by [`Outbox`].
 pub trait LogSink {
-    /// A file is known; its bytes follow.
+    /// Announces a file; its bytes follow.
     fn opened(&self, opened: Opened);
-    /// No more of it.
+    /// No more bytes of the file follow.
     fn closed(&self, closed: Closed);
     /// Bytes from an offset on. False: stopping.
     fn log_bytes(&self, file: u32, offset: u64, bytes: Vec<u8>) -> bool;
-    /// File numbers and ends of what has become safe since the last call.
+    /// File numbers and end offsets that were acknowledged since the last call.
     fn take_durable(&self) -> Vec<(u32, u64)>;
-    /// Readable when something became safe.
+    /// Readable when there is a new acknowledgement.
     fn durable_fd(&self) -> BorrowedFd<'_>;
     /// Whether to end.
     fn stopping(&self) -> bool;
     /// Readable once stopping.
     fn stop_fd(&self) -> BorrowedFd<'_>;
-    /// Changes the numbers that are shown.
+    /// Updates the status.
     fn status(&self, change: &mut dyn FnMut(&mut Status));
 }
 
@@ -127,7 +127,7 @@ impl LogSink for Outbox {
 /// Two clocks, read once a round.
 #[derive(Clone, Copy, Debug)]
 struct Now {
-    /// Milliseconds since this process cares.
+    /// Monotonic milliseconds.
     mono: u64,
     /// Unix nanoseconds.
     wall: i128,
@@ -173,15 +173,15 @@ impl LogTailer {
                 tracing::warn!(root = %place.path().display(), error = %e, "a log root cannot be opened; waiting for it");
             }
         }
-        let (positions, notified) = Positions::load(&options.state, wall_ns_now_s());
-        if let Some(notified) = notified {
-            tracing::warn!("{notified}");
+        let (positions, warning) = Positions::load(&options.state, wall_ns_now_s());
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
         }
         let files = OpenFiles::new(places, positions, Decompressor::new(sandbox), files_max());
         Ok(LogTailer { files, watch: Watch::new(), started: Instant::now() })
     }
 
-    /// Reads until the sink signals the stop. Whatever was not made safe is read again by the next start.
+    /// Reads until the sink signals the stop. Unacknowledged bytes are read again by the next start.
     pub fn run(mut self, sink: &impl LogSink) {
         let mut pace = Timers::default();
         let mut changes = Changes::default();
@@ -253,7 +253,7 @@ impl LogTailer {
         });
     }
 
-    /// Sleeps until something is received, became safe, or is due.
+    /// Sleeps until an event or an acknowledgement arrives, or a timer is due.
     fn wait(&self, sink: &impl LogSink, changes: &Changes, busy: bool) {
         let mut fds = vec![PollFd::new(sink.stop_fd(), PollFlags::POLLIN)];
         if self.files.has_unacked() {
@@ -270,7 +270,7 @@ impl LogTailer {
             (false, false) => LOOK_EVERY_MS,
         };
         let timeout = PollTimeout::try_from(Duration::from_millis(ms)).unwrap_or(PollTimeout::ZERO);
-        // An interruption is a reason to look around as good as any.
+        // An interrupted wait only causes an extra round.
         let _ = poll(&mut fds, timeout);
     }
 
@@ -323,7 +323,7 @@ fn wall_ns_now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs())
 }
 
-/// Files that may be held open: as many as the system lets us, up to our own limit.
+/// Files that may be held open: as many as the system allows, up to our own limit.
 fn files_max() -> usize {
     let wanted = FILES_MAX as u64 + OTHER_FILES;
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return FILES_MAX };
@@ -334,14 +334,14 @@ fn files_max() -> usize {
     limit.saturating_sub(OTHER_FILES) as usize
 }
 
-/// For tests of races: opens one path beneath a root `times` times as the reader does; how often a file was opened, and how
-/// often it was refused. Panics if what was opened is not the honest one.
+/// For tests of races: opens one path beneath a root `times` times as the reader does. Returns how often it was opened and how often refused. Panics
+/// if another file than the expected one was opened.
 #[doc(hidden)]
 pub fn race_open(root: &std::path::Path, path: &[u8], times: u32) -> (u32, u32) {
     let Ok(root) = safe_open::Root::open(root) else { return (0, 0) };
     let (mut opened, mut refused) = (0, 0);
     for i in 0..times {
-        // Half of them without the first look: what was swapped in after it.
+        // Half of the attempts skip the first check, as if the file had been swapped after it.
         let attempt = if i % 2 == 0 { root.open_file(path, true) } else { root.open_checked(path, true) };
         match attempt {
             safe_open::OpenResult::Open(file, _) => {

@@ -28,7 +28,7 @@ const PATH_BYTES_MAX: usize = 512;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How often the time at which a file was seen is renewed. Unit: seconds.
 const SEEN_EVERY_S: u64 = 600;
-/// `high` of an entry that only keeps its generations from being used again.
+/// `highest_read` of an entry that only keeps its generations from being used again.
 const VOID: u64 = u64::MAX;
 const VERSION: u32 = 1;
 const NAME: &str = "positions";
@@ -41,7 +41,7 @@ pub(super) struct FilePosition {
     pub(super) generation: u32,
     /// The highest generation that was ever kept under this key.
     pub(super) last_generation: u32,
-    /// Everything below is safe.
+    /// Everything below is acknowledged.
     pub(super) end: u64,
     /// Everything below has been handed over by this start; at least `end`.
     pub(super) sent_end: u64,
@@ -52,14 +52,14 @@ pub(super) struct FilePosition {
     /// Unix seconds.
     pub(super) seen: u64,
     pub(super) path: Vec<u8>,
-    /// Hash of its set and first line, and of the tail at `high`. None in storage format 1.
+    /// Hash of its set and first line, and of the tail at `highest_read`. None in storage format 1.
     pub(super) content: Option<Id>,
     pub(super) tail: Option<u64>,
     /// Its file's time of modification when it was found truncated. Unix nanoseconds.
     pub(super) truncated: Option<u64>,
     /// Its bytes were sent as those of another file; it does not apply once its file has grown.
     pub(super) is_copy: bool,
-    /// The text before `high` was sent as a line without having a newline.
+    /// The text before `highest_read` was sent as a line without having a newline.
     pub(super) is_flushed: bool,
 }
 
@@ -108,7 +108,7 @@ pub(super) struct Positions {
 }
 
 impl Positions {
-    /// Reads them. A file that is damaged or not ours is set aside and reported (`Err` beside the empty positions).
+    /// Loads the positions. A damaged or foreign file is set aside; the result is then empty and comes with a warning.
     pub(super) fn load(folder: &Path, now: u64) -> (Positions, Option<String>) {
         let mut positions = Positions {
             folder: folder.to_owned(),
@@ -122,12 +122,12 @@ impl Positions {
             Ok(stored) => stored,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return (positions, None),
             Err(e) => {
-                let notified = format!(
+                let warning = format!(
                     "positions in {} cannot be read: {e}; files are read from their beginning, and what the gateway holds is left out",
                     path.display()
                 );
                 let _ = fs::rename(&path, folder.join("positions.damaged"));
-                return (positions, Some(notified));
+                return (positions, Some(warning));
             }
         };
         positions.gzip_since = stored.gzip_since.unwrap_or_else(|| fs::metadata(&path).map_or(0, |meta| meta.mtime()));
@@ -186,7 +186,7 @@ impl Positions {
         self.dirty
     }
 
-    /// Whether the content of a `.gz` file was the business of a release that kept nothing to recognise it by.
+    /// Whether a `.gz` file dates from a release that did not record such files.
     pub(super) fn predates_gzip(&self, path: &[u8], modified_ns: i128) -> bool {
         let was_read = |p: &FilePosition| p.content.is_none() && p.ended && path.strip_suffix(b".gz") == Some(&p.path);
         let is_older = modified_ns / 1_000_000_000 <= self.gzip_since.into();
@@ -253,7 +253,7 @@ impl Positions {
         known.into_iter().for_each(|(_, key, content)| self.by_content.entry(content).or_default().push(key));
     }
 
-    /// Writes them down; returns once they are on the disk.
+    /// Saves the positions; returns once they are synced.
     pub(super) fn save(&mut self) -> io::Result<()> {
         let rows = self.entries.iter().map(|(key, p)| {
             let id = (p.id != *key).then_some(p.id);
@@ -315,17 +315,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_is_read_and_what_was_not_seen_for_a_week_is_not() {
+    fn saved_positions_are_loaded_unless_unseen_for_a_week() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (mut positions, notified) = Positions::load(folder.path(), 0);
-        assert!(notified.is_none() && !positions.is_dirty());
+        let (mut positions, warning) = Positions::load(folder.path(), 0);
+        assert!(warning.is_none() && !positions.is_dirty());
         positions.put([1; 16], position(7, 1_000_000));
         positions.put([2; 16], position(3, 10));
         assert!(positions.is_dirty());
         positions.save().expect("saved");
         assert!(!positions.is_dirty());
-        let (read, notified) = Positions::load(folder.path(), 1_000_000);
-        assert_eq!((read.get(&[1; 16]), read.len(), notified), (Some(&position(7, 1_000_000)), 1, None));
+        let (read, warning) = Positions::load(folder.path(), 1_000_000);
+        assert_eq!((read.get(&[1; 16]), read.len(), warning), (Some(&position(7, 1_000_000)), 1, None));
         assert_eq!(read.with_content(&[7; 16]).map(|(key, _)| key).collect::<Vec<_>>(), [[1; 16]]);
     }
 
@@ -341,8 +341,8 @@ mod tests {
             let mut bytes = whole.clone();
             bytes[at] ^= 0x10;
             fs::write(&path, &bytes).expect("written");
-            let (read, notified) = Positions::load(folder.path(), 0);
-            assert!(notified.is_some_and(|t| t.contains("positions")) && read.len() == 0, "byte {at}");
+            let (read, warning) = Positions::load(folder.path(), 0);
+            assert!(warning.is_some_and(|t| t.contains("positions")) && read.len() == 0, "byte {at}");
             assert!(!path.exists());
         }
     }

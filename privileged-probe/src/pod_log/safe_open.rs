@@ -32,12 +32,12 @@ pub(super) enum Refusal {
     Compression,
     /// So many names of a folder are beyond the limit of a scan.
     TooMany(usize),
-    /// It was gone, or the system returned another error.
+    /// It vanished, or the system returned another error.
     Other,
 }
 
 impl Refusal {
-    /// As it is counted.
+    /// The metric label.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Refusal::Link => "link",
@@ -55,7 +55,7 @@ impl Refusal {
     }
 }
 
-/// What an attempt to open gave.
+/// The result of opening a file.
 #[derive(Debug)]
 pub(super) enum OpenResult {
     Open(File, FileStat),
@@ -64,7 +64,7 @@ pub(super) enum OpenResult {
     Gone,
 }
 
-/// A directory that nothing beneath it leads out of.
+/// A directory that paths cannot escape from.
 #[derive(Debug)]
 pub(super) struct Root {
     fd: OwnedFd,
@@ -142,7 +142,7 @@ impl Root {
         self.open_checked(path, lone)
     }
 
-    /// The second half of [`Root::open_file`]: whatever was put there after the look is met here.
+    /// The second half of [`Root::open_file`]: catches a file that was swapped in after the first check.
     pub(super) fn open_checked(&self, path: &[u8], lone: bool) -> OpenResult {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW | OFlag::O_NOCTTY;
         let fd = match self.resolve(path, flags) {
@@ -162,7 +162,7 @@ impl Root {
     }
 }
 
-/// How often a walk that the kernel could not prove is repeated.
+/// How often `openat2` is retried after EAGAIN.
 const RETRIES: usize = 8;
 
 /// The file type in a directory entry.
@@ -182,7 +182,7 @@ fn refusal(e: Errno) -> Refusal {
     }
 }
 
-/// Why what is there is not read; none: it is.
+/// Why a file with this metadata is not read; `None` if it is.
 pub(super) fn reject_reason(stat: &FileStat, lone: bool) -> Option<Refusal> {
     let kind = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits());
     match kind {

@@ -1,4 +1,4 @@
-//! Change notifications for the folders of all places.
+//! Change notifications for the folders of all roots.
 //!
 //! inotify only makes reading prompt: whatever it reports is also found by the periodic scan and poll. A lost event, a refused watch or an
 //! overflow of the queue costs seconds, never a line.
@@ -26,9 +26,9 @@ pub(super) struct Changes {
 
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// None: the system gives no inotify.
+    /// None: inotify is not available.
     inotify: Option<Inotify>,
-    /// One folder may belong to several places.
+    /// One folder may belong to several roots.
     folders: HashMap<WatchDescriptor, Vec<Name>>,
     /// Watches that the system refused.
     pub(super) refused: u64,

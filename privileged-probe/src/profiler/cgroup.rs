@@ -10,7 +10,7 @@ const ID_DIGITS: usize = 64;
 /// Characters of a pod's uid, dashes included.
 const UID_CHARS: usize = 36;
 
-/// Where a process lives.
+/// The container and pod of a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ContainerRef {
     /// 64 hexadecimal digits, or empty.
@@ -39,7 +39,7 @@ fn contained(path: &str) -> Option<ContainerRef> {
     Some(ContainerRef { container: id.to_owned(), pod_uid: uid, path: path.to_owned() })
 }
 
-/// `cri-containerd-ID.scope`, `crio-ID`, `docker-ID.scope`, `ID`; a conmon is the monitor beside the container.
+/// `cri-containerd-ID.scope`, `crio-ID`, `docker-ID.scope`, `ID`; a conmon is the container's monitor, and not part of it.
 fn container(element: &str) -> Option<&str> {
     let name = element.strip_suffix(".scope").unwrap_or(element);
     if name.contains("conmon") {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_text_is_no_container() {
+    fn unexpected_text_names_no_container() {
         for text in ["", "\n", "0::", "x", "0:", "::::", "0::/pod/pod/pod"] {
             assert_eq!(parse_cgroup(text).container, "", "{text:?}");
         }

@@ -16,7 +16,7 @@ use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// How often the ring is looked at, milliseconds.
+/// How often the ring is read, milliseconds.
 const LOOK_EVERY_MS: u16 = 50;
 /// The same while little arrives and all of it is of known processes: waking costs more than reading.
 const QUIET_LOOK_EVERY_MS: u16 = 200;

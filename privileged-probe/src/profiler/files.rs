@@ -1,7 +1,6 @@
 //! A file with code: its segments, and the names of its functions.
 //!
-//! A descriptor is held only while a process runs the
-//! file, so a container's file system can be unmounted. Only names that were needed are cached.
+//! A descriptor is held only while a process runs the file, so a container's file system can be unmounted. Only names that were needed are cached.
 
 use super::open::Key;
 use super::shared::lock;
@@ -76,12 +75,12 @@ impl Executable {
         lock(&self.file).clone()
     }
 
-    /// A process runs it again.
+    /// Call when a process runs the file again.
     pub(super) fn reopen(&self, file: File) {
         lock(&self.file).get_or_insert_with(|| Arc::new(file));
     }
 
-    /// No process runs it.
+    /// Call when no process runs the file.
     pub(super) fn close(&self) {
         *lock(&self.file) = None;
     }
@@ -104,7 +103,7 @@ impl Executable {
         !lock(&self.names).given_up
     }
 
-    /// Its parser died over this file.
+    /// Call when a parser died on this file.
     pub(super) fn disable_names(&self) {
         lock(&self.names).given_up = true;
     }

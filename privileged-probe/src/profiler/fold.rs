@@ -45,19 +45,19 @@ pub(super) fn fold(
     for raw in &raws {
         let Some(seen) = window.seen.get(&raw.who) else { continue };
         let program = programs.get(&raw.who).map(Arc::as_ref);
-        let scanned = program.map(|p| p.home.clone()).filter(|home| *home != Default::default());
-        let home = scanned.or_else(|| shared.home(seen.cgroup)).unwrap_or_default();
-        let comm = if home.container.is_empty() { seen.comm.clone() } else { String::new() };
-        let key = (home.container.clone(), comm);
+        let scanned = program.map(|p| p.owner.clone()).filter(|owner| *owner != Default::default());
+        let owner = scanned.or_else(|| shared.owner(seen.cgroup)).unwrap_or_default();
+        let comm = if owner.container.is_empty() { seen.comm.clone() } else { String::new() };
+        let key = (owner.container.clone(), comm);
         let first = || Stacks {
             from_ns: span.from_ns,
             to_ns: span.to_ns,
             hz: span.hz,
             off_cpu: span.off_cpu,
             comm: seen.comm.clone(),
-            container: home.container.clone(),
-            pod_uid: home.pod_uid.clone(),
-            cgroup: home.path.clone(),
+            container: owner.container.clone(),
+            pod_uid: owner.pod_uid.clone(),
+            cgroup: owner.path.clone(),
             ..Stacks::default()
         };
         let builder = groups.entry(key).or_insert_with(|| Builder::new(first()));
@@ -72,7 +72,7 @@ pub(super) fn fold(
     done
 }
 
-/// One table in the making.
+/// Builds one table.
 struct Builder {
     stacks: Stacks,
     strings: StringTable,
@@ -116,7 +116,7 @@ impl Builder {
                 // The frames before it are those of the tracepoint.
                 locations.clear();
             }
-            // Only the name leaves: addresses of the kernel are confidential.
+            // Only the name is exported: kernel addresses are confidential.
             let location = self.named(0, 0, name.as_deref().unwrap_or("[kernel]"), Kind::Kernel);
             locations.push(self.location(location));
         }
@@ -279,7 +279,7 @@ mod tests {
             part(0x5000, 0x6000, "", None),
             part(0x7000, 0x8000, "/lib/gone.so", None),
         ];
-        Arc::new(Program { parts, home: ContainerRef { container: container.into(), ..ContainerRef::default() } })
+        Arc::new(Program { parts, owner: ContainerRef { container: container.into(), ..ContainerRef::default() } })
     }
 
     fn run(window: &Window, shared: &Shared) -> Vec<(Stacks, Table)> {

@@ -34,9 +34,9 @@ const KERNEL_TASK_REGS: (u32, u32) = (5, 15);
 const KERNEL_CGROUP_MEMORY: (u32, u32) = (5, 11);
 pub(super) const PROGRAM: &str = "cpu_sample";
 
-/// What the kernel holds for us, by descriptor.
+/// The loaded programs and their maps.
 pub(super) struct Loaded {
-    /// Keeps the clocks; dropping it ends sampling.
+    /// Owns the perf events; dropping it ends sampling.
     pub(super) ebpf: Ebpf,
     pub(super) ring: RingBuf<MapData>,
     pub(super) counters: Cells,

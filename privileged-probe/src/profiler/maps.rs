@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_executable_lines_count_and_odd_paths_are_whole() {
+    fn only_executable_lines_count_and_unusual_paths_are_whole() {
         let text = b"55d0-55e0 r--p 00000000 08:01 7   /usr/bin/a\n\
             1000-2000 r-xp 00003000 fd:1a 99                         /opt/my app\\012x (deleted)\n\
             7f00-7f10 r-xp 00000000 00:00 0 \n\

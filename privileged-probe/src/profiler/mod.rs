@@ -79,7 +79,7 @@ const RUNTIME_FAULTS: [(&str, Counter); 4] = [
 /// 97 becomes 19.
 const REDUCED_RATE_DIVISOR: u64 = 5;
 
-/// What to do.
+/// The profiler's settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Samples a second and CPU.
@@ -109,15 +109,15 @@ impl Default for Options {
     }
 }
 
-/// Something cannot be done here: what, why, and what would help.
+/// A feature that does not work on this machine, with the cause and the fix.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{reason}: {fix}")]
 pub struct Unavailable {
     /// Name of the feature, as in Hello.
     pub feature: &'static str,
-    /// What happened.
+    /// The cause.
     pub reason: String,
-    /// What to do.
+    /// The fix.
     pub fix: String,
 }
 
@@ -133,7 +133,7 @@ pub struct Profiler {
 }
 
 impl Profiler {
-    /// Loads and attaches. Wants CAP_BPF and CAP_PERFMON; afterwards neither.
+    /// Loads and attaches. Needs CAP_BPF and CAP_PERFMON; afterwards neither.
     pub fn load(options: &Options, sandbox: Arc<ParserSandbox>) -> Result<Profiler, Unavailable> {
         let kernel = load::kernel().unwrap_or((0, 0));
         let mut loaded = load::load(options, kernel)?;
@@ -199,9 +199,9 @@ fn open_files() -> usize {
     usize::try_from(got).unwrap_or(256)
 }
 
-/// The thread that closes windows and keeps the numbers.
+/// The thread that closes windows and updates the status.
 struct WindowExporter {
-    /// Holds the clocks.
+    /// Keeps the perf events attached.
     ebpf: Ebpf,
     counters: cells::Cells,
     table: Arc<table::Table>,
@@ -222,7 +222,7 @@ impl WindowExporter {
         loop {
             let left = self.options.window.saturating_sub(begun.0.elapsed()).min(LOOK_EVERY);
             let mut fds = [PollFd::new(outbox.stop_fd(), PollFlags::POLLIN)];
-            // Stopped, interrupted or time: all are looked at.
+            // The loop checks for a stop and for the deadline, whatever ended the wait.
             let _ = poll(&mut fds, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX));
             if outbox.stopping() {
                 // The last window goes to the outbox too: the socket may still be writing.

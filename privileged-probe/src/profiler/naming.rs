@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 const NAMING_AT_MOST: Duration = Duration::from_secs(8);
 
 /// Files per batch of requests.
-const FILES_AT_ONCE: usize = 16;
+const FILES_PER_BATCH: usize = 16;
 
 /// The names from each process's map file, for as long as the file is unchanged and the process is sampled.
 pub(super) type PerfMaps = HashMap<ProcessKey, Arc<Executable>>;
@@ -107,7 +107,7 @@ fn perf_map(tgid: u32, shared: &Shared) -> Option<(File, Key)> {
 fn run(mut jobs: impl Iterator<Item = Job>, shared: &Shared, sandbox: &ParserSandbox) {
     let begun = Instant::now();
     while begun.elapsed() < NAMING_AT_MOST {
-        let batch: Vec<Job> = jobs.by_ref().take(FILES_AT_ONCE).collect();
+        let batch: Vec<Job> = jobs.by_ref().take(FILES_PER_BATCH).collect();
         if batch.is_empty() {
             return;
         }

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Pause before the same program is looked at a second time; doubled each time.
+/// Pause before the same program is scanned again; doubled each time.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// How long the thread sleeps without a request.
 const SLEEP: Duration = Duration::from_millis(500);
-/// How long answers are waited for, between two looks at the request list.
+/// How long parser replies are waited for before the request queue is checked again.
 const ANSWER_LOOK: Duration = Duration::from_millis(20);
 /// Most files known at one time.
 const FILES_MAX: usize = 4096;
@@ -69,7 +69,7 @@ struct CachedExecutable {
 struct PendingProcess {
     who: ProcessKey,
     cgroup: u64,
-    home: ContainerRef,
+    owner: ContainerRef,
     files: Vec<(Mapped, Option<Key>)>,
 }
 
@@ -127,7 +127,7 @@ impl ProcessScanner {
         }
     }
 
-    /// Takes up a request, unless the same program was looked at a moment ago.
+    /// Handles a request, unless the same program was scanned a moment ago.
     fn handle_request(&mut self, tgid: u32, request: ScanRequest) {
         let (who, now) = ((tgid, request.space), Instant::now());
         let mut pause = PAUSE_FIRST;
@@ -154,7 +154,7 @@ impl ProcessScanner {
         }
     }
 
-    /// Reads where the process has code and opens its files.
+    /// Reads the process's executable mappings and opens their files.
     fn look(&mut self, who: ProcessKey, cgroup: u64) -> Result<(), &'static str> {
         let proc = PathBuf::from(format!("/proc/{}", who.0));
         let file = File::open(proc.join("maps")).map_err(|_| "no_maps")?;
@@ -163,9 +163,9 @@ impl ProcessScanner {
             // It is exiting. An earlier scan still names its samples.
             return Err("no_maps");
         }
-        let home = home(&proc);
+        let owner = read_container(&proc);
         let keys = self.keys_of(&proc, &mapped);
-        self.pending.push(PendingProcess { who, cgroup, home, files: mapped.into_iter().zip(keys).collect() });
+        self.pending.push(PendingProcess { who, cgroup, owner, files: mapped.into_iter().zip(keys).collect() });
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl ProcessScanner {
             }
         };
         let files = pending.files.iter().filter_map(|(_, key)| *key).collect();
-        let program = Arc::new(Program { parts: pending.files.into_iter().map(part).collect(), home: pending.home });
+        let program = Arc::new(Program { parts: pending.files.into_iter().map(part).collect(), owner: pending.owner });
         self.shared.put_program(who, pending.cgroup, program.clone());
         // It may have ended while its files were parsed. Its samples still need the names, and nothing else would remove it.
         if self.live.get(&who.0).is_none_or(|live| live.who != who) {
@@ -224,7 +224,7 @@ impl ProcessScanner {
         published
     }
 
-    /// A process that maps more code (a just-in-time compiler that warms up) is looked at again soon.
+    /// A process that maps more code (a just-in-time compiler that warms up) is scanned again soon.
     fn note_news(&mut self, pending: &PendingProcess) {
         let Some(before) = self.shared.program(pending.who) else { return };
         let then = before.parts.iter().map(|p| (p.start, p.end));
@@ -235,7 +235,7 @@ impl ProcessScanner {
         }
     }
 
-    /// The mappings for the BPF unwinder; files before memory without a file when there is not room for all.
+    /// The mappings for the BPF unwinder; files before anonymous memory when not all fit.
     fn mappings(&self, parts: &[MappedRange]) -> Vec<Mapping> {
         let mut chosen: Vec<&MappedRange> = parts.iter().collect();
         if chosen.len() > MAPPINGS_MAX {
@@ -292,7 +292,7 @@ impl ProcessScanner {
 
     /// Parses a few files, the smallest first, so that a 200 MiB compiler does not delay the others.
     fn send_requests(&mut self) {
-        while self.parsers.has_room() {
+        while self.parsers.has_capacity() {
             let idle = self.unknown.iter().filter(|(_, u)| !u.requested);
             let Some(key) = idle.map(|(key, _)| *key).min_by_key(Key::size) else { return };
             if let Some(unknown) = self.unknown.get_mut(&key) {
@@ -439,7 +439,7 @@ impl ProcessScanner {
     }
 }
 
-fn home(proc: &Path) -> ContainerRef {
+fn read_container(proc: &Path) -> ContainerRef {
     let mut text = String::new();
     let read = File::open(proc.join("cgroup")).and_then(|f| f.take(cgroup::TEXT_BYTES_MAX).read_to_string(&mut text));
     read.map(|_| cgroup::parse_cgroup(&text)).unwrap_or_default()

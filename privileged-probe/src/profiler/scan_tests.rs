@@ -29,7 +29,7 @@ fn sampled(scanner: &mut ProcessScanner, tgid: u32) -> Key {
         tgid,
         KnownProcess { who, next: Instant::now(), pause: PAUSE_FIRST, files: Vec::new(), published: None },
     );
-    scanner.pending.push(PendingProcess { who, cgroup: 1, home: ContainerRef::default(), files });
+    scanner.pending.push(PendingProcess { who, cgroup: 1, owner: ContainerRef::default(), files });
     key
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// Maximum number of queued requests.
 const REQUESTS_MAX: usize = 4096;
 /// Most control groups remembered by inode.
-const HOMES_MAX: usize = 8192;
+const CGROUPS_MAX: usize = 8192;
 
 /// With cgroup v1 alone every process has this id.
 const ROOT_CGROUP: u64 = 1;
@@ -39,7 +39,7 @@ pub(super) struct Program {
     /// Its executable mappings, sorted.
     pub(super) parts: Vec<MappedRange>,
     /// Container and pod.
-    pub(super) home: ContainerRef,
+    pub(super) owner: ContainerRef,
 }
 
 impl Program {
@@ -65,7 +65,7 @@ struct ProgramEntry {
     sampled: Instant,
 }
 
-/// A process can move into a container between its sample and its scan, so one process does not prove whose a cgroup is.
+/// A process can move into a container between its sample and its scan, so one process does not prove which container a cgroup belongs to.
 #[derive(Debug)]
 struct CgroupEntry {
     container: ContainerRef,
@@ -86,7 +86,7 @@ pub(super) struct Shared {
     ends: [AtomicU64; UnwindEnd::ALL.len()],
     /// Records of the ring that could not be read; a bug of ours.
     pub(super) malformed: AtomicU64,
-    /// Executables that were not looked at, by reason, since the start.
+    /// Executables that were not parsed, by reason, since the start.
     pub(super) refused: Mutex<HashMap<&'static str, u64>>,
 }
 
@@ -154,21 +154,21 @@ impl Shared {
     }
 
     pub(super) fn put_program(&self, who: ProcessKey, cgroup: u64, program: Arc<Program>) {
-        let mut homes = lock(&self.containers);
-        if homes.len() >= HOMES_MAX {
-            homes.clear();
+        let mut cgroups = lock(&self.containers);
+        if cgroups.len() >= CGROUPS_MAX {
+            cgroups.clear();
         }
-        match homes.get_mut(&cgroup) {
-            _ if cgroup == ROOT_CGROUP || program.home == ContainerRef::default() => {}
-            Some(known) if known.container == program.home => known.is_confirmed |= known.first_process != who.0,
+        match cgroups.get_mut(&cgroup) {
+            _ if cgroup == ROOT_CGROUP || program.owner == ContainerRef::default() => {}
+            Some(known) if known.container == program.owner => known.is_confirmed |= known.first_process != who.0,
             _ => {
-                homes.insert(
+                cgroups.insert(
                     cgroup,
-                    CgroupEntry { container: program.home.clone(), first_process: who.0, is_confirmed: false },
+                    CgroupEntry { container: program.owner.clone(), first_process: who.0, is_confirmed: false },
                 );
             }
         }
-        drop(homes);
+        drop(cgroups);
         lock(&self.programs).insert(who, ProgramEntry { program, gone: None, sampled: Instant::now() });
     }
 
@@ -183,8 +183,8 @@ impl Shared {
         lock(&self.programs).get(&who).map(|k| k.program.clone())
     }
 
-    /// Where processes of this control group live, for one that was gone before it could be looked at.
-    pub(super) fn home(&self, cgroup: u64) -> Option<ContainerRef> {
+    /// The container of this control group, for a process that exited before it could be scanned.
+    pub(super) fn owner(&self, cgroup: u64) -> Option<ContainerRef> {
         lock(&self.containers).get(&cgroup).filter(|known| known.is_confirmed).map(|known| known.container.clone())
     }
 
@@ -207,9 +207,9 @@ mod tests {
     fn a_cgroup_belongs_to_a_container_once_two_processes_agree() {
         let shared = Shared::default();
         let scanned = |pid, cgroup, container: &str| {
-            let home = ContainerRef { container: container.into(), ..ContainerRef::default() };
-            shared.put_program((pid, 0), cgroup, Arc::new(Program { parts: Vec::new(), home }));
-            shared.home(cgroup).map(|home| home.container)
+            let owner = ContainerRef { container: container.into(), ..ContainerRef::default() };
+            shared.put_program((pid, 0), cgroup, Arc::new(Program { parts: Vec::new(), owner }));
+            shared.owner(cgroup).map(|owner| owner.container)
         };
         assert_eq!([scanned(1, 7, "moved"), scanned(1, 7, "moved"), scanned(2, 7, "a")], [None, None, None]);
         assert_eq!(scanned(3, 7, "a").as_deref(), Some("a"));

@@ -30,7 +30,7 @@ pub(super) struct Sleeps {
     by_thread: HashMap<u32, Sleep>,
     bytes: usize,
     window: Window,
-    /// Sleeps that found no place, or whose end is unknown.
+    /// Sleeps that exceeded the memory limit, or whose end is unknown.
     pub(super) lost: u64,
 }
 

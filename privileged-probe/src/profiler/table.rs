@@ -100,7 +100,7 @@ impl Drop for Published {
     }
 }
 
-/// First cell to number of cells, first fit; neighbours are always joined.
+/// First cell to number of cells, first fit; adjacent ranges are always joined.
 #[derive(Debug)]
 struct FreeList(BTreeMap<u32, u32>);
 
@@ -148,7 +148,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_file_that_leaves_makes_room_for_a_larger_one_beside_it() {
+    fn a_freed_block_joins_adjacent_free_space() {
         let mut free = FreeList::new(10);
         assert_eq!(free.take(4), Some(0));
         assert_eq!(free.take(4), Some(4));

@@ -28,7 +28,7 @@ pub(super) struct ProcessInfo {
 /// One stack as it came.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RawStack {
-    /// Whose.
+    /// The sampled process.
     pub(super) who: ProcessKey,
     /// Why the walk ended.
     pub(super) end: UnwindEnd,
@@ -47,9 +47,9 @@ pub(super) struct Window {
     bytes: usize,
     /// Programs seen.
     pub(super) seen: HashMap<ProcessKey, ProcessInfo>,
-    /// Samples that found no place.
+    /// Samples that were dropped because the window was full.
     pub(super) dropped: u64,
-    /// Samples in.
+    /// Samples received.
     pub(super) samples: u64,
     scratch: Vec<u8>,
 }

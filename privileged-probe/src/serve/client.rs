@@ -17,16 +17,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Records read in one go; more wait in the socket.
-const RECORDS_AT_ONCE: usize = 64;
+const RECORDS_PER_READ: usize = 64;
 
 /// How a connection ended.
 #[derive(Debug)]
 pub(super) enum Disconnect {
     /// The client broke a rule.
     ProtocolError(String),
-    /// The client went, having kept the rules.
+    /// The client disconnected without a protocol error.
     Closed(String),
-    /// We stop.
+    /// The probe is stopping.
     Stopping,
 }
 
@@ -35,13 +35,13 @@ pub(super) struct Client<'a> {
     outbox: &'a Outbox,
     validator: &'a mut AckValidator,
     limits: Limits,
-    /// Being written, how much of it is, and since when.
+    /// The frame being written, the bytes written so far, and when writing began.
     out: Option<(OutgoingFrame, usize, Instant)>,
     /// The beginning of a record whose rest has not come.
     partial: Vec<u8>,
     greeted: Instant,
     next_status: Instant,
-    /// Records in the second that began then.
+    /// The start of the current second, and the records received in it.
     second: (Instant, u32),
 }
 
@@ -152,7 +152,7 @@ impl<'a> Client<'a> {
     }
 
     fn gone(&self, why: String) -> Disconnect {
-        // Coming and going without a word is what a scanner does.
+        // Disconnecting before the handshake is complete counts as a protocol error.
         if self.validator.is_synchronised() {
             Disconnect::Closed(why)
         } else {
@@ -161,9 +161,9 @@ impl<'a> Client<'a> {
     }
 
     fn receive(&mut self) -> Result<(), Disconnect> {
-        let mut buffer = [0u8; ACK_BYTES * RECORDS_AT_ONCE];
+        let mut buffer = [0u8; ACK_BYTES * RECORDS_PER_READ];
         let mut parts = [IoSliceMut::new(&mut buffer)];
-        // No room for ancillary data: descriptors that a client attaches are closed by the kernel and show as MSG_CTRUNC.
+        // No buffer for ancillary data: descriptors that a client attaches are closed by the kernel and show as MSG_CTRUNC.
         let got = match recvmsg::<()>(self.stream.as_raw_fd(), &mut parts, None, MsgFlags::MSG_DONTWAIT) {
             Ok(got) => (got.bytes, got.flags.contains(MsgFlags::MSG_CTRUNC)),
             Err(Errno::EAGAIN | Errno::EINTR) => return Ok(()),

@@ -28,7 +28,7 @@ pub enum ListenError {
     /// Another process answers there.
     #[error("{0}: another probe listens there; end it first, or give this one another path with --socket")]
     Taken(PathBuf),
-    /// Something that is no socket is in the way.
+    /// The path exists and is not a socket.
     #[error("{0} exists and is no socket; remove it, or give another path with --socket")]
     Foreign(PathBuf),
     /// The system refused.
@@ -38,7 +38,7 @@ pub enum ListenError {
         path: PathBuf,
         /// What was tried.
         what: &'static str,
-        /// What happened.
+        /// The cause.
         why: io::Error,
     },
 }
@@ -48,7 +48,7 @@ impl ListeningSocket {
     pub fn open(path: &Path, rule: &PeerPolicy) -> Result<ListeningSocket, ListenError> {
         if let Some(fd) = sys::inherited_socket() {
             let listener = UnixListener::from(fd);
-            // Anything but a Unix socket fails here, in a sentence, and not at the first client.
+            // Anything but a Unix socket fails here with a clear message, and not at the first client.
             listener.local_addr().map_err(|why| ListenError::Io {
                 path: path.to_owned(),
                 what: "the socket that systemd passed is no Unix socket",

@@ -22,12 +22,12 @@ use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
-/// Everything the counter needs.
+/// The server of the probe socket.
 #[derive(Debug)]
 pub struct SocketServer {
     /// The listening socket.
     pub listener: UnixListener,
-    /// Who may come in.
+    /// Peers that may connect.
     pub rule: PeerPolicy,
     /// The first message to each client.
     pub hello: Hello,
@@ -80,7 +80,7 @@ impl SocketServer {
                 {
                     continue;
                 }
-                // Out of descriptors or memory: the listener is whole, the moment is not.
+                // Out of descriptors or memory: a temporary condition, the listener still works.
                 Err(e) => {
                     tracing::warn!("cannot take a connection: {e}");
                     pace.ended(&Disconnect::ProtocolError(e.to_string()), began.elapsed());
@@ -123,7 +123,7 @@ impl SocketServer {
     }
 }
 
-/// The numbers of this moment, with the process's own.
+/// The current status, including the process's own figures.
 pub(crate) fn status(outbox: &Outbox) -> ipc::Status {
     outbox.status(process_status::update);
     let mut status = outbox.snapshot();

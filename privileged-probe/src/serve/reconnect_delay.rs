@@ -40,7 +40,7 @@ pub(super) struct ReconnectDelay {
     limits: Limits,
     /// Bad clients in a row.
     bad: u32,
-    /// Since the start: shut until then.
+    /// No client is accepted before this time since the start.
     until: Duration,
 }
 
@@ -49,7 +49,7 @@ impl ReconnectDelay {
         ReconnectDelay { limits, bad: 0, until: Duration::ZERO }
     }
 
-    /// How long to stay shut from `now` on.
+    /// How long from `now` until a client is accepted.
     pub(super) fn pause(&self, now: Duration) -> Duration {
         self.until.saturating_sub(now)
     }

@@ -1,4 +1,4 @@
-//! Hostile clients on a real socket: whatever they send, nothing of ours moves and the next client is served.
+//! Hostile clients on a real socket: whatever they send, no position moves and the next client is served.
 
 use super::*;
 use ipc::{ACK_BYTES, Ack, Decoder, Frame, LogBytes, Message, Opened, Root, StreamId};
@@ -38,7 +38,7 @@ impl TestServer {
         TestClient { stream, decoder: Decoder::new(), bytes: vec![] }
     }
 
-    /// Whether a well-behaved client gets in.
+    /// Whether a well-behaved client is served.
     fn serves(&self) -> bool {
         let mut client = self.connect();
         matches!(client.next(), Some(Frame { message: Message::Hello(_), .. }))
@@ -111,7 +111,7 @@ impl TestClient {
     }
 }
 
-/// No pauses, so that a test of ten thousand connections takes seconds; the pauses have their own test in `pace`.
+/// No delays, so that a test of ten thousand connections takes seconds; the delays are tested in `reconnect_delay`.
 fn quick() -> Limits {
     Limits { delay_first: Duration::ZERO, ..Limits::default() }
 }
@@ -144,7 +144,7 @@ fn bytes(frame: Option<Frame>) -> (u64, LogBytes, Vec<u8>) {
 }
 
 #[test]
-fn hello_comes_first_then_what_the_client_says_decides_what_follows() {
+fn hello_comes_first_and_the_first_acknowledgements_decide_what_follows() {
     let fixture = TestServer::new(quick(), own());
     fixture.outbox.opened(opened(1));
     fixture.outbox.log_bytes(1, 0, b"one\n".to_vec());
@@ -254,7 +254,7 @@ fn ten_thousand_connections_leave_the_socket_as_it_was() {
 }
 
 #[test]
-fn the_wrong_user_hears_nothing() {
+fn the_wrong_user_receives_nothing() {
     let foreign = PeerPolicy { uid: Some(nix::unistd::geteuid().as_raw() + 1), group: None };
     let fixture = TestServer::new(quick(), foreign);
     assert!(fixture.connect().next().is_none());
@@ -275,7 +275,7 @@ fn a_client_that_takes_a_byte_now_and_then_is_closed_after_the_send_deadline() {
     while matches!(client.stream.write(&[]), Ok(0)) && began.elapsed() < Duration::from_millis(900) {
         client.stream.read_exact(&mut byte).expect("still bytes in the buffer");
         client.decoder.feed(&mut &byte[..]).expect("well formed");
-        // The guest's own slowness is what is tested; how long it takes decides nothing.
+        // The client's slowness is what is tested; the result does not depend on this duration.
         std::thread::sleep(Duration::from_millis(30));
     }
     let mut got = 0;
@@ -288,7 +288,7 @@ fn a_client_that_takes_a_byte_now_and_then_is_closed_after_the_send_deadline() {
 }
 
 #[test]
-fn a_client_that_says_nothing_is_closed() {
+fn a_silent_client_is_closed() {
     let fixture = TestServer::new(Limits { first: Duration::from_millis(100), ..quick() }, own());
     let client = fixture.connect();
     assert!(client.expect_disconnect());
@@ -300,7 +300,7 @@ fn a_client_that_says_nothing_is_closed() {
 }
 
 #[test]
-fn a_flood_of_true_numbers_is_a_flood() {
+fn a_flood_of_valid_acknowledgements_ends_the_connection() {
     let fixture = TestServer::new(Limits { records_per_second: 100, ..quick() }, own());
     let mut client = fixture.connect();
     client.next().expect("hello");
@@ -328,7 +328,7 @@ fn a_second_client_waits_until_the_first_has_left() {
 }
 
 #[test]
-fn a_dead_socket_is_replaced_a_living_one_and_a_file_are_not() {
+fn a_stale_socket_is_replaced_but_not_an_active_one_or_a_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("deep/probe.sock");
     let probe_socket = ListeningSocket::open(&path, &own()).expect("makes the folder");

@@ -1,4 +1,4 @@
-//! A gateway that runs in the test: it keeps what it is given by file, trims what it holds, and reports it on request.
+//! A fake gateway within the test: it stores the received bytes by file, trims repeats, and acknowledges on request.
 
 #![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part of it")]
 
@@ -83,7 +83,7 @@ impl FakeGateway {
         next
     }
 
-    /// Receipts only when [`FakeGateway::ack`] is called.
+    /// Acknowledges only when [`FakeGateway::ack`] is called.
     pub fn manual_ack(self) -> FakeGateway {
         self.0.prompt.store(false, Ordering::SeqCst);
         self
@@ -281,7 +281,7 @@ impl Sandbox for Threads {
     }
 }
 
-/// A probe's log part on a thread.
+/// The probe's log reader on a thread.
 pub struct Reader {
     pub gateway: FakeGateway,
     thread: Option<JoinHandle<()>>,

@@ -1,4 +1,4 @@
-//! Log files as they live: rotated, shortened, removed, replaced, while the reader is there and while it is not.
+//! Log files that are rotated, shortened, removed and replaced, while the reader runs and while it is stopped.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -30,7 +30,7 @@ fn lines_are_read_as_they_are_written_and_half_a_line_waits() {
 }
 
 #[test]
-fn two_rotations_between_two_looks_lose_nothing_and_keep_the_order() {
+fn two_rotations_between_two_scans_lose_nothing_and_keep_the_order() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let live = node.container().join("0.log");
     append(&live, "a1\n");
@@ -99,7 +99,7 @@ fn a_shortened_file_is_a_new_generation_and_begins_again() {
 }
 
 #[test]
-fn a_file_shortened_below_what_was_handed_over_is_a_new_generation_although_no_receipt_came() {
+fn a_file_shortened_below_unacknowledged_bytes_is_a_new_generation() {
     let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
     let file = node.path("plain/a.log");
     append(&file, "header\none\ntwo\n");
@@ -170,7 +170,7 @@ fn lost_positions_lose_nothing_and_repeat_nothing_that_is_held() {
 }
 
 #[test]
-fn without_receipts_reading_stops_at_the_outbox_and_continues_with_them() {
+fn reading_stops_without_acknowledgements_and_continues_with_them() {
     let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
     let line = "x".repeat(999) + "\n";
     append(&node.container().join("0.log"), &line.repeat(12_000));
@@ -178,7 +178,7 @@ fn without_receipts_reading_stops_at_the_outbox_and_continues_with_them() {
     let reader = Reader::start(&gateway, &node.options());
     let bytes = |held: &common::Received| held.streams.values().map(Vec::len).sum::<usize>();
     gateway.until("as much as the outbox takes", |held| bytes(held) > 3 << 20);
-    // A second look: the status comes once a second.
+    // Read again: the status comes once a second.
     let read = gateway.with(|held| held.status.log.read);
     gateway.until("another status", |held| held.status.log.read >= read && held.status.log.files_open == 2);
     assert!(gateway.with(bytes) <= 4 << 20, "{}", gateway.with(bytes));
@@ -191,7 +191,7 @@ fn without_receipts_reading_stops_at_the_outbox_and_continues_with_them() {
 }
 
 #[test]
-fn a_shouting_pod_does_not_keep_a_quiet_one_waiting() {
+fn a_busy_pod_does_not_keep_a_quiet_one_waiting() {
     let (node, gateway) = (Node::new(), FakeGateway::new().manual_ack());
     append(&node.container().join("0.log"), &"loud\n".repeat(2_000_000));
     for i in 0..20 {
@@ -208,7 +208,7 @@ fn a_shouting_pod_does_not_keep_a_quiet_one_waiting() {
 }
 
 #[test]
-fn a_line_of_any_length_crosses_whole_in_pieces() {
+fn a_line_of_any_length_arrives_whole_in_pieces() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let text = "a".repeat(700_000) + "\n" + &"b".repeat(3_000_000) + "\nshort\n";
     append(&node.container().join("0.log"), &text);
@@ -226,7 +226,7 @@ fn a_line_of_any_length_crosses_whole_in_pieces() {
 }
 
 #[test]
-fn names_of_any_bytes_cross_as_bytes() {
+fn names_of_any_bytes_arrive_unchanged() {
     let (node, gateway) = (Node::new(), FakeGateway::new());
     let name: &[u8] = b"a_b\nc\"}_\xff\xfe..\\x41";
     let folder = node.path("pods").join(std::ffi::OsStr::from_bytes(name)).join("c\nd");

@@ -1,4 +1,4 @@
-//! What was seen of the programs, and what must be true of it.
+//! Samples the test programs on the real kernel, and checks their stacks.
 
 use crate::Test;
 use crate::programs::{self, Running, Waiting};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Samples of each program that are enough to measure one percent.
 const ENOUGH: u64 = 300;
-/// What is waited at most, seconds; eight programs share the processors, and others may share them too.
+/// The longest wait; eight programs share the processors, and other processes may too.
 const AT_MOST: Duration = Duration::from_secs(150);
 /// The rate is measured over at least this long.
 const MEASURED: Duration = Duration::from_secs(20);
@@ -49,7 +49,7 @@ pub(crate) struct Observed {
 
 type Missing = (String, String);
 
-/// Loads, gives up, starts programs, and looks until there is enough of each.
+/// Loads the profilers, drops capabilities, starts the programs, and samples until there is enough of each.
 pub(crate) fn observe(sandbox: &Arc<ParserSandbox>, wanted: bool) -> Result<Observed, Missing> {
     if !wanted {
         return Err(("not asked for".into(), "run without a filter".into()));

@@ -1,4 +1,4 @@
-//! Files that mean harm, through parsers that are really forked, limited and locked in.
+//! Hostile files, through real parser processes with their limits and filter.
 
 use crate::Test;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -105,7 +105,7 @@ fn absurd(sandbox: &ParserSandbox) {
     assert!(matches!(&answers[2], Err(ParseFailure::Rejected(_))));
 }
 
-/// A small file whose unwind section stands for hours of work: each of very many functions runs one very long preamble.
+/// A small file whose unwind section takes hours to evaluate: each of very many functions runs one very long preamble.
 fn endless(sandbox: &ParserSandbox) {
     const FUNCTIONS: u32 = 60_000;
     const PREAMBLE: usize = 200_000;
@@ -199,7 +199,7 @@ fn bare(sandbox: &ParserSandbox) {
         }
         assert_eq!((field("NoNewPrivs:").as_str(), field("Seccomp:").as_str()), ("1", "2"));
         let fds = std::fs::read_dir(format!("/proc/{pid}/fd")).map(|d| d.count());
-        // Where we may not look, the kernel has closed it to us as well.
+        // If the descriptors cannot be listed, the process is not dumpable, which is also fine.
         assert!(fds.is_err() || fds.is_ok_and(|n| n == 2), "stderr and the socket");
     }
 }

@@ -16,7 +16,7 @@ struct Dist;
 const FALLBACK: &str = include_str!("fallback.html");
 const INDEX: &str = "index.html";
 
-/// A file of the page, or 404. `/` is the index.
+/// A file of the web UI, or 404. `/` is the index.
 pub(super) fn file(uri: &Uri, headers: &HeaderMap) -> Response {
     let name = match uri.path().trim_start_matches('/') {
         "" => INDEX,
@@ -63,7 +63,7 @@ fn content_type(name: &str) -> &'static str {
     }
 }
 
-/// `assets/app-VBWU3ZV2.js`: eight capitals or digits before the dot, as the page's builder writes them.
+/// `assets/app-VBWU3ZV2.js`: eight capitals or digits before the dot, as the web UI's bundler writes them.
 fn is_hashed(name: &str) -> bool {
     let stem = name.strip_prefix("assets/").and_then(|name| name.split_once('.')).map(|(stem, _)| stem);
     let hash = stem.and_then(|stem| stem.rsplit_once('-')).map(|(_, hash)| hash);

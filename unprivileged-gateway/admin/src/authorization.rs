@@ -215,7 +215,7 @@ fn credentials_unavailable(error: &SecretError) -> Decision {
     )
 }
 
-/// A browser that sends Origin must have loaded the page from the very host it requests now.
+/// A browser that sends Origin must have loaded the page from the same host that it requests now.
 fn is_cross_origin(headers: &HeaderMap) -> Option<Decision> {
     let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or("?");
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_on_stays_on_this_site_and_drops_only_the_token() {
+    fn the_redirect_stays_on_this_site_and_drops_only_the_token() {
         let to = |uri: &str| without_token(&uri.parse().unwrap());
         assert_eq!(to("/?token=x"), "/");
         assert_eq!(to("/?a=1&token=x&b=2"), "/?a=1&b=2");

@@ -1,4 +1,4 @@
-//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the questions below `/api/v1/cluster`, and the listeners of `transport: http`.
+//! `/api/v0/web/peers` and `/api/v0/web/cluster`, the queries below `/api/v1/cluster`, and the endpoints of `transport: http`.
 //!
 //! Messages of peers are authenticated by the cluster key alone; where the cluster has its own port, these two endpoints are disabled.
 

@@ -18,7 +18,7 @@ const LINES: usize = 200;
 const TRACES: usize = 100;
 const NAMES: usize = 500;
 const POINTS: usize = 300;
-/// How long a question waits for others to finish.
+/// How long a query waits for others to finish.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<Response, ApiError>;
@@ -32,7 +32,7 @@ fn view(app: &App) -> Result<View, ApiError> {
     })
 }
 
-/// One of the few places for work that walks the whole view.
+/// A permit for work that scans the whole view; there are few.
 async fn place(app: &App) -> Result<SemaphorePermit<'_>, ApiError> {
     let place = tokio::time::timeout(TIMEOUT, app.searches.acquire()).await;
     place
@@ -41,7 +41,7 @@ async fn place(app: &App) -> Result<SemaphorePermit<'_>, ApiError> {
         .ok_or_else(|| ApiError::busy("too many searches are running; try again in a moment"))
 }
 
-/// The part of a query that a tail takes too. Errors: a time that is no number.
+/// The part of a query that a tail takes too. Errors: a time that is not a number.
 pub(super) fn filter(query: &Query) -> Result<LogFilter, ApiError> {
     Ok(LogFilter {
         q: query.text("q").to_owned(),
@@ -157,7 +157,7 @@ pub(super) async fn query_range(State(app): State<Arc<App>>, uri: Uri) -> Answer
     Ok(json(StatusCode::OK, &answer))
 }
 
-/// Service, process and time. Errors: a number that is none.
+/// Service, process and time. Errors: an invalid number.
 pub(super) fn profile_query(app: &App, query: &Query) -> Result<ProfileQuery, ApiError> {
     Ok(ProfileQuery {
         service: query.text("service").to_owned(),

@@ -48,7 +48,7 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Response {
 /// Reads the configuration again; 400 with what `gateway check` prints if it is refused.
 pub(super) async fn reload(State(app): State<Arc<App>>) -> Response {
     match app.parts.reloads.reload().await {
-        Ok(notified) => text(StatusCode::OK, &notified),
+        Ok(report) => text(StatusCode::OK, &report),
         Err(why) => text(StatusCode::BAD_REQUEST, &why),
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct HistoryAnswer {
 }
 
 impl History {
-    /// Draws one sample. Two in one second: the later one stays.
+    /// Records one sample. Of two in one second the later one stays.
     pub(super) fn sample(&self, now_ms: u64, telemetry: &Telemetry, snapshot: &StatusSnapshot) {
         let totals = Totals { at_ms: now_ms, by_series: totals(telemetry, snapshot) };
         let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +86,7 @@ impl History {
     }
 }
 
-/// What only grows: drawn as records a second.
+/// Counters: drawn as records a second.
 fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>, u64> {
     let mut totals: BTreeMap<Arc<str>, u64> = BTreeMap::new();
     let mut refused = 0;
@@ -107,7 +107,7 @@ fn totals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>
     totals
 }
 
-/// What goes up and down: drawn as it is.
+/// Gauges: drawn as they are.
 fn levels(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> BTreeMap<Arc<str>, f64> {
     let wal: u64 = snapshot.logs.iter().map(|log| log.bytes).sum();
     BTreeMap::from([
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_drum_is_bounded_and_a_clock_that_steps_back_redraws() {
+    fn the_history_is_bounded_and_handles_a_clock_that_steps_back() {
         let (history, telemetry) = (History::default(), Telemetry::new());
         for second in 0..2000 {
             history.sample(second * 1000, &telemetry, &snapshot());

@@ -74,7 +74,7 @@ const TICK: Duration = Duration::from_secs(1);
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
      form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Who this node is, as the status shows it.
+/// This node's identity, as the status shows it.
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
     pub name: String,
@@ -84,7 +84,7 @@ pub struct NodeInfo {
     pub role: &'static str,
 }
 
-/// Where the gateway is reached, as a person would type it.
+/// The gateway's addresses, as a user would type them.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Addresses {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,7 +96,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// The OTLP listeners are here now.
+    /// Updates the addresses of the OTLP listeners.
     pub fn take(&mut self, otlp: LocalAddrs) {
         let url = |address: Option<SocketAddr>| address.map(|address| format!("http://{address}"));
         (self.otlp_grpc, self.otlp_http) = (url(otlp.grpc), url(otlp.http));
@@ -192,7 +192,7 @@ impl Admin {
         self.app.gate.store(Arc::new(gate(&self.app.parts, http)));
     }
 
-    /// Serves `listener` until `shutdown`; also draws the curves meanwhile. Returns after open requests had a second to finish.
+    /// Serves `listener` until `shutdown`, and samples the history meanwhile. Returns after open requests had a second to finish.
     pub async fn serve(self, listener: TcpListener, tls: Option<Arc<tls::Server>>, shutdown: impl Future<Output = ()>) {
         // Dropped at the end, which stops the ticks.
         let mut ticks = JoinSet::new();
@@ -287,13 +287,13 @@ async fn snapshot(app: &App) -> Result<StatusSnapshot, ApiError> {
     }
 }
 
-/// Once a second: a sample for the curves, a status for the streams, and out with what is older than the view's window.
+/// Once a second: samples the history, publishes the status to the streams, and evicts what is older than the view's window.
 async fn tick(app: Arc<App>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         ticks.tick().await;
-        // A store that does not answer leaves a gap in the curves; the page sees the silence.
+        // A store that does not respond leaves a gap in the history; the web UI notices the missing status.
         let Ok(snapshot) = snapshot(&app).await else { continue };
         let now_ms = unix_ms();
         app.history.sample(now_ms, &app.parts.telemetry, &snapshot);
@@ -310,7 +310,7 @@ async fn current_status(State(app): State<Arc<App>>) -> Result<Response, ApiErro
     Ok(json(StatusCode::OK, &status::status(&app.parts, &snapshot)))
 }
 
-/// This gateway hands over and ends. Errors: 409 when no other member could take over.
+/// Makes this gateway hand over and exit. Errors: 409 when no other member could take over.
 async fn leave(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     if app.parts.cluster.is_alone() {
         let why = "this gateway has no `cluster`, so no member could take what it holds: end the process instead; its log stays";
@@ -369,7 +369,7 @@ fn is_api(path: &str) -> bool {
     path == "/api" || path.starts_with("/api/")
 }
 
-/// The gate before, the headers after.
+/// Authorises the request, and adds the security headers to the response.
 async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let Some(connection) = request.extensions().get::<Connection>().copied() else {
         return with_headers(text(StatusCode::INTERNAL_SERVER_ERROR, "a request without a connection"));

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_none_is_named() {
+    fn an_invalid_number_is_named() {
         let query = Query::parse(Some("limit=ten&from_ms=5"));
         assert!(query.number::<u64>("limit").is_err_and(|error| error.message.contains("limit is \"ten\"")));
         assert_eq!((query.number::<u64>("from_ms"), query.number::<u64>("to_ms")), (Ok(Some(5)), Ok(None)));

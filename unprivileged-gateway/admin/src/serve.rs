@@ -118,7 +118,7 @@ async fn serve_connection(
     }
 }
 
-/// Waits for the word that the listener closes.
+/// Waits for the signal that the listener closes.
 async fn wait_for_shutdown(closed: &mut watch::Receiver<bool>) {
     // A sender that is gone means the same.
     let _ = closed.wait_for(|closed| *closed).await;

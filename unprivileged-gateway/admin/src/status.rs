@@ -94,7 +94,7 @@ fn signals(telemetry: &Telemetry, snapshot: &StatusSnapshot) -> Map<String, Valu
 /// The listeners of served signals, used or not, and whatever else has counted.
 fn sources(parts: &AdminContext, snapshot: &StatusSnapshot) -> Vec<Value> {
     let rows = parts.telemetry.sources().into_iter().filter(|row| {
-        // A row of zeros is a promise: only what a source can bring is listed before it has brought it.
+        // A row of zeros suggests that data is expected, so a source without data is listed only if it can deliver some.
         let here = match row.source {
             Source::Probe => parts.probe.is_some(),
             Source::SelfMetrics | Source::HandOver => false,

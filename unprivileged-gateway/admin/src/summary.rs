@@ -7,7 +7,7 @@ use model::signal::Signal;
 use store::{AT_MOST, VIEW};
 use telemetry::{Condition, DestinationState, DestinationStatus, LedgerSnapshot, Suspects};
 
-/// Waiting for less long than this is the normal way through. Unit: seconds.
+/// A shorter wait is normal. Unit: seconds.
 const BEHIND_S: f64 = 10.0;
 /// Rule of samples that are dropped without a copy in quarantine because their series was rejected a moment before.
 const REJECTED_AGAIN: &str = "rejected_again";
@@ -89,7 +89,7 @@ fn pace(status: &DestinationStatus) -> String {
     }
 }
 
-/// Three digits that count, thousands apart.
+/// Three significant digits, with a thousands separator.
 fn rounded(number: f64) -> String {
     if number < 10.0 {
         let text = format!("{number:.1}");
@@ -115,7 +115,7 @@ fn counted(number: u64, what: &str) -> String {
     format!("{} {what}{}", apart(number), if number == 1 { "" } else { "s" })
 }
 
-/// In the largest unit of which there is one.
+/// In the largest unit that gives at least 1.
 fn age(seconds: f64) -> String {
     let seconds = seconds as u64;
     match seconds {
@@ -229,14 +229,14 @@ mod tests {
 
     #[test]
     fn nothing_waits_is_reported_whatever_failed_before_and_lost_records_are_not_hidden() {
-        let calm = |s: &mut DestinationStatus| {
+        let idle = |s: &mut DestinationStatus| {
             s.ledgers[0].waiting = Waiting::default();
             s.state = DestinationState::Retrying;
         };
-        assert_eq!(of(calm), "nothing waits");
+        assert_eq!(of(idle), "nothing waits");
         assert_eq!(
             of(|s| {
-                calm(s);
+                idle(s);
                 s.ledgers[0].dropped = [("blocked".to_owned(), 1_200), ("intake_off".to_owned(), 5)].into();
                 s.condition.rejections.insert("blocked".to_owned(), Rejection::default());
             }),
@@ -244,7 +244,7 @@ mod tests {
         );
         assert_eq!(
             of(|s| {
-                calm(s);
+                idle(s);
                 s.ledgers[0].dropped = [(AT_MOST.to_owned(), 1)].into();
             }),
             "nothing waits; 1 record dropped permanently"

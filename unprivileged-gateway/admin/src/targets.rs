@@ -47,7 +47,7 @@ struct Active {
     scrape_url: String,
     global_url: String,
     last_error: Arc<str>,
-    /// Why this gateway did not get round to it since then; empty: it did.
+    /// Why this gateway has skipped scrapes of it since then; empty if it has not.
     last_skipped: Arc<str>,
     last_scrape: String,
     down_since_ms: Option<i64>,

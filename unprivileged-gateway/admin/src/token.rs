@@ -18,7 +18,7 @@ const TOKEN_CHARS_MIN: usize = 32;
 const TOKEN_CHARS_MAX: u64 = 4096;
 const OWNER_ONLY: u32 = 0o600;
 
-/// The page cannot be protected, so it is not served.
+/// The web UI cannot be protected, so it is not served.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     #[error("cannot use the token file {path}: {source}; check that this user owns it, or remove it")]

@@ -1,4 +1,4 @@
-//! `/api/v1/usage?by=service`: who sends most, and what it costs.
+//! `/api/v1/usage?by=service`: the volume of each sender, and its cost.
 
 use crate::App;
 use crate::api_error::{ApiError, json};

@@ -20,7 +20,7 @@ use wal::DestinationId;
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
 
-/// What the holder of the logs can do for an operator. Called on a thread that may wait for the disk.
+/// The operator's commands on the WALs. Called on a thread that may wait for the disk.
 pub trait WalAdmin: Send + Sync + 'static {
     /// Bytes, segments and cursors of every log.
     fn stats(&self) -> Result<Value, ApiError>;

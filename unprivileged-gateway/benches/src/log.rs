@@ -1,7 +1,7 @@
 //! An append-only log in 64 MiB files: a group of records, one write, one sync, and the group stays in memory for the reader.
 //!
 //! Record: length u32, CRC32C of the payload u32, time u64, payload; little-endian. Delivered files are deleted. Limitation: it is
-//! started empty every time and cannot recover; that is the gateway's business.
+//! started empty every time and cannot recover, unlike the gateway's WAL.
 
 use bytes::{Buf, Bytes};
 use crc32c::crc32c_append;

@@ -94,8 +94,8 @@ fn answer(stream: &mut TcpStream) -> io::Result<u16> {
     let length = text.lines().find_map(|l| l.strip_prefix("content-length:")?.trim().parse::<usize>().ok());
     let mut rest = (head + length.unwrap_or(0)).saturating_sub(have);
     while rest > 0 {
-        let room = rest.min(buffer.len());
-        match stream.read(&mut buffer[..room])? {
+        let len_max = rest.min(buffer.len());
+        match stream.read(&mut buffer[..len_max])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             got => rest -= got,
         }

@@ -41,7 +41,7 @@ impl Group {
             return;
         }
         if let Err(e) = self.writer.commit() {
-            eprintln!("floor-twin: {e}"); // a failed sync must not be retried on the same file: this twin ends
+            eprintln!("floor-twin: {e}"); // a failed sync must not be retried on the same file, so the baseline exits
             std::process::exit(74);
         }
         self.commits += 1;

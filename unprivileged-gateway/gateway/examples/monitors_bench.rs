@@ -3,7 +3,7 @@
 //!     cargo run --release -p gateway --example monitors_bench [ROUNDS]
 //!
 //! 500 services with 20 pods each (10,000 endpoints, 12 labels and 6 annotations a pod), 300 ServiceMonitors for one namespace each, and
-//! one for all namespaces. The first round is what every round would cost without memory: look at the ratios.
+//! one for all namespaces. The first round is what every round would cost without caching: look at the ratios.
 
 use config::Secret;
 use discovery::Settings;

@@ -1,4 +1,4 @@
-//! What the names of pods cost: the work of a request at the listener and on its way out, with and without them.
+//! The cost of pod metadata: the work for a request at the listener and on its way out, with and without enrichment.
 //!
 //!     cargo run --release -p gateway --example names_bench [ROUNDS]
 //!
@@ -151,7 +151,7 @@ fn pair(key: &str, value: &str) -> KeyValue {
     KeyValue { key: key.into(), value: text(value), ..KeyValue::default() }
 }
 
-/// Alone, a sender is known by its address; a collector declares whose records it brings.
+/// A direct sender is identified by its address; a collector names the pod in each resource.
 fn resource(sender: usize, senders: usize) -> Option<Resource> {
     let mut attributes = vec![
         pair("service.name", &format!("service-{sender}")),

@@ -6,7 +6,7 @@ use receive::otlp::LocalAddrs;
 use std::net::SocketAddr;
 use store::Store;
 
-/// What a person needs to know, on stdout; programs read `/api/v1/status`.
+/// Prints the summary for users on stdout; programs read `/api/v1/status`.
 pub(crate) fn banner(loaded: &Loaded, store: &Store, url: &str, otlp: LocalAddrs, hop: Option<SocketAddr>) {
     let config: &Config = &loaded.config;
     let what = match loaded.built_in() {

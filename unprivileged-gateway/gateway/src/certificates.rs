@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_day_is_read_in_both_of_its_forms_and_broken_bytes_have_none() {
+    fn the_expiry_is_read_in_both_of_its_forms_and_broken_bytes_have_none() {
         for (year, end) in [(2031, 1_927_843_200), (2081, 3_505_766_400)] {
             let (_, der) = certificate(year);
             assert_eq!(not_after(&der), Some(end), "{year}");

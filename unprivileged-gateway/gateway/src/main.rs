@@ -1,4 +1,4 @@
-//! The gateway's program: understand the command line, run the command, end with a code that scripts can rely on.
+//! The gateway's entry point: parses the command line, runs the command, and exits with a documented code.
 
 mod allocator;
 
@@ -26,9 +26,9 @@ fn main() -> ExitCode {
             }
         }
         Invocation::Check { request, offline, format } => {
-            reported(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
+            exit_code(cli::check(&request, offline, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Test { request, files, format } => reported(gateway::commands::test::run(
+        Invocation::Test { request, files, format } => exit_code(gateway::commands::test::run(
             &request,
             &files,
             format,
@@ -36,68 +36,70 @@ fn main() -> ExitCode {
             &mut stdout(),
             &mut stderr(),
         )),
-        Invocation::ConfigSchema => reported(cli::config_schema(&mut stdout())),
+        Invocation::ConfigSchema => exit_code(cli::config_schema(&mut stdout())),
         Invocation::ConfigPrint { request, explain } => {
-            reported(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
+            exit_code(cli::config_print(&request, explain, &SystemEnvironment, &mut stdout(), &mut stderr()))
         }
         Invocation::Demo { endpoint } => demo(endpoint.as_deref().unwrap_or("http://127.0.0.1:4318")),
         Invocation::Relabel { rules, labels, format } => {
-            reported(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
+            exit_code(gateway::commands::relabel::run(&rules, &labels, format, &mut stdout(), &mut stderr()))
         }
-        Invocation::Convert(task) => reported(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
+        Invocation::Convert(task) => exit_code(gateway::commands::convert::run(&task, &mut stdout(), &mut stderr())),
         Invocation::Wal { request, verb } => match locate(&request) {
             Ok(loaded) => gateway::commands::wal::run(&loaded, &verb),
             Err(code) => code,
         },
         Invocation::Cluster { request, verb } => match locate(&request) {
             Ok(loaded) => {
-                reported(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::cluster::verb(&loaded.config, &verb, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Leave { request } => match locate(&request) {
-            Ok(loaded) => reported(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
+            Ok(loaded) => exit_code(gateway::commands::leave::verb(&loaded.config, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::Targets { request, shown } => match locate(&request) {
             Ok(loaded) => {
-                reported(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::targets::verb(&loaded.config, &shown, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Top { request, pace } => match locate(&request) {
-            Ok(loaded) => reported(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
+            Ok(loaded) => exit_code(gateway::commands::top::verb(&loaded.config, pace, &mut stdout(), &mut stderr())),
             Err(code) => code,
         },
         Invocation::LogLevel { request, level } => match locate(&request) {
             Ok(loaded) => {
-                reported(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::log_level::verb(&loaded.config, &level, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Support { request, output } => match locate(&request) {
             Ok(loaded) => {
-                reported(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::support::run(&loaded, output.as_deref(), &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
         Invocation::Query { request, query } => match locate(&request) {
-            Ok(loaded) => reported(gateway::commands::query::run(&loaded.config, &query, &mut stdout(), &mut stderr())),
+            Ok(loaded) => {
+                exit_code(gateway::commands::query::run(&loaded.config, &query, &mut stdout(), &mut stderr()))
+            }
             Err(code) => code,
         },
         Invocation::Diff { request, format } => match load(&request) {
             Ok(loaded) => {
-                reported(gateway::commands::diff::run(&request, &loaded, format, &mut stdout(), &mut stderr()))
+                exit_code(gateway::commands::diff::run(&request, &loaded, format, &mut stdout(), &mut stderr()))
             }
             Err(code) => code,
         },
-        Invocation::Man { folder } => reported(cli::man(&folder, &mut stderr())),
-        Invocation::Completions { shell } => reported(cli::completions(shell, &mut stdout())),
+        Invocation::Man { folder } => exit_code(cli::man(&folder, &mut stderr())),
+        Invocation::Completions { shell } => exit_code(cli::completions(shell, &mut stdout())),
     }
 }
 
-/// A closed pipe (`gateway config print | head`) is no failure worth words.
-fn reported(result: std::io::Result<Exit>) -> ExitCode {
+/// A closed pipe (`gateway config print | head`) needs no message.
+fn exit_code(result: std::io::Result<Exit>) -> ExitCode {
     match result {
         Ok(exit) => exit.into(),
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => Exit::Success.into(),
@@ -122,7 +124,7 @@ fn load(request: &Request) -> Result<Loaded, ExitCode> {
             }
             Ok(loaded)
         }
-        Err(findings) => Err(reported(cli::refuse(&findings, &mut stderr()))),
+        Err(findings) => Err(exit_code(cli::refuse(&findings, &mut stderr()))),
     }
 }
 

@@ -202,7 +202,7 @@ fn start(opened: Opened, loaded: &Loaded, request: Request, hang_up: signal::uni
     cluster.activate();
     let systemd = Systemd::from_environment();
     systemd.ready(&format!("serving; the page is at {page_at}"));
-    // Beats on while calls drain: nothing but the end of the process ends it.
+    // Keeps feeding the watchdog while calls drain; it ends only with the process.
     tokio::spawn(systemd.clone().run_watchdog(Arc::new(status.clone())));
     tokio::spawn(peers::fleet::report(in_force.clone(), store.folder().node(), telemetry.clone()));
     let force = in_force.clone();
@@ -232,7 +232,7 @@ async fn drain(running: Running, config: &Config, is_leave_requested: bool) -> R
     let until = tokio::time::Instant::now() + leave::GRACE;
     tracing::info!("draining: calls in flight finish, the log stays");
     status.set_phase(Phase::Draining);
-    // While the others are still known to us.
+    // Before the cluster stops, while its members are still known.
     let successors = cluster.successors();
     let _ = stop.send(true);
     let drained = tokio::time::timeout(DRAIN, async { while tasks.join_next().await.is_some() {} });
@@ -274,7 +274,7 @@ struct AdminListener {
     admin: Admin,
     listener: TcpListener,
     tls: Option<Arc<tls::Server>>,
-    /// With the token, if one is requested: what a person opens.
+    /// The URL for the user, with the token if one is required.
     url: String,
 }
 
@@ -342,7 +342,7 @@ fn reloads(loaded: &Loaded, request: &Request, otlp: LocalAddrs) -> (ReloadHandl
 }
 
 async fn ended(mut stopped: watch::Receiver<bool>) {
-    // The sender lives as long as `serve`; should it be gone, the end has come too.
+    // The sender lives as long as `serve`; if it is dropped, that is a stop too.
     let _ = stopped.wait_for(|s| *s).await;
 }
 

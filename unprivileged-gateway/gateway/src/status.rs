@@ -25,7 +25,7 @@ pub enum Phase {
     Draining = 2,
 }
 
-/// The photographer. Cheap to clone.
+/// Takes the snapshots. Cheap to clone.
 #[derive(Clone)]
 pub struct Status(Arc<Inner>);
 
@@ -147,7 +147,7 @@ fn destinations(store: &Store, processed: &Processed) -> Vec<DestinationStatus> 
         let processed = processed.get(&served.signal).unwrap_or(&nothing);
         let configured: BTreeMap<_, _> = log.stats().destinations.into_iter().map(|d| (d.id, d.configured)).collect();
         for (id, ledger) in served.ledgers().iter() {
-            // Forgotten since the start: its account is closed.
+            // Removed by `wal forget` since the start: it is no longer shown.
             let Some(configured) = configured.get(id) else { continue };
             let row = rows.entry(id.to_string()).or_insert_with(|| DestinationStatus {
                 info: ledger.account().info().clone(),
@@ -190,7 +190,7 @@ fn condition(all: &mut Condition, one: Health) {
         }
         known.records = records;
     }
-    // Those that nothing else explains come first.
+    // Prefer suspects whose destination accepts other records.
     let weight = |suspects: &Suspects| (suspects.others_accepted, suspects.records);
     if one.suspects.as_ref().map(weight) > all.suspects.as_ref().map(weight) {
         all.suspects = one.suspects;

@@ -13,10 +13,10 @@ use std::time::Duration;
 use telemetry::StatusSource;
 use tokio::time::{MissedTickBehavior, timeout};
 
-/// A word that systemd's socket does not take within this time is lost; nothing here waits longer.
-const SAYING: Duration = Duration::from_secs(1);
+/// A notification that systemd's socket does not take within this time is lost.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The line to systemd; silent where systemd did not start us. Cheap to clone.
+/// The connection to systemd; does nothing where systemd did not start us. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Systemd {
     socket: Option<Arc<UnixDatagram>>,
@@ -39,7 +39,7 @@ impl Systemd {
         let connected = address.and_then(|address| {
             let socket = UnixDatagram::unbound()?;
             socket.connect_addr(&address)?;
-            socket.set_write_timeout(Some(SAYING))?;
+            socket.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
             Ok(socket)
         });
         let socket = connected
@@ -76,13 +76,12 @@ impl Systemd {
         }
     }
 
-    /// The end has begun.
+    /// Shutdown has begun.
     pub fn stopping(&self) {
         self.notify("STOPPING=1\nSTATUS=finishing calls in flight; the log stays");
     }
 
-    /// The pulse: at half the time systemd allows, for as long as `source` can be photographed in time. Returns immediately without a notification
-    /// socket.
+    /// Feeds the watchdog at half its interval, for as long as `source` gives a snapshot in time. Returns immediately without a notification socket.
     pub async fn run_watchdog(self, source: Arc<dyn StatusSource>) {
         let (Some(allowed), true) = (self.watchdog, self.socket.is_some()) else { return };
         let mut ticks = tokio::time::interval(allowed / 2);
@@ -93,7 +92,7 @@ impl Systemd {
             let mut look = tokio::task::spawn_blocking(move || drop(looked_at.snapshot()));
             if timeout(allowed / 2, &mut look).await.is_err() {
                 tracing::error!("the watchdog is not fed: the store does not respond");
-                // Never a second look beside one that hangs.
+                // Do not start a second snapshot while one hangs.
                 let _ = look.await;
                 tracing::warn!("the store answers again");
             }
@@ -120,7 +119,7 @@ mod tests {
     use telemetry::StatusSnapshot;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-    /// systemd's end of the line, and ours.
+    /// Both ends of the notification socket.
     fn listen(more: &'static [(&'static str, &'static str)]) -> (UnixDatagram, Systemd) {
         let name = format!("bulkhead-test-{}-{}", std::process::id(), fastrand::u64(..));
         let theirs = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn each_word_is_one_datagram_and_no_text_can_add_a_variable() {
+    fn each_notification_is_one_datagram_and_no_text_can_add_a_variable() {
         let (theirs, ours) = listen(&[]);
         ours.ready("serving\nMAINPID=1");
         assert_eq!(received(&theirs), "READY=1\nSTATUS=serving; MAINPID=1");
@@ -176,22 +175,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pulse_stops_while_the_store_does_not_answer() {
+    async fn the_watchdog_is_not_fed_while_the_store_does_not_respond() {
         let (theirs, ours) = listen(&[("WATCHDOG_USEC", "2000000")]);
         theirs.set_nonblocking(true).unwrap();
         let beats = || {
             let mut bytes = [0; 64];
             std::iter::from_fn(|| theirs.recv(&mut bytes).ok()).count()
         };
-        let (requested, mut asks) = unbounded_channel();
+        let (requested, mut snapshots) = unbounded_channel();
         let store = Arc::new(Locked(AtomicBool::new(false), requested));
-        let pulse = tokio::spawn(ours.run_watchdog(store.clone()));
+        let watchdog_task = tokio::spawn(ours.run_watchdog(store.clone()));
         for _ in 0..3 {
-            asks.recv().await.unwrap();
+            snapshots.recv().await.unwrap();
         }
         assert!(beats() >= 2, "each answer was reported before the next question");
         store.0.store(true, Ordering::SeqCst);
-        asks.recv().await.unwrap();
+        snapshots.recv().await.unwrap();
         beats();
         for _ in 0..10 {
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -199,8 +198,8 @@ mod tests {
         }
         assert_eq!(beats(), 0, "nothing vouches for a store that does not answer");
         store.0.store(false, Ordering::SeqCst);
-        asks.recv().await.unwrap();
-        assert!(beats() > 0, "the pulse comes back");
-        pulse.abort();
+        snapshots.recv().await.unwrap();
+        assert!(beats() > 0, "the watchdog is fed again");
+        watchdog_task.abort();
     }
 }

@@ -154,7 +154,7 @@ fn unsafe_code_stays_in_the_files_that_argue_for_it() {
 }
 
 #[test]
-fn the_map_is_short_and_names_files_that_exist() {
+fn the_architecture_page_is_short_and_names_files_that_exist() {
     let map = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     assert!(map.lines().count() < 200, "ARCHITECTURE.md has {} lines; the limit is 200", map.lines().count());
     let missing: Vec<&str> = map

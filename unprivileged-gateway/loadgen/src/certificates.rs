@@ -6,7 +6,7 @@ use rcgen::{
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Acknowledges one folder.
+/// Issues certificates into one folder.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     folder: PathBuf,
@@ -40,7 +40,7 @@ impl Authority {
         self.sign(file, names, false)
     }
 
-    /// The same, and over since years.
+    /// The same, but expired years ago.
     pub fn issue_expired(&self, file: &str, names: &[&str]) -> io::Result<Pair> {
         self.sign(file, names, true)
     }

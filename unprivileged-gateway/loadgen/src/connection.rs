@@ -1,7 +1,7 @@
 //! The sending end of an OTLP connection, on hyper alone: gRPC over HTTP/2 with prior knowledge, or OTLP/HTTP over HTTP/1.1.
 //!
-//! A request is a ready-made byte string and an answer is one of three words; nothing is decoded but the status. A connection that broke is opened
-//! again by its next user. Limitation: no TLS, because the load tool only talks to loopback.
+//! A request is a ready-made byte string and a response has one of three outcomes; nothing is decoded but the status. A connection that broke is
+//! opened again by its next user. Limitation: no TLS, because the load tool only connects to loopback.
 
 use crate::send_log::{Outcome, Refusal};
 use crate::wire::{self, Value, messages};

@@ -57,7 +57,7 @@ pub struct Report {
     /// Behind the moment at which a frame was due. Unit: microseconds.
     pub late_p99_us: u64,
     pub late_max_us: u64,
-    /// Frames that one processor could carry in a second, as far as this journey shows.
+    /// Frames that one processor could forward in a second, estimated from this run.
     pub ceiling: u64,
 }
 
@@ -83,7 +83,7 @@ fn open(device: &str) -> io::Result<OwnedFd> {
     let fd = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll)?;
     bind(fd.as_raw_fd(), &address)?;
     setsockopt(&fd, sockopt::RcvBufForce, &SOCKET_BYTES)?;
-    // Until it was bound it received every device.
+    // Discards what it received from all devices before it was bound.
     while recv(fd.as_raw_fd(), &mut [0; 1], MsgFlags::empty()).is_ok() {}
     Ok(fd)
 }
@@ -107,7 +107,7 @@ fn one_way(from: &OwnedFd, to: &OwnedFd, conditions: LinkConditions, stop: &Atom
             }
             let Some(Reverse((due, _, frame))) = delayed.pop() else { break };
             late.saturating_record((now - due).as_micros() as u64);
-            // A device without room drops, as devices do.
+            // A device with a full queue drops the frame.
             match send(to.as_raw_fd(), &frame, MsgFlags::empty()) {
                 Ok(_) => report.carried += 1,
                 Err(_) => report.overflowed += 1,

@@ -1,5 +1,5 @@
 #![forbid(unsafe_code)]
-//! `loadgen report | sink | run | pod-logs | judge | targets | kube | certificates | weather`: the ends of a measurement, each a process of its own.
+//! `loadgen report | sink | run | pod-logs | verify | targets | kube | certificates | emulate-link`: the parts of a measurement, a process each.
 
 use clap::{Args, Parser, Subcommand};
 use loadgen::certificates::Authority;
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
-/// `judge` found lost records.
+/// `verify` found lost records.
 const EXIT_LOST: u8 = 3;
 
 #[derive(Parser)]

@@ -3,7 +3,7 @@
 //! A request is built with the OTLP structs, encoded, and searched for its placeholders; what is left per send is overwriting a few
 //! fixed-width places: the sender and sequence in the body (or in a span's attribute), the time, the trace and span id. So the
 //! generator costs little beside the system it measures. Limitation: the texts repeat after [`VARIANTS`] requests, which flatters
-//! compressors a little, for everyone alike.
+//! compressors a little, equally for all systems.
 
 use crate::Signal;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;

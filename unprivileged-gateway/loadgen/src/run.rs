@@ -384,7 +384,7 @@ impl Worker {
         }
     }
 
-    /// From here on the sequences are taken, and every one ends up in the ledger.
+    /// From here on the sequence numbers are used, and every one ends up in the ledger.
     async fn send(&mut self, mut channel: crate::connection::Channel, round: usize, due: Option<Instant>) {
         let shared = self.shared.clone();
         let template = round % self.templates.len();
@@ -396,7 +396,7 @@ impl Worker {
         let outcome = channel.export(&shared.target, body.clone(), shared.options.timeout).await;
         shared.account(self.sender, from, count, bytes, since, &outcome);
         if let Ok(buffer) = body.try_into_mut() {
-            self.buffer = buffer; // the transport has let go of it: no allocation for the next one
+            self.buffer = buffer; // the transport has released it: no allocation for the next one
         }
         match outcome {
             Outcome::Unanswered(_) => {} // an HTTP/1.1 channel is dropped with its connection; HTTP/2 finds out at `ready`
@@ -447,7 +447,7 @@ fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
         }
         Compression::Zstd => zstd::bulk::compress(bytes, 1),
     };
-    packed.unwrap_or_default() // writing to memory does not fail; an empty request would show at once in the counts
+    packed.unwrap_or_default() // writing to memory does not fail; an empty request would show in the counts
 }
 
 fn unix_ns() -> u64 {

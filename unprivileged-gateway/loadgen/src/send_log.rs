@@ -1,6 +1,6 @@
 //! The sender's log of acknowledged, refused and unanswered sequence numbers.
 //!
-//! JSON, a line each, only ever appended: a header, then runs of sequences with one outcome, then the summary. Neighbouring
+//! JSON, a line each, only ever appended: a header, then runs of sequences with one outcome, then the summary. Adjacent
 //! acknowledged runs of a sender are joined before they are written, so that a saturated run stays small. A killed generator loses the
 //! last second.
 
@@ -15,7 +15,7 @@ use std::path::Path;
 /// How one export call ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// 2xx or gRPC 0: the receiver answers for these records now.
+    /// 2xx or gRPC 0: the receiver is responsible for these records now.
     Acked,
     /// A refusal: the sender still holds the records.
     Refused(Refusal),

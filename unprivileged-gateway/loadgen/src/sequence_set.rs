@@ -2,13 +2,13 @@
 //!
 //! Pages are limited. A number beyond them counts as `untracked`, and such a set gives no verdict.
 
-/// 65,536 ticks, 8 KiB.
+/// 65,536 numbers, 8 KiB.
 const PAGE_BITS: u64 = 65_536;
 const PAGE_WORDS: usize = (PAGE_BITS / 64) as usize;
 /// 2^32 records a sender; the table of pages is then 512 KiB.
 const PAGES_MAX: u64 = 65_536;
 
-/// Pages that all registers of one sink may still take: 32,768 x 8 KiB = 256 MiB, two thousand million records.
+/// Pages that all sets of one sink may still take: 32,768 x 8 KiB = 256 MiB, two thousand million records.
 #[derive(Debug)]
 pub struct Budget(pub u64);
 
@@ -27,7 +27,7 @@ pub struct SequenceSet {
 }
 
 impl SequenceSet {
-    /// Ticks one number.
+    /// Adds one number.
     pub fn insert(&mut self, seq: u64, budget: &mut Budget) {
         let index = seq / PAGE_BITS;
         if index >= PAGES_MAX {
@@ -63,7 +63,7 @@ impl SequenceSet {
         page.is_some_and(|p| p.as_ref().is_some_and(|p| p[(seq % PAGE_BITS / 64) as usize] & 1 << (seq % 64) != 0))
     }
 
-    /// The ticked numbers as half-open runs, ascending.
+    /// The numbers as half-open runs, ascending.
     pub fn runs(&self) -> Vec<(u64, u64)> {
         let mut runs: Vec<(u64, u64)> = Vec::new();
         for (p, page) in self.pages.iter().enumerate() {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticked_numbers_come_back_as_runs_and_twice_is_a_duplicate() {
+    fn inserted_numbers_come_back_as_runs_and_twice_is_a_duplicate() {
         let (mut p, mut budget) = (SequenceSet::default(), Budget::default());
         let numbers: Vec<u64> = (0..130).chain(200..201).chain(65_530..65_545).chain(1_000_000..1_000_064).collect();
         numbers.iter().for_each(|n| p.insert(*n, &mut budget));

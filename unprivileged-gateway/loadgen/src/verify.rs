@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// Runs of lost numbers printed.
 const RUNS_LISTED: usize = 20;
-/// Between two looks at a sink that is still receiving.
+/// Between two polls of a sink that is still receiving.
 const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, PartialEq, Eq)]
@@ -64,8 +64,8 @@ pub fn evaluate(ledger: &SendLog, report: &Report, lane: RecordKind) -> Result<V
         let lost = without(runs, at_sink(sender));
         verdict.acked += count(runs);
         verdict.lost += count(&lost);
-        let room = RUNS_LISTED - verdict.lost_runs.len();
-        verdict.lost_runs.extend(lost.iter().take(room).map(|r| (*sender, r.0, r.1)));
+        let remaining = RUNS_LISTED - verdict.lost_runs.len();
+        verdict.lost_runs.extend(lost.iter().take(remaining).map(|r| (*sender, r.0, r.1)));
     }
     for (sender, runs) in &ledger.refused {
         verdict.refused += count(runs);

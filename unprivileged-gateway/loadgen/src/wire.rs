@@ -37,7 +37,7 @@ impl<'a> Iterator for Fields<'a> {
         }
         let field = self.field();
         if field.is_err() {
-            self.0 = &[]; // the walk is over: what follows cannot be told apart any more
+            self.0 = &[]; // the walk is over: what follows cannot be delimited
         }
         Some(field)
     }

@@ -57,7 +57,7 @@ fn verdict(ledger: &SendLog, sink: &Sink) -> Verification {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sink_that_forgets_exactly_137_records_is_found_out() {
+async fn a_sink_that_loses_exactly_137_records_is_detected() {
     let (sink, scratch) = (sink(Fault { lose: 137, ..Fault::default() }).await, Scratch::new());
     let mut options = Options::new(endpoint(Protocol::Grpc, sink.otlp_grpc), Signal::Logs);
     options.records = Some(20_000);
@@ -174,7 +174,7 @@ async fn other_machines_are_refused_as_targets_and_as_addresses_to_listen_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_that_are_no_push_are_malformed_and_the_sink_lives_on() {
+async fn an_invalid_push_is_malformed_and_the_sink_keeps_running() {
     let sink = sink(Fault::default()).await;
     let client = |path: &'static str, at: Option<SocketAddr>, body: Vec<u8>| {
         tokio::task::spawn_blocking(move || {
@@ -205,16 +205,16 @@ async fn bytes_that_are_no_push_are_malformed_and_the_sink_lives_on() {
 }
 
 #[tokio::test]
-async fn invalid_data_answers_come_and_go() {
+async fn invalid_responses_can_be_turned_on_and_off() {
     let sink = sink(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
     let mut options = Options::new(endpoint(Protocol::Http, sink.otlp_http), Signal::Logs);
     (options.records, options.connections) = (Some(500), 1);
     let (_stop, stopping) = watch::channel(false);
     let begun = Instant::now();
-    let summary = run(options.clone(), stopping.clone()).await.expect("no ledger asked for");
+    let summary = run(options.clone(), stopping.clone()).await.expect("no ledger is written");
     assert_eq!((summary.calls_broken, summary.acked), (5, 0), "{summary:?}");
     sink.fault(Fault::default());
     options.first_sender = 9;
-    assert_eq!(run(options, stopping).await.expect("no ledger asked for").acked, 500);
+    assert_eq!(run(options, stopping).await.expect("no ledger is written").acked, 500);
     assert!(begun.elapsed() < Duration::from_secs(10));
 }

@@ -253,7 +253,7 @@ async fn loki_stores_nothing_of_a_push_over_the_rate_of_its_tenant_or_the_size_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn loki_speaks_only_of_the_last_stream_of_a_push() {
+async fn loki_reports_only_the_last_stream_of_a_push() {
     let limits = settings::Loki {
         per_stream_rate_limit: 100 << 10,
         per_stream_rate_limit_burst: 300 << 10,
@@ -422,7 +422,7 @@ async fn call(sink: &Sink, encoding: &str, request: &[u8]) -> (String, String, O
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tempo_packs_its_answer_as_the_request_was_and_refuses_ids_over_grpc() {
+async fn tempo_compresses_its_answer_as_the_request_was_and_refuses_ids_over_grpc() {
     let sink = sink(Settings::default()).await;
     for (encoding, flag) in [("identity", 0), ("gzip", 1), ("zstd", 1)] {
         assert_eq!(call(&sink, encoding, &record(&GOOD_SPAN)).await, ("0".into(), String::new(), Some(flag)));

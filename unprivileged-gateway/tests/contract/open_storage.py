@@ -2,7 +2,7 @@
 
     open_storage.py GATEWAY [PROBE] [--with FOLDER] [--only NAME]
 
-Each archive below ./964a084/storage is unpacked, the given gateway is started on it as its manifest says, beside backends that record, and then:
+Each archive below ./964a084/storage is unpacked, the given gateway is started on it as its manifest specifies, with recording backends, and then:
 - what waited for a backend arrives there, each record exactly once;
 - what a backend already had comes again only if the earlier gateway was killed, and at most once;
 - what was in quarantine is listed, and arrives when it is replayed.

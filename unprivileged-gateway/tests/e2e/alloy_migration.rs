@@ -68,7 +68,7 @@ fn convert(folder: &Path, alloy: &str, code: i32) -> PathBuf {
     new
 }
 
-/// Alloy's words, as its chart writes them, with the new file in place of the old.
+/// Alloy's command line, as its chart writes it, with the new file in place of the old.
 fn copied_line(setup: &Setup, file: &Path) -> Vec<String> {
     let words = [
         shown(&binary("gateway")).to_owned(),
@@ -134,7 +134,7 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
             .replace("0.0.0.0:4317", &setup.grpc.to_string())
             .replace("0.0.0.0:4318", &setup.otlp_http.to_string());
         let mut line = copied_line(&setup, &convert(setup.scratch.path(), &alloy, 0));
-        // As Alloy's chart has it: members meet at the port of the page.
+        // As in Alloy's chart: members gossip over the admin port.
         line.push("--cluster.enabled=true".to_owned());
         line.push(format!("--cluster.join-addresses={}", listeners[1 - n]));
         line.push(format!("--cluster.node-name={}", setup.name));
@@ -147,7 +147,7 @@ async fn alloys_gateway_is_converted_and_two_of_it_share_the_targets() {
     wait_for("both see both", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
     let wanted: BTreeSet<String> = fixture.generated().map(|at| format!("http://{at}/metrics")).collect();
     wait_for("each target is on one list, and each list has some", TIMEOUT, || {
-        let lists = members.each_ref().map(Member::asks);
+        let lists = members.each_ref().map(Member::scraped_urls);
         let requested: BTreeSet<String> = lists.iter().flatten().cloned().collect();
         let once = lists.iter().map(Vec::len).sum::<usize>() == TARGETS;
         (once && requested == wanted && lists.iter().all(|list| !list.is_empty())).then_some(())

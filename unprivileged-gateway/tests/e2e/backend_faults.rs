@@ -55,7 +55,7 @@ async fn a_backend_that_is_out_of_quota_is_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn invalid_data_is_not_taken_for_a_yes() {
+async fn an_invalid_response_does_not_count_as_success() {
     let _guard = shared().await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::OddStatus), ..Fault::default() }).await;
     waits_and_delivers(Fault { invalid: Some(InvalidResponse::Close), ..Fault::default() }).await;
@@ -133,7 +133,7 @@ async fn a_stream_over_its_limit_does_not_hold_up_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stalled_backend_is_not_felt_by_senders() {
+async fn a_stalled_backend_does_not_slow_senders() {
     let _guard = alone().await;
     let sink = sink().await;
     sink.fault(Fault { stall: true, ..Fault::default() });

@@ -23,7 +23,7 @@ const TARGETS: usize = 1000;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A member that was killed is known to be gone by all others within this time.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
-/// A member that leaves is known to be gone far sooner than a death can be found out, which takes four seconds. How soon is printed, not checked.
+/// A member that leaves is known to be gone far sooner than a crash is detected, which takes four seconds. How soon is printed, not checked.
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
@@ -70,7 +70,7 @@ impl Member {
     }
 
     /// URLs that this member scrapes.
-    pub(super) fn asks(&self) -> Vec<String> {
+    pub(super) fn scraped_urls(&self) -> Vec<String> {
         let targets = get(self.setup.http, "/api/v1/targets?state=active");
         let targets = targets["data"]["activeTargets"].as_array().expect("a list").iter();
         targets.map(|target| target["scrapeUrl"].as_str().unwrap_or_default().to_owned()).collect()
@@ -103,7 +103,7 @@ fn agree(members: &[Member]) {
     let mut last = 0;
     wait_for("each target is on one list", TIMEOUT, || {
         let mut requested = BTreeMap::<String, usize>::new();
-        members.iter().flat_map(Member::asks).for_each(|url| *requested.entry(url).or_default() += 1);
+        members.iter().flat_map(Member::scraped_urls).for_each(|url| *requested.entry(url).or_default() += 1);
         last = requested.len();
         (requested.len() == TARGETS && requested.values().all(|times| *times == 1)).then_some(())
     });
@@ -182,14 +182,14 @@ async fn join_kill_leave_each_of_a_thousand_targets_has_one_owner() {
     let (code, text) = send_request(&["peers"]);
     assert!(members.iter().all(|member| text.contains(&member.setup.name)), "{text}");
     assert!(code == Some(1) && text.contains("1 of the addresses behind cluster.join did not answer"), "{text}");
-    let url = members[1].asks().remove(0);
+    let url = members[1].scraped_urls().remove(0);
     let instance = url.trim_start_matches("http://").trim_end_matches("/metrics");
     let (code, text) = send_request(&["owner", &format!("{{instance=\"{instance}\"}}")]);
     assert!(code == Some(0) && text.contains(&members[1].setup.name) && text.contains(&url), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_alone() {
+async fn members_join_over_the_admin_port_and_one_with_another_key_stays_alone() {
     let _guard = shared().await;
     let stored = e2e::Scratch::default();
     let (key, other) = (stored.path().join("key"), stored.path().join("other"));
@@ -212,10 +212,10 @@ async fn over_the_port_of_the_page_members_meet_and_one_with_another_key_stays_a
     // `localhost` may have one address or two.
     let alone = "ready; alone in the cluster, but ";
     let reports = || http::get(foreign.setup.http, "/-/ready").ok().filter(|answer| answer.text().starts_with(alone));
-    wait_for("the third says that it is alone", TIMEOUT, reports);
+    wait_for("the third reports that it is alone", TIMEOUT, reports);
     assert_eq!(foreign.sees(), BTreeSet::from(["n3".to_owned()]));
     let log = || std::fs::read_to_string(members[0].setup.stderr_path()).unwrap_or_default();
-    wait_for("the first says why", TIMEOUT, || {
+    wait_for("the first reports why", TIMEOUT, || {
         log().contains("compare the contents of `cluster.key_file`").then_some(())
     });
 }
@@ -245,7 +245,7 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
         start(5, &format!("'{}'", names[3])),
     ];
     members.iter_mut().for_each(Member::wait);
-    wait_for("all have looked in vain", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
+    wait_for("all have failed to resolve", TIMEOUT, || names.iter().all(|name| dns.was_requested(name)).then_some(()));
     assert!(members.iter().all(|member| member.sees().len() <= 1), "no member can have met another");
     // Several are behind each name, and nothing listens at the first.
     let (unreachable_address, first) = (at(99), at(1));
@@ -260,49 +260,49 @@ async fn members_are_found_by_every_kind_of_name_once_dns_knows_them() {
     wait_for("all see all", TIMEOUT, || members.iter().all(|member| member.sees() == all).then_some(()));
 }
 
-/// `ip` with these words. Errors: what it printed.
+/// Runs `ip` with these arguments. Errors: what it printed.
 fn ip(words: &str) -> Result<(), String> {
     let reported = Command::new("ip").args(words.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
     let error = String::from_utf8_lossy(&reported.stderr).trim().to_owned();
     if reported.status.success() { Ok(()) } else { Err(format!("ip {words}: {error}")) }
 }
 
-/// Rooms (network namespaces) in two houses with one cable between them, and a second network on which this scenario looks in.
+/// Network namespaces on two bridges with one link between them, and a second network from which this scenario queries them.
 struct NetworkNamespaces {
     id: String,
 }
 
 impl NetworkNamespaces {
-    /// Room `n` (from 0) gossips at 10.77.0.N+1 and is looked at 10.78.0.N+1. Errors: why this machine has no such rooms.
-    fn build(rooms: usize) -> Result<NetworkNamespaces, String> {
+    /// Namespace `n` (from 0) gossips at 10.77.0.N+1 and is queried at 10.78.0.N+1. Errors: why this machine cannot create them.
+    fn build(count: usize) -> Result<NetworkNamespaces, String> {
         let network = NetworkNamespaces { id: format!("bh{}", std::process::id() % 10_000) };
         let id = &network.id;
         ip(&format!("netns add {id}x"))?;
-        for fixture in ["left", "right"] {
-            ip(&format!("-n {id}x link add name {fixture} type bridge"))?;
-            ip(&format!("-n {id}x link set {fixture} up"))?;
+        for bridge in ["left", "right"] {
+            ip(&format!("-n {id}x link add name {bridge} type bridge"))?;
+            ip(&format!("-n {id}x link set {bridge} up"))?;
         }
         ip(&format!("-n {id}x link add name cable type veth peer name elbac"))?;
-        for (end, fixture) in [("cable", "left"), ("elbac", "right")] {
-            ip(&format!("-n {id}x link set {end} master {fixture}"))?;
+        for (end, bridge) in [("cable", "left"), ("elbac", "right")] {
+            ip(&format!("-n {id}x link set {end} master {bridge}"))?;
             ip(&format!("-n {id}x link set {end} up"))?;
         }
         ip(&format!("link add name {id}w type bridge"))?;
         ip(&format!("addr add 10.78.0.254/24 dev {id}w"))?;
         ip(&format!("link set {id}w up"))?;
-        for n in 0..rooms {
-            let (room, fixture) = (format!("{id}r{n}"), if n < rooms / 2 { "left" } else { "right" });
-            ip(&format!("netns add {room}"))?;
-            ip(&format!("-n {room} link set lo up"))?;
-            ip(&format!("link add name {id}g{n} netns {id}x type veth peer name gossip netns {room}"))?;
-            ip(&format!("link add name {id}v{n} type veth peer name view netns {room}"))?;
-            ip(&format!("-n {id}x link set {id}g{n} master {fixture}"))?;
+        for n in 0..count {
+            let (namespace, bridge) = (format!("{id}r{n}"), if n < count / 2 { "left" } else { "right" });
+            ip(&format!("netns add {namespace}"))?;
+            ip(&format!("-n {namespace} link set lo up"))?;
+            ip(&format!("link add name {id}g{n} netns {id}x type veth peer name gossip netns {namespace}"))?;
+            ip(&format!("link add name {id}v{n} type veth peer name view netns {namespace}"))?;
+            ip(&format!("-n {id}x link set {id}g{n} master {bridge}"))?;
             ip(&format!("-n {id}x link set {id}g{n} up"))?;
             ip(&format!("link set {id}v{n} master {id}w"))?;
             ip(&format!("link set {id}v{n} up"))?;
             for (device, net) in [("gossip", 77), ("view", 78)] {
-                ip(&format!("-n {room} addr add 10.{net}.0.{}/24 dev {device}", n + 1))?;
-                ip(&format!("-n {room} link set {device} up"))?;
+                ip(&format!("-n {namespace} addr add 10.{net}.0.{}/24 dev {device}", n + 1))?;
+                ip(&format!("-n {namespace} link set {device} up"))?;
             }
         }
         Ok(network)
@@ -337,11 +337,11 @@ async fn partition_heal_each_side_works_alone_and_both_find_together_again() {
     // Nothing listens there: only ownership is tested.
     let list: Vec<String> = (1..=TARGETS).map(|port| format!("\"127.0.0.1:{port}\"")).collect();
     std::fs::write(&file, format!("[ {{ \"targets\": [ {} ] }} ]", list.join(", "))).expect("a file");
-    let room = |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, 0, n as u8 + 1]), port);
+    let address_of = |net: u8, n: usize, port: u16| SocketAddr::new(IpAddr::from([10, net, 0, n as u8 + 1]), port);
     let start = |n: usize| {
-        let seeds = [room(77, 0, 7946), room(77, MEMBERS - 1, 7946)];
-        let mut setup = setup(&format!("n{}", n + 1), room(77, n, 7946), &seeds, &key, &file);
-        setup.http = room(78, n, 12345);
+        let seeds = [address_of(77, 0, 7946), address_of(77, MEMBERS - 1, 7946)];
+        let mut setup = setup(&format!("n{}", n + 1), address_of(77, n, 7946), &seeds, &key, &file);
+        setup.http = address_of(78, n, 12345);
         let command: Vec<String> = ["ip", "netns", "exec", &format!("{}r{n}", network.id)].map(str::to_owned).into();
         let gateway = setup.spawn(&[command, setup.command()].concat());
         Member { setup, gateway }

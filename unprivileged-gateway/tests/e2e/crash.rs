@@ -20,7 +20,7 @@ const AGAIN_SLACK: u64 = 20_000;
 /// Records a second of each signal.
 const RATE: f64 = 4_000.0;
 
-/// How many records a sink had received at past moments: the yardstick for duplicates.
+/// How many records a sink had received at past moments, from which the allowed duplicates are computed.
 struct ReceiveRate {
     samples: Arc<Mutex<Vec<(Instant, u64)>>>,
     task: tokio::task::JoinHandle<()>,

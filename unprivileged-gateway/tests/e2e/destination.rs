@@ -64,7 +64,7 @@ async fn a_renamed_destination_continues_where_the_old_one_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_destination_starts_now_or_at_the_oldest_record_as_it_says() {
+async fn a_new_destination_starts_now_or_at_the_oldest_record_as_configured() {
     let _guard = shared().await;
     let (old, now, oldest) = (sink().await, sink().await, sink().await);
     let setup = Setup::default().loki("old", old.loki, "");

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The issue: "refusals with RetryInfo within a second".
+/// Refusals with RetryInfo must come within a second.
 const REFUSED_WITHIN_US: u64 = 1_000_000;
 
 fn assert_refused_politely(sent: &Sent, code: u16) {
     let s = &sent.summary;
     assert!(s.calls_refused > 0 && s.calls_broken == 0, "{s:?}");
     assert_eq!(s.refusals_by_code.keys().copied().collect::<Vec<_>>(), [code], "{s:?}");
-    assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal says when to come back: {s:?}");
+    assert_eq!(s.refused_with_retry, s.calls_refused, "every refusal has a retry delay: {s:?}");
     assert!(s.refused_latency_us.max <= REFUSED_WITHIN_US, "{:?}", s.refused_latency_us);
 }
 
@@ -41,7 +41,7 @@ async fn a_full_storage_refuses_within_a_second_and_keeps_nothing_it_refused() {
         sink.fault(Fault::default());
         let v = sent.verdict(&sink);
         assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
-        wait_for("ready again once there is room", Duration::from_secs(20), || gateway.ready().then_some(()));
+        wait_for("ready again once there is space", Duration::from_secs(20), || gateway.ready().then_some(()));
         let again = Load::new(&setup, protocol, Signal::Logs).records(2_000).send().await;
         again.assert_complete_and_once(&sink);
         println!(
@@ -105,7 +105,7 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
         Err(why) => return skip("a_full_disk_refuses_and_recovers_and_loses_nothing", &why),
     };
     setup.storage = disk.at.join("wal");
-    setup.storage_max = "1GiB".into(); // a promise the disk cannot keep
+    setup.storage_max = "1GiB".into(); // more than the disk holds
     sink.fault(Fault { stall: true, ..Fault::default() });
     let mut gateway = setup.start();
     let load = Load::new(&setup, Protocol::Grpc, Signal::Logs).rate(60_000.0, 12.0);
@@ -118,7 +118,7 @@ async fn a_full_disk_refuses_and_recovers_and_loses_nothing() {
     sink.fault(Fault::default());
     let v = sent.verdict(&sink);
     assert_eq!((v.lost, v.stored_though_refused), (0, 0), "{v:?}");
-    wait_for("ready again once there is room", Duration::from_secs(30), || gateway.ready().then_some(()));
+    wait_for("ready again once there is space", Duration::from_secs(30), || gateway.ready().then_some(()));
     let again = Load::new(&setup, Protocol::Grpc, Signal::Logs).records(2_000).send().await;
     again.assert_complete_and_once(&sink);
     drop(gateway);

@@ -63,7 +63,7 @@ fn loads(edge: &Setup) -> Vec<Sending> {
     pairs.map(load).into()
 }
 
-/// Until the edge has marked as delivered everything; its ledger adds up.
+/// Waits until the edge has delivered everything; its ledger adds up.
 fn settled(edge: &Gateway) {
     let ledger = wait_for("the edge holds nothing back", TIMEOUT, || {
         Some(edge.destination("edge", "core")).filter(|d| d.waiting == 0 && d.accepted > 0)
@@ -195,7 +195,7 @@ async fn edge_core_cut() {
     }
     settled(&here);
     let took = begun.elapsed().as_secs();
-    // A new start connects immediately, where the old one may have learned to wait for a minute.
+    // A new process connects immediately, where the old one may have backed off for a minute.
     let there = again(&core, there, false);
     sink.fault(Fault::default());
     for (kind, name) in [("loki", "logs"), ("otlp", "tempo")] {
@@ -236,7 +236,7 @@ async fn an_edge_goes_to_another_core_when_its_own_drains() {
     let own = wait_for("a core has the edge", TIMEOUT, || cores.iter().position(sits));
     wait_for("records flow", TIMEOUT, || Some(()).filter(|()| here.destination("edge", "core").sent > 500));
     let begun = Instant::now();
-    // Both names stay in the book for a while, as they do where DNS is slower than a rollout.
+    // Both addresses stay in DNS for a while, as they do where DNS is slower than a rollout.
     let (status, _) = cores.remove(own).terminate();
     assert!(status.success());
     wait_for("the other one has it", Duration::from_secs(10), || Some(()).filter(|()| sits(&cores[0])));

@@ -59,6 +59,6 @@ async fn an_api_that_is_away_holds_readiness_for_ten_seconds_and_nothing_else() 
         });
     });
     let log = std::fs::read_to_string(setup.stderr_path()).expect("its log");
-    assert_eq!(log.matches("cannot be reached").count(), 1, "said once:\n{log}");
+    assert_eq!(log.matches("cannot be reached").count(), 1, "logged once:\n{log}");
     assert_eq!(log.matches("answers again").count(), 1, "{log}");
 }

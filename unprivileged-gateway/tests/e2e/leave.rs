@@ -100,7 +100,7 @@ async fn a_gateway_that_leaves_hands_over_what_its_backend_would_not_take() {
     ));
 }
 
-/// Only the StatefulSet knows whether SIGTERM means "back soon" or "never again".
+/// Only the StatefulSet shows whether SIGTERM means a restart or a scale-down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over() {
     let _guard = shared().await;
@@ -146,7 +146,7 @@ async fn a_replica_that_is_wanted_keeps_its_log_and_a_surplus_one_hands_it_over(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_goes_with_its_gateway_does_not_go_in_silence() {
+async fn data_on_an_ephemeral_disk_is_not_lost_silently() {
     let _guard = shared().await;
     let unreachable_address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let setup = Setup::default().loki("logs", Some(unreachable_address), "");
@@ -161,7 +161,7 @@ async fn a_disk_that_goes_with_its_gateway_does_not_go_in_silence() {
 
 /// No operator could read the quarantine of a disk that is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_refused_permanently_outlives_a_disk_that_goes_with_its_gateway() {
+async fn quarantined_records_outlive_an_ephemeral_disk() {
     let _guard = shared().await;
     let sink = sink().await;
     let (_stored, [stays, goes]) = pair(["stays", "goes"], &sink);

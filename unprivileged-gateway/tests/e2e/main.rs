@@ -1,7 +1,7 @@
 #![forbid(unsafe_code)]
 //! Capability tests: short scenarios with the real gateway, one file a capability.
 //!
-//! Scenarios whose clock matters run alone, the others side by side. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
+//! Scenarios whose clock matters run alone, the others concurrently. `BULKHEAD_KILLS` sets the rounds of the kill scenario,
 //! `BULKHEAD_CUTS` those of the path between gateways, `BULKHEAD_CHANGES` how often members of a cluster come and go;
 //! `BULKHEAD_PYROSCOPE_BIN` names a real backend; each part that does not run prints `SKIP name: reason`.
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBERS: usize = 6;
-/// A death is known to all within this time. A farewell is known far sooner than a death can be found out, which takes four seconds; how soon is
-/// printed, not checked: this may be a busy machine.
+/// A crash is known to all within this time. A leave is known far sooner than a crash is detected, which takes four seconds; how soon is printed, not
+/// checked: this may be a busy machine.
 const KILLED_KNOWN: Duration = Duration::from_secs(10);
 const LEFT_KNOWN: Duration = Duration::from_secs(2);
 /// After every member knows, each target has one owner within this time.
@@ -27,7 +27,7 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// A member that gossips over the port of its page and knows two others.
+/// A member that gossips over its admin port and knows two others.
 fn member(n: usize, pages: &[SocketAddr], more: &str) -> Setup {
     let (one, two) = (pages[(n + 1) % pages.len()], pages[0]);
     let extra =
@@ -45,9 +45,9 @@ fn met(members: &[Member]) {
 }
 
 /// Targets without an owner, and targets with two.
-fn astray(members: &[Member], targets: usize) -> (usize, usize) {
+fn misassigned(members: &[Member], targets: usize) -> (usize, usize) {
     let mut owners = BTreeMap::<String, usize>::new();
-    members.iter().flat_map(Member::asks).for_each(|url| *owners.entry(url).or_default() += 1);
+    members.iter().flat_map(Member::scraped_urls).for_each(|url| *owners.entry(url).or_default() += 1);
     (targets - owners.len(), owners.values().filter(|owners| **owners > 1).count())
 }
 
@@ -63,9 +63,9 @@ async fn each_target_has_one_owner_through_joins_leaves_and_crashes() {
     met(&members);
     let (mut killed, mut left, mut unreachable_address, mut two, mut looks) = (Vec::new(), Vec::new(), 0, 0, 0);
     let mut look = |members: &[Member]| {
-        // The promise itself is a time: by then, not sooner, every target has one owner.
+        // The guarantee is a deadline: by then, not sooner, every target has one owner.
         std::thread::sleep(HANDED_OVER);
-        let (none, several) = astray(members, TARGETS);
+        let (none, several) = misassigned(members, TARGETS);
         (unreachable_address, two, looks) = (unreachable_address + none, two + several, looks + 1);
     };
     // One goes, by force or gracefully, and comes again: two changes.
@@ -106,14 +106,14 @@ struct Tally {
     /// Moments at which a target should have been scraped, and that are not there; of all, and of the worst target.
     missing: usize,
     worst: usize,
-    /// Moments at which two have scraped: their samples are closer together than any timetable.
+    /// Moments at which two members have scraped: their samples are closer together than any schedule allows.
     twice: usize,
     down: usize,
     /// The phase of the scenario in which ticks are missing.
     when: BTreeMap<&'static str, usize>,
 }
 
-/// Parts of the story, each with the Unix milliseconds at which it begins.
+/// Phases of the scenario, each with the Unix milliseconds at which it begins.
 type Parts = Vec<(i64, &'static str)>;
 
 impl Tally {
@@ -158,7 +158,7 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
     let stored = e2e::Scratch::default();
     let file = stored.path().join("targets.json");
     std::fs::write(&file, fixture.file_sd().to_string()).expect("a file");
-    // One receiver takes late samples, as we advise; the other is as Prometheus comes.
+    // One receiver takes late samples, as we advise; the other has Prometheus' defaults.
     let receive =
         |name: &str, config: &str| Prometheus::start(&binary, &stored.path().join(name), config, local(free_port()));
     let patient = receive("patient", "storage: { tsdb: { out_of_order_time_window: 30m } }\n");
@@ -231,13 +231,13 @@ async fn two_become_six_and_two_again_and_the_receiver_lacks_nothing() {
         refused.push(quarantined(&gateway));
     }
     let tally = look("when their logs are sent");
-    // A receiver without that window refuses what comes late: it is no secret where that went.
+    // A receiver without that window rejects late samples; they must show in quarantine.
     refused.extend(members.iter().map(|member| quarantined(&member.gateway)));
     print_line(&format!(
         "2-6-2 members, {count} targets: records in quarantine (patient, strict), leaving nodes first: {refused:?}"
     ));
     assert_eq!(tally.targets, count);
-    // The promise is one moment a move; a machine that left scrapes out has broken it already.
+    // The guarantee is one missed scrape a move; a busy machine that skipped scrapes may add one.
     let most = if left_out.values().all(|count| *count == 0) { 1 } else { 2 };
     assert!(tally.worst <= most && tally.missing * 20 <= tally.samples, "{tally:?} {left_out:?}");
 }

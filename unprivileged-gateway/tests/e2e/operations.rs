@@ -23,7 +23,7 @@ impl Systemd {
     fn receive(&self, wanted: &str) -> String {
         let mut bytes = [0; 1024];
         loop {
-            let length = self.0.recv(&mut bytes).unwrap_or_else(|e| panic!("systemd waited for {wanted} in vain: {e}"));
+            let length = self.0.recv(&mut bytes).unwrap_or_else(|e| panic!("systemd did not receive {wanted}: {e}"));
             let reported = String::from_utf8_lossy(&bytes[..length]);
             if reported.lines().any(|line| line == wanted) {
                 return reported.into_owned();
@@ -32,7 +32,7 @@ impl Systemd {
     }
 }
 
-/// A gateway started as systemd starts it, with its ear.
+/// The notification socket, and the command that starts a gateway as systemd does.
 fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
     let path = setup.scratch.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket in the scenario's folder");
@@ -43,13 +43,13 @@ fn under_systemd(setup: &Setup) -> (Systemd, Vec<String>) {
 }
 
 #[tokio::test]
-async fn systemd_hears_when_it_serves_that_it_lives_and_when_it_ends() {
+async fn systemd_is_notified_of_readiness_liveness_and_shutdown() {
     let _guard = shared().await;
     let setup = Setup::default().loki("logs", sink().await.loki, "");
     let (systemd, command) = under_systemd(&setup);
     let gateway = setup.spawn(&command);
     let reported = systemd.receive("READY=1");
-    assert!(gateway.ready(), "it said so, and does not serve");
+    assert!(gateway.ready(), "it reported readiness, and does not serve");
     assert!(reported.contains(&format!("STATUS=serving; the page is at {}", setup.http)), "{reported}");
     systemd.receive("WATCHDOG=1");
     systemd.receive("WATCHDOG=1");
@@ -67,7 +67,7 @@ fn gateway(setup: &Setup, words: &[&str]) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_support_archive_lists_its_sheets_and_holds_no_secret_whatever_way_it_came() {
+async fn a_support_archive_lists_its_files_and_holds_no_secret_from_any_source() {
     let _guard = shared().await;
     let sink = sink().await;
     let file = |setup: &Setup, name: &str| {

@@ -153,7 +153,7 @@ async fn windows_reach_pyroscope_through_an_outage_a_kill_and_a_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_sdk_pushes_survives_a_kill_and_arrives_in_its_own_words() {
+async fn a_push_of_an_sdk_survives_a_kill_and_arrives_unchanged() {
     let _guard = shared().await;
     let sink = sink().await;
     let setup = setup(sink.pyroscope.expect("a listener"));

@@ -56,7 +56,7 @@ fn samples(at: SocketAddr, selector: &str) -> Vec<(i64, f64)> {
     rows.iter().filter_map(one).collect()
 }
 
-/// The same as the gateway's own page has it.
+/// The same from the gateway's local view.
 fn shown(setup: &Setup, name: &str, job: &str) -> Vec<(i64, f64)> {
     let path = format!("/api/v1/query_range?query={name}%7Bjob=%22{job}%22%7D&max_points=5000");
     let answer = http::get(setup.http, &path).expect("the admin port answers").json();
@@ -93,7 +93,7 @@ send: {{ remote_write: {{ prometheus: {{ url: \"http://{at}/api/v1/write\", exte
     gateway.kill();
     let gateway: Gateway = setup.start();
     let _prometheus = start(&folder, at, scenario).expect("it started before");
-    // The page reads its window again after a start.
+    // The local view reads its window again after a start.
     let all = |job: &str| shown(&setup, "up", job).iter().any(|(at_ms, _)| *at_ms >= last);
     wait_for("the page", TIMEOUT, || (all("host") && all("bulkhead")).then_some(()));
     // Each target's samples come in order, and one target's may come before another's.

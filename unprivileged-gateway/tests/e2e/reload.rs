@@ -26,7 +26,7 @@ fn check(setup: &Setup) -> (Option<i32>, String) {
     (out.status.code(), String::from_utf8_lossy(&out.stderr).into_owned())
 }
 
-/// Does `change` and waits until the gateway shows in its status that it has met it.
+/// Does `change` and waits until the gateway's status shows that it has noticed.
 pub(super) fn noticed(gateway: &Gateway, field: &str, change: impl FnOnce()) {
     let before = gateway.status()["config"][field].clone();
     change();
@@ -53,12 +53,12 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
     setup.write();
     let answer = post(&setup);
     assert_eq!((answer.status, answer.text().contains("send.loki.moving")), (200, true), "{}", answer.text());
-    // Accepted after the answer: promised to both.
+    // Accepted after the reload has returned, so both destinations must get it.
     let late = Load::new(&setup, Protocol::Http, Kind::Logs).rate(1_000.0, 120.0).begin();
 
     tokio::task::block_in_place(|| {
         for round in 1..=5 {
-            // Bad: refused in the words of `gateway check`, shown everywhere, and nothing changes.
+            // Bad: refused with the message of `gateway check`, shown everywhere, and nothing changes.
             setup.extra = "memory: { budgte: 1MiB }\n".into();
             setup.write();
             let (refused, (code, reported)) = (post(&setup), check(&setup));
@@ -90,7 +90,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
             assert_eq!(answer.text(), "loaded; changed: receive.otlp\n");
             more_at(&steady);
 
-            // Good, by nothing but the file: it is taken out, keeps its place, and gets what it missed when it is back.
+            // Good, by a file change alone: the destination is removed, keeps its cursor, and gets what it missed when it is back.
             let row = setup.loki.pop().expect("two destinations");
             noticed(&gateway, "loaded_ms", || drop(setup.write()));
             assert!(!gateway.destination("loki", "moving").configured);
@@ -117,7 +117,7 @@ async fn twenty_reloads_good_and_bad_lose_no_record_and_repeat_none_of_an_unchan
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_signal_that_nothing_took_is_served_after_a_reload_and_walls_wait_for_a_restart() {
+async fn a_reload_serves_a_new_signal_and_restart_only_settings_wait_for_a_restart() {
     let _guard = shared().await;
     let sink = sink().await;
     let setup = Setup::default().loki("logs", sink.loki, "");

@@ -51,12 +51,12 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other
     let _guard = alone().await;
     let all = rounds("BULKHEAD_TARGETS", TARGETS) as usize;
     // Three of ten accept a request and never respond.
-    let (mute, good) = (all * 3 / 10, all - all * 3 / 10);
+    let (silent_count, good) = (all * 3 / 10, all - all * 3 / 10);
     let (interval, timeout, turns) = if all > 1000 { (30, 10, 3) } else { (2, 1, 6) };
     let max_wait = TIMEOUT + Duration::from_secs(interval * turns);
     let (fixture, silent) = (fixture(good).await, silence().await);
     let mut list = fixture.file_sd();
-    let silents = (0..mute).map(|n| {
+    let silents = (0..silent_count).map(|n| {
         json!({ "targets": [silent], "labels": { "instance": format!("silent-{n}"), "__metrics_path__": format!("/{n}") } })
     });
     list.as_array_mut().expect("a list").extend(silents);
@@ -66,34 +66,36 @@ async fn targets_that_never_answer_are_down_with_their_reason_and_delay_no_other
     let job = format!("web: {{ paths: [ '{}' ], interval: {interval}s, timeout: {timeout}s }}", file.display());
     setup.extra = format!("scrape: {{ files: {{ {job} }} }}\nlocal_view: {{}}\n");
     let gateway = setup.start();
-    wait_for("every target has been asked", max_wait, || Some(()).filter(|()| health(&setup) == (good, mute)));
+    wait_for("every target has been scraped", max_wait, || {
+        Some(()).filter(|()| health(&setup) == (good, silent_count))
+    });
 
     let down = get(setup.http, "/api/v1/targets?health=down&limit=1&search=silent-7");
     let first = &down["data"]["activeTargets"][0];
     assert_eq!(first["lastError"], format!("timed out after {timeout}s: connected, but no answer began"));
     assert_eq!(first["owner"], "e2e");
-    // The page holds 50,000 series.
+    // The local view holds 50,000 series.
     if all <= 1000 {
         let up = get(setup.http, "/api/v1/query_range?query=up%7Binstance=%22silent-7%22%7D");
         assert_eq!(up["series"][0]["points"][0][1], 0.0, "{up}");
     }
 
-    let visits = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
-    wait_for("some rounds", max_wait, || Some(()).filter(|()| visits().requests > turns * good as u64));
-    let visits = visits();
+    let scrapes = || fixture.report(Duration::from_secs(interval)).remove("Bulkhead").unwrap_or_default();
+    wait_for("some rounds", max_wait, || Some(()).filter(|()| scrapes().requests > turns * good as u64));
+    let scrapes = scrapes();
     if all > 1000 {
-        print_line(&format!("{good} targets answer, {mute} do not: {visits:?}"));
+        print_line(&format!("{good} targets answer, {silent_count} do not: {scrapes:?}"));
     }
     // `make bench` measures the real lateness.
-    assert!(visits.late_p99_ms < 500.0, "{visits:?}");
-    assert_eq!(health(&setup), (good, mute));
+    assert!(scrapes.late_p99_ms < 500.0, "{scrapes:?}");
+    assert_eq!(health(&setup), (good, silent_count));
 
     let config = setup.write();
     let verb = Command::new(binary("gateway")).args(["targets", "--health", "down", "-c"]).arg(config).output();
     let verb = verb.expect("the verb runs");
     let text = String::from_utf8_lossy(&verb.stdout).into_owned();
     assert_eq!(verb.status.code(), Some(1), "something is down: {text}{}", String::from_utf8_lossy(&verb.stderr));
-    assert_eq!(text.matches("no answer began").count(), mute, "{text}");
+    assert_eq!(text.matches("no answer began").count(), silent_count, "{text}");
     let (status, took) = gateway.terminate();
     assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}: nothing waits for the silent");
 }

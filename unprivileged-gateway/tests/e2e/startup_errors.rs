@@ -39,12 +39,12 @@ async fn a_path_that_cannot_be_written_ends_with_74_and_is_named() {
 }
 
 #[tokio::test]
-async fn memory_that_calls_itself_a_disk_is_refused_with_74() {
+async fn storage_in_memory_is_refused_with_74() {
     let _guard = shared().await;
     let shm = Path::new("/dev/shm");
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     if !mounts.lines().any(|l| l.split(' ').nth(1) == Some("/dev/shm") && l.contains(" tmpfs ")) {
-        return skip("memory_that_calls_itself_a_disk_is_refused_with_74", "/dev/shm is no tmpfs here");
+        return skip("storage_in_memory_is_refused_with_74", "/dev/shm is no tmpfs here");
     }
     let folder = tempfile::tempdir_in(shm).expect("a folder in /dev/shm");
     let mut setup = setup().await;

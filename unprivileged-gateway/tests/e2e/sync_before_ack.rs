@@ -78,7 +78,7 @@ fn is_send(call: &str) -> bool {
 }
 
 /// Every answer to a request has, since that request, a write to the log and after that a sync of it. Gives how many have and how
-/// many have not; an answer without a request before it is some other page's.
+/// many have not; a response without an OTLP request before it belongs to another endpoint.
 fn evaluate(events: &[Event]) -> (usize, usize) {
     let (mut requested, mut written, mut synced, mut good, mut bad) = (false, false, false, 0, 0);
     for event in events {

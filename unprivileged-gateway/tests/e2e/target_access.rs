@@ -107,10 +107,10 @@ async fn forward(mut socket: TcpStream, job_report: Arc<Mutex<Vec<String>>>) -> 
 }
 
 /// A family in Prometheus' protobuf form, as a target that declares `text/plain`.
-fn liar() -> Script {
+fn wrong_format() -> Script {
     let family = b"\x0a\x07a_total\x18\x00\x22\x0b\x1a\x09\x09\x00\x00\x00\x00\x00\x00\xf0\x3f";
     let body = [&[family.len() as u8], &family[..]].concat();
-    Script::read("liar", &format!("=== text base64\n{}\n", base64_encode(&body)), 0).expect("a script")
+    Script::read("wrong_format", &format!("=== text base64\n{}\n", base64_encode(&body)), 0).expect("a script")
 }
 
 /// Health and last error of every job's only target. `localhost` may have a second address, [::1], where nothing listens.
@@ -126,11 +126,12 @@ fn health(setup: &Setup) -> BTreeMap<String, (String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_alone() {
+async fn targets_behind_names_proxies_and_certificates_answer_and_a_wrong_format_fails_alone() {
     let _guard = shared().await;
-    let options = targets::Options { count: 1, series: 20, scripts: vec![liar()], ..targets::Options::default() };
+    let options =
+        targets::Options { count: 1, series: 20, scripts: vec![wrong_format()], ..targets::Options::default() };
     let fixture = Targets::start(options).await.expect("a free port");
-    let (plain, liar) = (fixture.generated().next().expect("one"), fixture.scripts().next().expect("one").1);
+    let (plain, wrong_format) = (fixture.generated().next().expect("one"), fixture.scripts().next().expect("one").1);
     let authority = authority();
     let (secure, (proxy, requested)) = (guarded(&authority, plain).await, proxy().await);
     let mut setup = Setup::default();
@@ -146,7 +147,7 @@ async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_a
     let (named, https) = (format!("dns+localhost:{}", secure.port()), "scheme: https");
     let jobs = [
         ("plain", plain.to_string(), String::new()),
-        ("liar", liar.to_string(), String::new()),
+        ("wrong_format", wrong_format.to_string(), String::new()),
         ("proxied", plain.to_string(), format!("proxy: 'http://{proxy}'")),
         ("secure", named.clone(), format!("{https}, tls: {{ {shown} }}")),
         ("tunnel", named.clone(), format!("{https}, tls: {{ {shown} }}, proxy: 'http://{proxy}'")),
@@ -159,14 +160,14 @@ async fn targets_behind_names_proxies_and_certificates_answer_and_a_liar_fails_a
         setup.extra += &format!("    {name}: {{ targets: [ '{target}' ], interval: 1s, timeout: 1s{more} }}\n");
     }
     let _gateway = setup.start();
-    let health = wait_for("every target has been asked", TIMEOUT, || {
+    let health = wait_for("every target has been scraped", TIMEOUT, || {
         let health = health(&setup);
         (health.len() == jobs.len() && health.values().all(|(state, _)| state != "unknown")).then_some(health)
     });
     for job in ["plain", "proxied", "secure", "tunnel"] {
         assert_eq!(health[job].0, "up", "{job}: {}", health[job].1);
     }
-    for (job, why) in [("liar", "line 1"), ("unshown", "CertificateRequired"), ("unknown", "UnknownIssuer")] {
+    for (job, why) in [("wrong_format", "line 1"), ("unshown", "CertificateRequired"), ("unknown", "UnknownIssuer")] {
         let (state, error) = &health[job];
         assert!(state == "down" && error.contains(why), "{job} is {state}: {error}");
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::UdpSocket;
 use tokio::task::JoinHandle;
 
-/// Longest question.
+/// Longest query.
 const DATAGRAM: usize = 4096;
 
 /// One record.
@@ -40,7 +40,7 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Listens on a loopback address that no other scenario uses. `stored`: a folder for one file. Errors: why this machine does not let us.
+    /// Listens on a loopback address that no other scenario uses. `stored`: a folder for one file. Errors: why this machine does not allow it.
     pub async fn open(stored: &Path) -> Result<Dns, String> {
         let (socket, at) = listen().await?;
         let resolv_conf = stored.join("resolv.conf");

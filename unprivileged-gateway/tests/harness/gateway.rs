@@ -1,4 +1,4 @@
-//! The gateway as an operator has it: a file, a process, a port to look at.
+//! Runs the gateway as an operator does: a configuration file, a process, and its admin port.
 //!
 //! [`Setup`] writes `gateway.yaml` and can be changed between starts; [`Gateway`] is one run of the process. Dropping it kills it.
 
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// Ready within 2 s of a start. Debug builds on shared machines get more where it is not the question.
+/// Ready within 2 s of a start. Debug builds on shared machines get more where startup time is not what is tested.
 pub const READY_MAX: Duration = Duration::from_secs(20);
 
 /// What is in `gateway.yaml`.
@@ -259,7 +259,7 @@ impl Gateway {
 impl Drop for Gateway {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- the gateway said:\n{}", tail(&self.log));
+            eprintln!("--- the gateway logged:\n{}", tail(&self.log));
         }
         if self.child.try_wait().is_ok_and(|s| s.is_none()) {
             if self.pid != self.child.id() {

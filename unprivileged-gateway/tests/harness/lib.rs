@@ -80,7 +80,7 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut found: impl FnMut() -> Optio
         if let Some(value) = found() {
             return value;
         }
-        assert!(begun.elapsed() < limit, "waited {limit:?} in vain for: {what}");
+        assert!(begun.elapsed() < limit, "timed out after {limit:?} waiting for: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

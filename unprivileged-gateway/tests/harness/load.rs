@@ -75,7 +75,7 @@ impl Load {
         Sent { summary, ledger: SendLog::read(&self.out).expect("our own ledger") }
     }
 
-    /// Beside what the scenario does meanwhile.
+    /// Sends in the background.
     pub fn begin(self) -> Sending {
         let (stop, stopping) = watch::channel(false);
         let out = self.out;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Time between two looks of the thread at its containers.
+/// Time between two rounds of writing.
 const BEAT: Duration = Duration::from_millis(10);
 /// Lines between two renames, of a container.
 const ROTATE_EVERY: u64 = 700;
@@ -52,12 +52,12 @@ impl Container {
             }
             self.seq += 1;
         }
-        self.file.write_all(text.as_bytes()).expect("a disk with room");
+        self.file.write_all(text.as_bytes()).expect("a disk with space");
         if self.seq % RESTART_EVERY < lines {
             self.restarts += 1;
             self.file = File::create(self.current()).expect("the next container's file");
         } else if self.seq % ROTATE_EVERY < lines {
-            // Every third time twice between two looks of any reader.
+            // Every third time twice, faster than any reader polls.
             for _ in 0..if self.rotations.is_multiple_of(3) { 2 } else { 1 } {
                 self.rotate();
             }
@@ -75,7 +75,7 @@ impl Container {
         self.file = File::create(self.current()).expect("a new file under the old name");
         let id = self.seq;
         let line = format!("{} stdout F bh:{:08x}:{id:012x} first of the next file\n", stamp(), self.sender);
-        self.file.write_all(line.as_bytes()).expect("a disk with room");
+        self.file.write_all(line.as_bytes()).expect("a disk with space");
         self.seq += 1;
     }
 }

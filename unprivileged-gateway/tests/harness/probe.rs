@@ -37,7 +37,7 @@ pub struct ProbeSetup {
     pub log_root: PathBuf,
     /// Further arguments, such as `--files NAME=GLOB`.
     pub arguments: Vec<String>,
-    /// Who may connect.
+    /// The user that may connect.
     pub peer_uid: u32,
 }
 
@@ -170,7 +170,7 @@ impl Probe {
 impl Drop for Probe {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("--- the probe said:\n{}", self.reported());
+            eprintln!("--- the probe logged:\n{}", self.reported());
         }
         if self.child.try_wait().is_ok_and(|s| s.is_none()) {
             let _ = self.child.kill();

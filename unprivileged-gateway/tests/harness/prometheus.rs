@@ -44,7 +44,7 @@ pub fn version(binary: &Path) -> Result<(u32, u32), String> {
     let reported = String::from_utf8_lossy(&reported.stdout).into_owned() + &String::from_utf8_lossy(&reported.stderr);
     let number = reported.split("version ").nth(1).unwrap_or_default();
     let mut parts = number.split('.').map_while(|part| part.parse().ok());
-    parts.next().zip(parts.next()).ok_or_else(|| format!("{} says no version: {reported}", binary.display()))
+    parts.next().zip(parts.next()).ok_or_else(|| format!("{} prints no version: {reported}", binary.display()))
 }
 
 /// One process, killed when dropped.
@@ -74,7 +74,7 @@ impl Prometheus {
         prometheus
     }
 
-    /// The data of an instant query. Errors: its own words.
+    /// The data of an instant query. Errors: Prometheus' message.
     pub fn query(&self, expression: &str) -> Result<Vec<Json>, String> {
         self.send_request(&format!("/api/v1/query?query={}", encoded(expression)))
             .map(|data| data["result"].as_array().cloned().unwrap_or_default())
@@ -168,7 +168,11 @@ impl Drop for Prometheus {
         if std::thread::panicking() {
             let reported = fs::read_to_string(&self.log).unwrap_or_default();
             let last: Vec<&str> = reported.lines().rev().take(5).collect();
-            eprintln!("--- Prometheus at {} said:\n{}", self.at, last.into_iter().rev().collect::<Vec<_>>().join("\n"));
+            eprintln!(
+                "--- Prometheus at {} logged:\n{}",
+                self.at,
+                last.into_iter().rev().collect::<Vec<_>>().join("\n")
+            );
         }
         let _ = self.child.kill();
         let _ = self.child.wait();

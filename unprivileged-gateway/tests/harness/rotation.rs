@@ -43,7 +43,7 @@ impl BusyContainer {
                 let time = stamp();
                 let text: String =
                     (written.lines..written.lines + LINES_A_WRITE).map(|n| records(&time, sender, n)).collect();
-                file.write_all(text.as_bytes()).expect("a disk with room");
+                file.write_all(text.as_bytes()).expect("a disk with space");
                 written.lines += LINES_A_WRITE;
                 written.bytes += text.len() as u64;
                 if written.bytes / FILE_BYTES > written.rotations {

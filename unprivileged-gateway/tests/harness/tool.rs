@@ -18,7 +18,7 @@ fn senders() -> PathBuf {
     workspace().join("unprivileged-gateway/tests/senders")
 }
 
-/// Runs to its end. Errors: a sentence with the last words of stderr.
+/// Runs to its end. Errors: a message with the end of stderr.
 fn call(command: &mut Command) -> Result<Output, String> {
     let shown = format!("{command:?}");
     let output = command.output().map_err(|e| format!("{shown}: {e}"))?;

@@ -30,12 +30,12 @@ impl UdpProxy {
         UdpProxy { at, raised, forgotten, task }
     }
 
-    /// Nothing passes while it is raised.
+    /// Blocks or unblocks all datagrams.
     pub fn set_blocked(&self, raised: bool) {
         self.raised.store(raised, Relaxed);
     }
 
-    /// Who comes from now on comes from another address.
+    /// From now on, every client's datagrams leave from a new port.
     pub fn change_source_ports(&self) {
         self.forgotten.fetch_add(1, Relaxed);
     }

@@ -1,4 +1,4 @@
-"""Prometheus: samples that it refuses, and what it makes of their neighbours. Old and new versions answer differently."""
+"""Prometheus: samples that it refuses, and what happens to the rest of their request. Old and new versions answer differently."""
 
 from harness import Json, Target, expect, wait_equal, wait_for
 from records import HOUR, SECOND, gauges, now
@@ -52,7 +52,7 @@ def a_sample_that_is_too_old_delays_no_other(trial: Trial) -> None:
         shop.send(("a", 1.0, now()), ("b", 2.0, now() - 3 * HOUR), ("c", 3.0, now()))
         shop.wait_samples("a", [1.0])
         shop.wait_samples("c", [3.0])
-        wait_for("ten scrapes of its neighbour", lambda: len(shop.samples("good")) >= 10)
+        wait_for("ten scrapes of the other target", lambda: len(shop.samples("good")) >= 10)
         shop.send(("last", 4.0, now()))
         shop.wait_samples("last", [4.0])
         wait_for("the old ones are in quarantine", lambda: shop.gateway.counts(DESTINATION)[1] >= 2)

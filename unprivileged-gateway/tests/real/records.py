@@ -1,6 +1,6 @@
 """Requests as applications send them: OTLP in protobuf, and profiles in pprof.
 
-Built by hand, because the SDKs refuse to send most of what the scenarios are about: ids of a wrong length, old times, odd names.
+Built by hand, because the SDKs refuse to send most of what the scenarios are about: ids of a wrong length, old times, invalid names.
 """
 
 import gzip

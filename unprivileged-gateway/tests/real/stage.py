@@ -52,7 +52,7 @@ class Stage:
 
 
 class Trial:
-    """One performance of a scenario. `name` is also the tenant that it has for itself."""
+    """One run of a scenario. `name` is also the tenant that it has for itself."""
 
     def __init__(self, stage: Stage, program: Program, programs: Mapping[str, Program], name: str) -> None:
         self.stage, self.program, self.programs, self.name = stage, program, programs, name

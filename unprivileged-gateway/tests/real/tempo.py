@@ -12,7 +12,7 @@ DESTINATION = "otlp/t"
 
 
 def to_tempo(trial: Trial, tempo: Tempo, **more: Json) -> Gateway:
-    """A gateway with Tempo as its destination, by gRPC where nothing else is reported."""
+    """A gateway with Tempo as its destination, by gRPC unless specified otherwise."""
     port = tempo.otlp_http if more.get("protocol") == "http" else tempo.otlp_grpc
     own = {"endpoint": f"127.0.0.1:{port}", "tls": "off", "signals": ["traces"], "headers": {"X-Scope-OrgID": trial.name}}
     return trial.gateway({"otlp": {"t": {**own, **more}}})

@@ -25,7 +25,7 @@ export interface PageContext {
   args: URLSearchParams;
   /** The line beside the title. */
   summary(text: string): void;
-  /** What `f` puts the cursor into. */
+  /** The input that the key `f` focuses. */
   filter(input: HTMLInputElement): void;
   /** Writes the page's state into the URL without a new page. */
   keep(args: Record<string, string>): void;

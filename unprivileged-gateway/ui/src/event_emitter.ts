@@ -1,4 +1,4 @@
-// One thing that happens, and those who want to know. Listeners are called in order of arrival.
+// An event and its listeners, which are called in the order in which they subscribed.
 
 export class EventEmitter<T = void> {
   private readonly listeners = new Set<(value: T) => void>();

@@ -1,6 +1,6 @@
-// One sentence about the whole appliance: is everything delivered, and if not, what is held, how long is there room, is anything lost?
+// One sentence about the whole appliance: is everything delivered, and if not, what waits, how long does the space last, is anything lost?
 //
-// Red is kept for data that is lost, refused or about to be; a destination that is down while the log has room is amber. Pure: takes what is known,
+// Red is kept for data that is lost, refused or about to be; a destination that is down while the log has space is amber. Pure: takes what is known,
 // returns words, so that pill, banner and gauge always show the same.
 import type { DestinationStatus, Rejection, Status } from './api/types';
 import * as format from './dom/format';
@@ -30,7 +30,7 @@ const SOON_S = 600;
 /** Of a signal's share of the disk; `PUSH_REFUSED_FROM` of the store. */
 const REFUSED_FROM = 0.85;
 const YEAR_S = 365 * 86_400;
-/** A backlog younger than this is the normal way through, not a backlog. */
+/** A backlog younger than this is normal. */
 const CATCHING_UP_S = 10;
 
 export const isView = (d: DestinationStatus) => d.kind === 'view';
@@ -94,10 +94,10 @@ export function titleOf(d: DestinationStatus): string {
 
 export const catchingUp = (d: DestinationStatus) => d.waiting.records > 0 && (d.waiting.oldest_age_s ?? 0) > CATCHING_UP_S;
 
-/** It takes others and fails on some records. */
+/** The destination accepts some records and fails on others. */
 export const failsOnSome = (d: DestinationStatus) => d.state !== 'removed' && d.suspects?.others_accepted === true;
 
-/** It takes nothing. */
+/** The destination accepts nothing. */
 const isDown = (d: DestinationStatus) => d.state === 'retrying' && !failsOnSome(d) && !d.limited?.length;
 
 /** Every accepted record was delivered, or waits and can be. */

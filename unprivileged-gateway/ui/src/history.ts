@@ -98,7 +98,7 @@ export class History {
     return this.series.get(name)?.[column] ?? NaN;
   }
 
-  /** Mean of the columns from `ms` on, over `span_ms`: what one point of a chart stands for. NaN where nothing is known. */
+  /** Mean of the columns from `ms` on, over `span_ms`: the value of one point of a chart. NaN where nothing is known. */
   mean(name: string, ms: number, span_ms: number): number {
     const list = this.series.get(name);
     if (!list) return NaN;
@@ -129,7 +129,7 @@ export class History {
     return this.rate('sent', destinationKey(destination), destination.signals.some((s) => spanOf(s) > RATE_WINDOW_MS) ? BURST_WINDOW_MS : RATE_WINDOW_MS);
   }
 
-  /** False while the page has been open too briefly to tell the rate of what comes in bursts. */
+  /** False while the page has been open too briefly to know the rate of what comes in bursts. */
   hasWholeInterval(signal: SignalName): boolean {
     return (this.recent.at(-1)?.at ?? 0) - (this.recent[0]?.at ?? 0) >= spanOf(signal) - RATE_WINDOW_MS;
   }

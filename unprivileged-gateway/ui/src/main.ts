@@ -39,7 +39,7 @@ function start(): void {
     if (isUndirected && status.view.enabled) void beginWithServices();
   };
   const app: App = { stream, history, time, status: () => last };
-  // A history that cannot be had is no reason to show nothing: the strips then start empty and fill by themselves.
+  // Without a history, the strips start empty and fill from the status.
   const load = () => void history.load(time.range_s).catch(() => history.begin(time.range_s, time.now()));
   stream.status.on((status) => {
     if (!last) begin(status);

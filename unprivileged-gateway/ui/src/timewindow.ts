@@ -42,7 +42,7 @@ export class TimeWindow {
     return { range: this.isChosen ? String(this.range_s) : '', end: this.live ? '' : String(Math.round(this.end_ms)) };
   }
 
-  /** What an address does not say stays as it is, from page to page. */
+  /** Values that an address does not specify stay as they are, from page to page. */
   fromArgs(args: URLSearchParams): void {
     const [range, end] = [RANGES.find(([s]) => String(s) === args.get('range')), Number(args.get('end'))];
     if (end > 0) [this.live, this.end_ms] = [false, end];

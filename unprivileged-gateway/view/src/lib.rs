@@ -45,12 +45,12 @@ use tokio::sync::broadcast;
 use traces::Traces;
 
 pub(crate) const DAY_MS: u64 = 24 * 3600 * 1000;
-/// What is remembered of series that come as OTLP, beside what is held to be shown.
+/// Memory for the state of series that come as OTLP, in addition to the samples that are shown.
 const TRANSLATOR_BYTES: usize = 4 << 20;
 /// Chunks that a tail may fall behind before lines are skipped for it.
 const TAIL_CHUNKS: usize = 1024;
 
-/// The time that the view can speak about, by receipt; both zero while it is empty.
+/// The time range that the view covers, by receipt; both zero while it is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CoveredRange {
     pub from_ms: u64,
@@ -74,7 +74,7 @@ pub struct ViewStats {
     pub stacks_evicted: u64,
     /// Over all signals; `None` while it is empty.
     pub covers: Option<CoveredRange>,
-    /// Traces ever begun, for "how many are new".
+    /// Traces seen since the start, from which the number of new ones is computed.
     pub traces_seen: u64,
 }
 
@@ -95,7 +95,7 @@ struct Inner {
     max: usize,
     window: u64,
     held: Mutex<SignalBuffers>,
-    /// Sums up metrics that come as deltas. Taken before `held`, never behind it.
+    /// Sums up metrics that come as deltas. Locked before `held`, never after it.
     translator: Mutex<Translator>,
     tail: broadcast::Sender<Arc<Chunk>>,
 }
@@ -180,7 +180,7 @@ impl View {
             );
             held.logs.push(chunk);
         }
-        held.make_room(self.0.max);
+        held.make_space(self.0.max);
         held.expire(received_at.saturating_sub(self.0.window));
     }
 
@@ -204,7 +204,7 @@ impl View {
             );
         }
         held.traces.push(spans, intake_meta.received_at);
-        held.make_room(self.0.max);
+        held.make_space(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         Ok(count)
     }
@@ -216,7 +216,7 @@ impl View {
         let count = spans.len() as u64;
         let mut held = self.held();
         held.traces.push(spans, intake_meta.received_at);
-        held.make_room(self.0.max);
+        held.make_space(self.0.max);
         Ok(count)
     }
 
@@ -229,7 +229,7 @@ impl View {
         }
         held.metrics.last_seq = Some(seq);
         let taken = held.metrics.push(raw, intake_meta.received_at);
-        held.make_room(self.0.max);
+        held.make_space(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         taken.map_err(|e| NotShown { seq, signal: "metrics", source: e.into() })
     }
@@ -245,7 +245,7 @@ impl View {
         let mut held = self.held();
         held.profiles.last_seq = Some(seq);
         held.profiles.push(window);
-        held.make_room(self.0.max);
+        held.make_space(self.0.max);
         held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         Ok(samples)
     }
@@ -324,7 +324,7 @@ impl View {
             let mut held = self.held();
             held.metrics.last_seq = Some(seq);
             taken += held.metrics.push(&round, intake_meta.received_at).map_err(shown)?;
-            held.make_room(self.0.max);
+            held.make_space(self.0.max);
             held.expire(intake_meta.received_at.saturating_sub(self.0.window));
         }
         Ok(taken)
@@ -339,7 +339,7 @@ impl View {
         self.held().metrics.range(query)
     }
 
-    /// Who used the processors.
+    /// CPU time by process.
     pub fn processes(&self, query: &ProfileQuery) -> ProcessesAnswer {
         let (windows, covers) = self.windows(query);
         let services =
@@ -347,7 +347,7 @@ impl View {
         profiles::processes(&windows, covers, &services)
     }
 
-    /// In which functions. Opens every window that is requested: call it where waiting is allowed.
+    /// CPU time by function. Decodes every matching window: call it where blocking is allowed.
     pub fn profile(&self, query: &ProfileQuery) -> MergedProfile {
         let (windows, covers) = self.windows(query);
         let mut merged = MergedProfile::default();
@@ -399,9 +399,9 @@ trait SignalBuffer {
     fn bytes(&self) -> usize;
     /// When the oldest of it was received, unix nanoseconds; `None`: it is empty.
     fn oldest(&self) -> Option<u64>;
-    /// Lets the oldest go.
+    /// Removes the oldest entry.
     fn drop_oldest(&mut self);
-    /// The same for want of room, which is counted.
+    /// The same for lack of space, which is counted.
     fn evict_oldest(&mut self);
 }
 
@@ -434,8 +434,8 @@ impl SignalBuffers {
         self.logs.bytes + self.traces.bytes + self.metrics.bytes + self.profiles.bytes
     }
 
-    /// Oldest first, but no signal below a quarter of the room for another's sake.
-    fn make_room(&mut self, max: usize) {
+    /// Evicts oldest first, but takes no signal below a quarter of the space for another's sake.
+    fn make_space(&mut self, max: usize) {
         while self.bytes() > max {
             // Four signals cannot all be within their quarter while the whole is full.
             let buffers = self.buffers().into_iter().filter(|buffer| buffer.bytes() > max / 4);
@@ -464,7 +464,7 @@ pub struct Tail {
     filter: CompiledFilter,
 }
 
-/// What came since the last look.
+/// The lines since the last call.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Tailed {
     /// Oldest first.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Bytes of a line that the view keeps.
 pub(super) const LINE_BYTES_MAX: usize = 32 * 1024;
-/// Lines that live and are released together.
+/// Lines that are stored and evicted together.
 pub(super) const CHUNK_LINES_MAX: usize = 256;
 /// What one heap allocation costs beside its bytes.
 pub(super) const ALLOCATION_BYTES: usize = 16;
@@ -131,7 +131,7 @@ pub(super) fn decode(
     Ok(chunks)
 }
 
-/// Lines of files as chunks; neighbours of one file and output live together.
+/// Lines of files as chunks; adjacent lines of one file and output stream share one.
 pub(super) fn of_files(
     (seq, first): (u64, u32),
     received_at: u64,

@@ -132,7 +132,7 @@ impl Logs {
         self.chunks.push_back(chunk);
     }
 
-    /// Lets the oldest chunk go; gives its number of lines.
+    /// Removes the oldest chunk; returns its number of lines.
     pub(super) fn pop(&mut self) -> u64 {
         let Some(chunk) = self.chunks.pop_front() else { return 0 };
         self.bytes -= chunk.bytes;

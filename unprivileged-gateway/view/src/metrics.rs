@@ -30,7 +30,7 @@ const FAMILIES_MAX: usize = 10_000;
 const HELP_BYTES_MAX: usize = 1024;
 /// Different times of one request; samples at further ones are counted as evicted. A scrape has one.
 const MOMENTS_MAX: usize = 1000;
-/// Fewer new places are never made at a time when a series grows.
+/// A series grows by at least this many samples at a time.
 const GROWTH_MIN: usize = 8;
 
 /// Names of series that match a search.
@@ -102,7 +102,7 @@ struct SeriesSamples {
     values: VecDeque<f64>,
 }
 
-/// One page of the clock.
+/// The timestamp that the samples of one scrape share.
 struct SampleTime {
     at_ms: i64,
     received_at: u64,
@@ -113,7 +113,7 @@ struct Meaning {
     help: Box<str>,
 }
 
-/// The wall.
+/// The series in the view.
 #[derive(Default)]
 pub(super) struct Metrics {
     names: BTreeMap<Box<str>, BTreeMap<Labels, SeriesSamples>>,
@@ -138,7 +138,7 @@ impl Metrics {
                 Part::Family(family) => self.learn(family.name, family.kind, family.help),
                 Part::Series(series) => {
                     let name = series.name();
-                    // A series holds numbers: of a native histogram it shows what classic ones show beside their buckets, unless they do.
+                    // Of a native histogram only `_count` and `_sum` are shown, and only if there are no classic buckets of that name.
                     let [bucket, count, sum] = match series.histograms.is_empty() {
                         true => Default::default(),
                         false => ["bucket", "count", "sum"].map(|end| format!("{name}_{end}")),
@@ -164,14 +164,14 @@ impl Metrics {
     fn learn(&mut self, name: &str, kind: Type, help: &str) {
         let cut = (0..=HELP_BYTES_MAX.min(help.len())).rev().find(|at| help.is_char_boundary(*at)).unwrap_or(0);
         let help = &help[..cut];
-        let room = self.meanings.len() < FAMILIES_MAX;
+        let has_capacity = self.meanings.len() < FAMILIES_MAX;
         match self.meanings.get_mut(name) {
             Some(known) if known.kind == kind && &*known.help == help => {}
             Some(known) => {
                 self.bytes = self.bytes + help.len() - known.help.len();
                 *known = Meaning { kind, help: help.into() };
             }
-            None if room => {
+            None if has_capacity => {
                 self.bytes += meaning_bytes(name, help);
                 self.meanings.insert(name.into(), Meaning { kind, help: help.into() });
             }
@@ -214,7 +214,7 @@ impl Metrics {
         }
     }
 
-    /// Tears the oldest scrape off; gives its number of samples.
+    /// Removes the oldest scrape; returns its number of samples.
     pub(super) fn pop(&mut self) -> u64 {
         if self.moments.pop_front().is_none() {
             return 0;

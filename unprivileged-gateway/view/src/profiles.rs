@@ -24,11 +24,11 @@ use tree::Tree;
 /// Groups of one answer, and processes of one group.
 pub const GROUPS_MAX: usize = 1_000;
 pub const PROCESSES_MAX: usize = 500;
-/// Points of the line of used processors.
+/// Points of the chart of used processors.
 const POINTS_MAX: u64 = 300;
-/// Width of a point where nothing requests a wider one: the probe's window.
+/// Smallest width of a point: the probe's window.
 const STEP_MS: u64 = 15_000;
-/// Windows whose time makes no sense are kept this long at most in the sums. Unit: nanoseconds.
+/// A longer window counts with this length in the sums. Unit: nanoseconds.
 const WINDOW_NS_MAX: u64 = 3_600 * 1_000_000_000;
 
 /// Which windows and stacks; the default is all of them.
@@ -112,7 +112,7 @@ pub struct ProfileAnswer {
     pub cut: usize,
 }
 
-/// Whose samples.
+/// The labels that identify a profile's source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct ProfileLabels {
     service: Arc<str>,
@@ -153,7 +153,7 @@ pub(super) struct Profiles {
 }
 
 impl Window {
-    /// Opens a record once, to write its summary. Errors: it is no profile.
+    /// Decodes a record once, to compute its summary. Errors: it is not a profile.
     pub(super) fn read(intake_meta: &IntakeMetadata, raw: &[u8]) -> Result<Window, Malformed> {
         let inflated = inflate(raw)?;
         let profile = pprof::read(&inflated)?;
@@ -249,7 +249,7 @@ impl Profiles {
         self.windows.push_back(Arc::new(window));
     }
 
-    /// Lets the oldest window go; gives its samples.
+    /// Removes the oldest window; returns its samples.
     pub(super) fn pop(&mut self) -> u64 {
         let Some(window) = self.windows.pop_front() else { return 0 };
         self.bytes = self.bytes.saturating_sub(window.bytes);
@@ -274,13 +274,13 @@ impl Profiles {
         CoveredRange { from_ms, to_ms: to_ns / 1_000_000, evicted: self.evicted }
     }
 
-    /// Windows that a question is about: cheap, to be looked into without the view's lock.
+    /// The windows that match a query: cheap, so that they can be decoded without the view's lock.
     pub(super) fn matching(&self, query: &ProfileQuery) -> Vec<Arc<Window>> {
         self.windows.iter().filter(|w| w.is_within(query)).cloned().collect()
     }
 }
 
-/// Who ran.
+/// The processes that were sampled, by group.
 pub(super) fn processes(
     windows: &[Arc<Window>],
     covers: CoveredRange,
@@ -391,7 +391,7 @@ pub struct MergedProfile {
 
 impl MergedProfile {
     pub(super) fn add(&mut self, window: &Window, query: &ProfileQuery) {
-        // It was opened once before.
+        // It was decoded successfully before.
         let Ok(inflated) = inflate(&window.gzip) else { return };
         let Ok(mut profile) = pprof::read(&inflated) else { return };
         let header = &mut self.header;

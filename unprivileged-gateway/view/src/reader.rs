@@ -19,13 +19,13 @@ use telemetry::now_ns;
 use tokio::sync::watch;
 use wal::{DestinationId, Frame, Log, SkipReason};
 
-/// Silence clears the window too.
+/// Old records expire also while nothing arrives.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 /// How much is read to learn the time at one place of the log. Unit: bytes.
 const PROBE_BYTES: usize = 64 << 10;
 /// Lines of a file's chunk that are shown at a time.
 const LINES_AT_A_TIME: usize = 4096;
-/// Bytes of an open line that are kept for the page, which shows no more of it.
+/// Bytes of an unfinished line that are kept; the web UI shows no more of it.
 const LINE_BYTES_MAX: usize = 32 << 10;
 
 /// Starts a reader for each signal that the view shows. Errors: a refused thread.
@@ -83,7 +83,7 @@ impl ViewReader {
                 Ok(batch) => {
                     for gap in batch.skipped.iter().filter(|gap| gap.from >= cursor) {
                         let id = tracker.add_batch(gap.to, gap.items);
-                        // Segments that went because room was needed are passed unseen: the view yields, nothing is damaged.
+                        // Segments that were deleted for space are skipped: the view never holds back deletion, and nothing is damaged.
                         let damaged = if gap.why == SkipReason::Damaged { gap.items } else { 0 };
                         tracker.finish(id, Counts::damaged(damaged));
                     }

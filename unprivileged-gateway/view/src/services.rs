@@ -12,7 +12,7 @@ const INSTANCES_MAX: usize = 64;
 const MINUTES: u64 = 15;
 const MINUTE_MS: u64 = 60_000;
 const BUCKETS_A_DOUBLING: f64 = 8.0;
-/// Fewer records say nothing about a change of latency or rate.
+/// Fewer records are not enough to detect a change of latency or rate.
 const RECORDS_MIN: u64 = 10;
 
 /// What ties records to CPU profiles.

@@ -1,6 +1,6 @@
 //! One OTLP trace request, as spans ready to be shown.
 //!
-//! Each span is translated once, at arrival, into the JSON that the page will get: the view holds text, not trees. A search for
+//! Each span is translated once, at arrival, into the JSON that the web UI gets: the view holds text, not trees. A search for
 //! `key=value` parses it again.
 
 use crate::log_line::ALLOCATION_BYTES;

@@ -175,7 +175,7 @@ pub fn lines(
     Ok(page)
 }
 
-/// All spans of `trace_id`. Without one: the spans that match a search or have failed, if that is asked for, and else the requests.
+/// All spans of `trace_id`. Without one: the spans that match a search or have failed, if the query has such a filter, and else the requests.
 pub fn spans(
     log: &Log,
     query: &TraceQuery,

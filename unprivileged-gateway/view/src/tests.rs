@@ -82,7 +82,7 @@ fn lines_carry_the_labels_and_metadata_that_loki_would_get() {
 }
 
 #[test]
-fn severity_is_repeated_only_where_the_level_does_not_say_it() {
+fn severity_is_repeated_only_where_the_level_does_not_imply_it() {
     let view = view();
     let texted = |number, text: &str| LogRecord { severity_text: text.to_owned(), ..record(T0, number, "x") };
     let records = vec![texted(9, "INFO"), texted(10, "Info"), texted(17, "SEVERE"), texted(0, "Notice"), texted(0, "")];
@@ -326,7 +326,7 @@ fn traces_are_listed_newest_slowest_failed_and_by_service() {
 }
 
 #[test]
-fn a_trace_knows_how_many_held_lines_speak_of_it() {
+fn a_trace_counts_the_lines_that_carry_its_id() {
     let view = traced();
     let line = LogRecord { trace_id: vec![1; 16], ..record(T0, 9, "in the trace") };
     view.logs(1, &intake_meta(T0), &request(&[], vec![line, record(T0, 9, "not")])).unwrap();
@@ -444,7 +444,7 @@ fn varied() -> Vec<u8> {
 }
 
 #[test]
-fn the_page_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
+fn the_view_shows_the_labels_lines_and_metadata_that_loki_is_sent() {
     let (raw, intake_meta) = (varied(), intake_meta(T0));
     let mut encoder = model::loki::Encoder::new(model::loki::Options::default());
     let added = encoder.add(1, &intake_meta, &raw);

@@ -165,7 +165,7 @@ impl Traces {
         self.bytes += trace.bytes;
     }
 
-    /// Lets the trace go whose first span came first; gives its number of spans.
+    /// Removes the trace whose first span came first; returns its number of spans.
     pub(super) fn pop(&mut self) -> u64 {
         let Some((_, id)) = self.by_arrival.pop_first() else { return 0 };
         let Some(trace) = self.held.remove(&id) else { return 0 };
@@ -250,7 +250,7 @@ impl Trace {
         if self.spans.get(self.root).is_none_or(|root| rank(&span) < rank(root)) {
             self.root = self.spans.len();
         }
-        // Exact growth, so that no spare room goes unaccounted.
+        // Exact growth, so that no spare capacity goes uncounted.
         if self.spans.len() == self.spans.capacity() {
             let more = (self.spans.len() / 4).max(1);
             self.spans.reserve_exact(more);

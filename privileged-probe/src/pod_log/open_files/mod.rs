@@ -35,7 +35,7 @@ const RECORD_QUIET_MS: u64 = 10_000;
 
 /// Device and inode.
 type Inode = (u64, u64);
-/// Index of a place, and a path beneath its root.
+/// Index of a root, and a path beneath it.
 pub(super) type Name = (usize, Vec<u8>);
 /// Counts by reason.
 pub(super) type Counts = BTreeMap<&'static str, u64>;
@@ -241,7 +241,7 @@ impl OpenFiles {
         self.groups.insert(group.to_vec(), inodes);
     }
 
-    /// Whether nothing more can come.
+    /// Whether the file can no longer grow.
     fn is_final(&self, file: &TailedFile, now: Now) -> bool {
         let is_quiet = |since: u64, ms: u64| now.mono.saturating_sub(since.max(file.changed_at)) >= ms;
         match (file.next_since, file.gone_since) {

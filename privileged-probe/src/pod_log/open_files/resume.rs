@@ -13,11 +13,11 @@ use crate::pod_log::tailed::TailedFile;
 use crate::pod_log::{LogSink, Now};
 use std::io::{self, ErrorKind};
 
-/// Pause before a file that has to wait is looked at again.
+/// Pause before a file that has to wait is checked again.
 const RETRY_MS: u64 = 200;
 /// A file that may be a copy has this long to be completed, and its original to be truncated.
 const SETTLE_MS: u64 = 1_000;
-/// How long a growing file may pass for a copy in the making, if it is not named after its original.
+/// How long a growing file may count as a copy in progress, if it is not named after its original.
 const COPYING_MS: u64 = 10_000;
 /// A damaged compressed file that was written to so lately may be unfinished.
 const COMPRESSING_MS: u64 = 5_000;
@@ -181,7 +181,7 @@ impl OpenFiles {
             }
             Verdict::New => {
                 self.positions.put(key, FilePosition { seen: now.wall_s(), ..fresh });
-                // After a restart, bytes of a generation that was never saved would pass for the old ones.
+                // After a restart, bytes of a generation that was never saved would be mistaken for the old ones.
                 if generation > 0
                     && let Err(error) = self.positions.save()
                 {
@@ -235,7 +235,7 @@ impl OpenFiles {
             .map_or(Verdict::New, |(key, _)| Verdict::Continues(*key))
     }
 
-    /// Against a file that is being read. None: it is no copy of that one.
+    /// Compares with a file that is being read. None: it is not a copy of that one.
     fn compare_open(
         &self,
         file: &TailedFile,
@@ -265,7 +265,7 @@ impl OpenFiles {
         }
     }
 
-    /// Reads on at the position `key`, if there is anything to read.
+    /// Continues reading at the position `key`, if there is anything to read.
     fn begin(
         &mut self,
         inode: Inode,
@@ -278,7 +278,7 @@ impl OpenFiles {
         let Some(mut position) = self.positions.get(&key).cloned() else { return };
         let file = &self.open[&inode];
         if position.highest_read > survey.size {
-            // Offsets behind its end stand for other bytes already, so it must not be read on if it grows.
+            // Offsets beyond its end belong to other bytes already, so it must not be read further if it grows.
             (position.highest_read, position.is_copy) = (survey.size, true);
             (position.end, position.sent_end) = (position.end.min(survey.size), position.sent_end.min(survey.size));
         }

@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStringExt;
 
 /// What the outbox takes without blocking.
 const UNACKED_BYTES_MAX: u64 = 4 << 20;
-/// Chunks handed over before anything else is looked at.
+/// Chunks handed over before other work is done.
 const CHUNKS_A_ROUND: usize = 64;
 
 /// A stream that is open or has unacknowledged bytes.
@@ -71,7 +71,7 @@ impl OpenFiles {
         }
     }
 
-    /// Announces a file, which is read on at the position `key`. `tail`: the hash there.
+    /// Announces a file, whose reading continues at the position `key`. `tail`: the hash there.
     pub(super) fn open_stream(&mut self, inode: Inode, key: Id, head: Head, tail: u64, sink: &dyn LogSink) {
         let (Some(file), Some(position)) = (self.open.get_mut(&inode), self.positions.get(&key)) else { return };
         let (number, at, stream) = (self.next_number, position.sent_end, (position.id, position.generation));
@@ -132,7 +132,7 @@ impl OpenFiles {
         }
     }
 
-    /// Hands over chunks while there is room. True: there is more, and room for it.
+    /// Hands over chunks while the outbox has space. True: there is more to read, and space for it.
     pub(super) fn send(&mut self, sink: &dyn LogSink, now: Now) -> bool {
         for _ in 0..CHUNKS_A_ROUND {
             if self.unacked_bytes + PIECE_BYTES as u64 > UNACKED_BYTES_MAX || sink.stopping() {

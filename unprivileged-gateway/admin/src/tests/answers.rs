@@ -1,4 +1,4 @@
-//! What is answered: status, metrics, health, page, errors, queries.
+//! Responses of the admin server: status, metrics, health, web UI, errors, queries.
 
 use super::*;
 use model::envelope::IntakeMetadata;
@@ -88,7 +88,7 @@ async fn metrics_follow_the_accept_header() {
 }
 
 #[tokio::test]
-async fn ready_and_healthy_say_why_not() {
+async fn ready_and_healthy_give_the_reason_of_a_failure() {
     let fixture = fixture().await;
     let send_request = async |path: &str| {
         let reply = fixture.send_request(&format!("GET {path}"), &[]).await;

@@ -1,4 +1,4 @@
-//! Who comes in: host, origin, token, the other kinds of auth, limits.
+//! Access control: host, origin, token, the other kinds of auth, limits.
 
 use super::*;
 use config::{Basic, SecretSource, ServerTls};
@@ -13,7 +13,7 @@ async fn without_a_key_only_health_and_metrics_are_open() {
     }
     let peers = fixture.send_request("GET /api/v0/web/peers", &[]).await;
     assert_eq!((peers.status, &peers.json()[0]["name"]), (200, &"n1".into()), "as Alloy's, open on loopback");
-    // For members whose cluster speaks HTTP; this gateway has none.
+    // For members whose cluster uses HTTP; this gateway has none.
     for path in ["packet", "exchange"] {
         assert_eq!(fixture.send_request(&format!("POST /api/v1/cluster/{path}"), &[]).await.status, 404, "{path}");
     }
@@ -110,7 +110,7 @@ async fn a_name_that_is_not_ours_is_refused_even_for_open_paths() {
 }
 
 #[tokio::test]
-async fn what_changes_something_must_come_from_our_own_page_or_no_browser() {
+async fn a_state_change_must_come_from_our_own_origin_or_no_browser() {
     let fixture = fixture().await;
     let port = fixture.address.port();
     let key = format!("Authorization: Bearer {TOKEN}");
@@ -119,7 +119,7 @@ async fn what_changes_something_must_come_from_our_own_page_or_no_browser() {
         let headers = if origin.is_empty() { &headers[..2] } else { &headers[..] };
         fixture.send_request("POST /api/v1/wal/forget/loki/logs", headers).await.status
     };
-    // 404: through the gate, to a service that holds nothing.
+    // 404: authorised, and the service holds nothing.
     assert_eq!(post("").await, 404);
     assert_eq!(post(&format!("Origin: http://127.0.0.1:{port}")).await, 404);
     for origin in ["http://evil.example", "null", "http://127.0.0.1:1", "http://localhost", "file://", "http://"] {
@@ -144,7 +144,7 @@ async fn auth_none_opens_and_bearer_and_basic_require_their_own() {
     assert_eq!(open.send_request("GET /api/v1/status", &["Host: evil.example"]).await.status, 403, "names still count");
 
     let bearer = with(Auth::Bearer(file.clone())).await;
-    assert_eq!(bearer.get("/api/v1/status").await.status, 401, "the loopback token is not asked for");
+    assert_eq!(bearer.get("/api/v1/status").await.status, 401, "the loopback token is not accepted");
     assert_eq!(bearer.send_request("GET /api/v1/status", &["Authorization: bearer open sesame"]).await.status, 200);
     assert_eq!(bearer.send_request("GET /metrics", &[]).await.status, 200);
     assert_eq!(bearer.send_request("GET /?token=open%20sesame", &[]).await.status, 303);
@@ -172,7 +172,7 @@ async fn mtls_without_a_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn https_speaks_the_same_and_its_cookie_is_secure() {
+async fn https_serves_the_same_and_its_cookie_is_secure() {
     let folder = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
@@ -216,7 +216,7 @@ async fn headers_beyond_the_limit_and_bytes_that_are_no_http_end_cleanly() {
 }
 
 #[tokio::test]
-async fn the_port_turns_away_beyond_its_places_and_serves_again_when_one_leaves() {
+async fn connections_beyond_the_limit_are_rejected_until_one_closes() {
     let fixture = fixture().await;
     let mut held = Vec::new();
     for _ in 0..CONNECTIONS_MAX {

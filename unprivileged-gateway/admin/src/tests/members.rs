@@ -1,4 +1,4 @@
-//! Members of a cluster that meet at this port, behind HTTPS.
+//! Scenario: members of a cluster gossip over this port, behind HTTPS. Guarantee: they see each other join and leave.
 
 use super::*;
 use config::{FakeEnvironment, Request, load};
@@ -57,7 +57,7 @@ async fn members_meet_over_https_and_show_a_certificate_where_the_port_requests_
     for (cluster, ..) in &members {
         sees(cluster, 2).await;
     }
-    // Goodbyes are packets, which go the same way.
+    // Leave messages are packets, which take the same path.
     let (_, _fixture, stop, engine) = members.pop().unwrap();
     stop.send_replace(true);
     engine.await.unwrap();

@@ -1,4 +1,4 @@
-//! Who ran where, and how the probe is, in the shapes the page expects.
+//! Processes, profiles and the probe's status, in the shapes that the web UI expects.
 
 use super::*;
 use model::envelope::IntakeMetadata;

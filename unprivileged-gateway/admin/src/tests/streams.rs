@@ -1,4 +1,4 @@
-//! The event stream and the curves.
+//! The event stream and the history.
 
 use super::answers::{intake_meta, request};
 use super::*;
@@ -47,7 +47,7 @@ impl Stream {
 }
 
 #[tokio::test]
-async fn a_stream_tells_the_status_at_once_and_every_second() {
+async fn a_stream_sends_the_status_immediately_and_every_second() {
     let fixture = fixture().await;
     let mut stream = Stream::open(&fixture, "").await;
     assert!(stream.text.contains("text/event-stream") && stream.text.contains("no-store"));
@@ -63,7 +63,7 @@ async fn a_stream_tells_the_status_at_once_and_every_second() {
 }
 
 #[tokio::test]
-async fn a_tail_sends_lines_that_match_and_says_what_it_left_out() {
+async fn a_tail_sends_lines_that_match_and_counts_skipped_ones() {
     let fixture = fixture().await;
     let mut stream = Stream::open(&fixture, "?logs=1&level=error").await;
     fixture.view.logs(1, &intake_meta(), &request(&[9, 17, 9])).unwrap();
@@ -117,7 +117,7 @@ async fn streams_beyond_the_limit_are_refused_and_end_with_the_server() {
 }
 
 #[tokio::test]
-async fn the_curves_begin_with_the_server() {
+async fn the_history_begins_with_the_server() {
     let fixture = fixture().await;
     let mut stream = Stream::open(&fixture, "").await;
     stream.next("status").await;

@@ -8,7 +8,7 @@ use model::relabel::{Action, Rule, Rules};
 use scrape::scrape_loop::LoopStatus;
 use scrape::{ActiveTarget, LastScrape};
 
-/// Two jobs: one with an answer, a silence and a dropped target; one that cannot be served.
+/// Two jobs: one with a target that responds, one that does not and a dropped one; one that cannot be served.
 pub(super) fn fake() -> Targets {
     let drop = Rule {
         source_labels: vec!["__address__".to_owned()],

@@ -1,11 +1,11 @@
 #![forbid(unsafe_code)]
-//! What a scraped body costs on its way into a record: MB/s on one core beside the naive twin, and memory a series.
+//! The cost of turning a scraped body into a record: MB/s on one core compared with a naive baseline, and memory a series.
 //!
 //!     scrape-rate [ROUNDS [BODY]]        prints one line of JSON
 //!
-//! Both make the same series of the same body (that is checked first), and take turns in every round. Processor time is counted, so
-//! that a busy machine hurts less. The first scrape of a target is measured apart: it reads by the book and remembers. Limitation: one
-//! body, hot in the cache.
+//! Both make the same series of the same body (that is checked first), and take turns in every round. Processor time is counted, so that a busy
+//! machine matters less. The first scrape of a target is measured separately: it parses fully and fills the cache. Limitation: one body, hot in the
+//! CPU cache.
 
 mod naive;
 
@@ -33,7 +33,7 @@ const TARGET: [(&str, &str); 7] = [
 const KNOWN_SCRAPES: usize = 500;
 const OTHER_SCRAPES: usize = 40;
 const FIRST_MS: i64 = 1_700_000_000_000;
-/// Series of all targets whose memory is weighed.
+/// Series of all targets whose memory is measured.
 const REMEMBERED: usize = 1_000_000;
 
 fn main() -> ExitCode {
@@ -143,7 +143,7 @@ fn series(raw: &[u8]) -> Result<BTreeSet<String>, String> {
         if let Part::Series(series) = part.map_err(|e| e.to_string())?
             && !REPORT.contains(&series.name())
         {
-            // The twin does not know how bounds are written in OpenMetrics.
+            // The baseline does not know how bounds are written in OpenMetrics.
             let labels = series.labels.iter().filter(|(name, _)| !["quantile", "le"].contains(name));
             rows.insert(format!("{:?} {:?}", labels.collect::<Vec<_>>(), series.samples));
         }

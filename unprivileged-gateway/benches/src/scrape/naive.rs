@@ -1,7 +1,7 @@
-//! The twin: a text exposition turned into a record in the way one writes it first.
+//! The naive baseline: turns a text exposition into a record in the most obvious way.
 //!
-//! Every line is split, every label becomes two `String`s in a `BTreeMap`, and yesterday's maps are compared with today's. It knows
-//! neither escapes nor times of the target, and it is right about everything else.
+//! Every line is split, every label becomes two `String`s in a `BTreeMap`, and the maps are compared with those of the previous scrape. It supports
+//! neither escapes nor timestamps, and is correct otherwise.
 
 use model::series::{STALE, SeriesWriter, Type};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

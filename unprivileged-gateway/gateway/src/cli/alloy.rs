@@ -11,7 +11,7 @@ enum Meaning {
     Path(&'static str, &'static str),
     /// A list with commas between, at this path.
     List(&'static str, &'static str),
-    /// Nothing has to be reported; why.
+    /// The flag is not needed, with the reason.
     Ignored(&'static str),
     /// An unsupported flag, with the remedy.
     Removed(&'static str),
@@ -19,7 +19,7 @@ enum Meaning {
 
 use Meaning::{Ignored, List, Path, Removed};
 
-/// Every flag of `alloy run`, by the words it begins with; the first that fits counts.
+/// Every flag of `alloy run`, by prefix; the first match counts.
 const FLAGS: [(&str, Meaning); 21] = [
     ("server.http.listen-addr", Path("http.listen", "--http ADDR")),
     ("storage.path", Path("storage.path", "--storage DIR")),
@@ -64,7 +64,7 @@ pub(super) struct TranslatedFlags {
     pub(super) notices: Vec<Finding>,
 }
 
-/// Takes Alloy's words out of the arguments of `run`, which begin behind the program's name and the verb.
+/// Takes Alloy's flags out of the arguments of `run`, which begin after the program's name and the verb.
 pub(super) fn take(args: &mut Vec<OsString>) -> TranslatedFlags {
     let (mut taken, mut left) = (TranslatedFlags::default(), Vec::new());
     let mut rest = std::mem::take(args).into_iter().peekable();
@@ -98,7 +98,7 @@ pub(super) fn take(args: &mut Vec<OsString>) -> TranslatedFlags {
     taken
 }
 
-/// A flag of the table that ends in a dot or a dash stands for all that begin so.
+/// A flag of the table that ends in a dot or a dash matches as a prefix.
 fn fits(name: &str, flag: &str) -> bool {
     name == flag || (flag.ends_with(['.', '-']) && name.starts_with(flag))
 }
@@ -122,7 +122,7 @@ impl TranslatedFlags {
         self.overrides.extend(given.map(|value| Override { layer: Layer::Flag, name, value }));
     }
 
-    /// Alloy's file stands alone; ours behind `-c`.
+    /// Alloy takes its file as a positional argument; the gateway takes it with `-c`.
     fn file(&mut self, path: &str) -> Vec<OsString> {
         if path.ends_with(".alloy") || path.ends_with(".river") {
             let help = format!(
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_words_pass_and_values_are_no_files() {
+    fn our_own_flags_pass_and_values_are_not_taken_for_files() {
         let ours = "gateway run -c a.yaml --set a.b=c --http 127.0.0.1:1 --storage=/d -cb.yaml";
         let (left, found) = taken(ours);
         assert_eq!((left.as_str(), found.notices.len()), (ours, 0));

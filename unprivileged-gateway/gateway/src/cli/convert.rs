@@ -1,4 +1,4 @@
-//! The words of `gateway convert`.
+//! The arguments of `gateway convert`.
 
 use crate::commands::convert::ConvertRequest;
 use clap::{Args, ValueEnum};

@@ -41,7 +41,7 @@ pub enum Exit {
     /// A port, peer or backend is not available.
     Unavailable = 69,
     Storage = 74,
-    /// Start me again.
+    /// The process should be restarted.
     TemporaryFailure = 75,
     /// A privilege is missing.
     Privilege = 77,
@@ -83,7 +83,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 const USAGE: &str = "gateway [run] [-c gateway.yaml] [OPTIONS] | gateway <COMMAND>";
 
-/// Below the long help only, as what follows: the first screen has no room for them.
+/// Shown only below the long help, like what follows: the short help has no space for them.
 const EXAMPLES: &str = "gateway                    keep and show the last minutes of what this machine sends
 gateway -c gateway.yaml    receive and forward as configured";
 
@@ -93,7 +93,7 @@ Exit: 0 fine, 1 failed, 2 usage, 4 converted with losses, 69 backend or port, 74
 /// Receives, keeps on disk, forwards and shows telemetry.
 #[derive(Parser)]
 #[command(name = "gateway", version, after_long_help = format!("{EXAMPLES}\n{EXIT_CODES}"), override_usage = USAGE, max_term_width = 120)]
-// `gateway VERB --help` prints the same, and the first screen has no room for two ways.
+// `gateway VERB --help` prints the same, and the short help has no space for both.
 #[command(disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
@@ -160,7 +160,7 @@ enum CliCommand {
 }
 
 /// What decides the configuration; the same for every verb that needs one.
-// Global: a person who has typed `gateway wal export` puts the file behind it.
+// Global, so that the file can follow a subcommand such as `gateway wal export`.
 #[derive(Args)]
 struct ConfigArgs {
     /// File, or folder whose *.yaml are read in name order; repeat it, later wins. Without it: the built-in local view.
@@ -190,7 +190,7 @@ struct ConfigArgs {
     set: Vec<String>,
 }
 
-/// Their heading where they would push aside what a verb itself can do.
+/// The help heading of these flags, where they would crowd out a verb's own.
 const CONFIGURATION: &str = "Configuration";
 
 #[derive(Args)]
@@ -403,7 +403,7 @@ struct WalArgs {
     verb: WalCommand,
 }
 
-/// Understands a command line, the program's name first. `Err` also for `--help` and `--version`; see [`answer`].
+/// Parses a command line, the program's name first. `Err` also for `--help` and `--version`; see [`answer`].
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, clap::Error> {
     let mut args: Vec<OsString> = args.into_iter().collect();
     let leading_flag = args.get(1).is_none_or(|first| {
@@ -486,7 +486,7 @@ pub fn answer(error: &clap::Error) -> Exit {
     if error.use_stderr() { Exit::Usage } else { Exit::Success }
 }
 
-/// Variables first, so that flags win; each value keeps the name under which the person knows it.
+/// Variables first, so that flags win; each value keeps the name under which the user gave it.
 fn request(args: ConfigArgs, matches: &ArgMatches, variables: impl Iterator<Item = OsString>) -> Request {
     let from_variable = |id: &str| matches.value_source(id) == Some(ValueSource::EnvVariable);
     let given = |id: &str, flag: &str, value: OverrideValue| {

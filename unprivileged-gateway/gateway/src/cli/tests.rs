@@ -110,7 +110,7 @@ fn flags_become_overrides_under_their_own_names() {
 }
 
 #[test]
-fn a_verb_of_a_verb_takes_the_configuration_on_either_side() {
+fn a_subcommand_takes_the_configuration_on_either_side() {
     let verbs = ["config print", "wal export", "wal quarantine show 7", "cluster owner {a=\"b\"}"];
     for verb in verbs {
         let (outer, inner) = verb.split_once(' ').expect("two words");

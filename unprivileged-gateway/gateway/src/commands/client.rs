@@ -88,7 +88,7 @@ impl Client {
         self.send_request(Method::GET, path, wait)
     }
 
-    /// The same, of something that is to be done.
+    /// The same for a command, with POST.
     pub(crate) fn post_command(&self, path: &str, wait: Duration) -> Result<Value, ClientError> {
         self.send_request(Method::POST, path, wait)
     }
@@ -178,7 +178,7 @@ impl Client {
     }
 }
 
-/// What the listener requests.
+/// The credential that `http.auth` requires.
 fn authorization(config: &Config) -> Result<Option<HeaderValue>, ClientError> {
     let bearer = |secret: Secret| Secret::new(format!("Bearer {}", secret.expose()));
     let text = match &config.http.auth {

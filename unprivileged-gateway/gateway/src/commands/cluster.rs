@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Counting ten thousands of targets takes some milliseconds; the gateway may be busy.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Prints the answer. `peers` ends with 1 if the gateway has something to complain of, `owner` if nothing matches.
+/// Prints the answer. `peers` ends with 1 if the gateway reports a problem, `owner` if nothing matches.
 pub fn verb(config: &Config, verb: &ClusterCommand, out: &mut dyn Write, err: &mut dyn Write) -> io::Result<Exit> {
     let (path, format) = match verb {
         ClusterCommand::Peers { format } => ("cluster".to_owned(), *format),

@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Calls that the shop has already served when the window opens, spread over the last two minutes.
 const HISTORY: u64 = 60;
 const HISTORY_SPAN_NS: u64 = 120_000_000_000;
-/// A visitor comes this often.
+/// Interval between two simulated purchases.
 const PACE: Duration = Duration::from_millis(500);
 
 const SERVICES: [&str; 3] = ["frontend", "cart", "payment"];
@@ -61,7 +61,7 @@ struct Shop {
 }
 
 impl Shop {
-    /// One visitor buys something.
+    /// Simulates one purchase.
     fn call(&mut self, random: &mut fastrand::Rng, at: u64) {
         let trace: Vec<u8> = (0..16).map(|_| random.u8(..)).collect();
         let ids: Vec<Vec<u8>> = (0..3).map(|_| (0..8).map(|_| random.u8(..)).collect()).collect();

@@ -1,4 +1,4 @@
-//! Finds the running gateway when a command does not say which one is meant.
+//! Finds the running gateway when a command does not specify one.
 //!
 //! Only places that root controls are tried besides the user's own folder: a process list could point the command at another user's port.
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// How long one backend may take to accept a connection, name lookup included.
 pub const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// Destinations below it speak QUIC.
+/// Destinations below this path use QUIC.
 const EDGES: &str = "send.edge.";
 
 /// The kind of check; decides the exit code.
@@ -188,7 +188,7 @@ fn backends(config: &Config) -> Vec<PreflightResult> {
     let deadline = Instant::now() + CONNECT_MAX;
     let mut waiting = Vec::new();
     for (path, _, address) in destinations(config) {
-        // The way that pushes go.
+        // Connect through the proxy if pushes do.
         let proxy = if uses_http(config, &path) { proxy_of(address) } else { None };
         let Some((host, port)) = host_and_port(proxy.as_deref().unwrap_or(address)) else { continue };
         waiting.push((path.clone(), host.clone(), port));
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_is_looked_for_and_not_disturbed() -> std::io::Result<()> {
+    fn the_probe_socket_is_checked_without_connecting() -> std::io::Result<()> {
         let folder = tempfile::tempdir()?;
         let socket = folder.path().join("probe.sock");
         let requested = |more: &str| {

@@ -174,7 +174,7 @@ result: {__meta_port="80", port="80/x"}
     }
 
     #[test]
-    fn mistakes_are_shown_where_they_stand() {
+    fn mistakes_are_shown_with_their_position() {
         let (exit, _, err) = result("- target_label: a\n- { regex: 'a**', target_label: b }\n", "", Format::Text);
         assert_eq!(exit, Exit::Config);
         assert!(err.contains("rules.yaml:2:3") && err.contains("repeats a repetition"), "{err}");

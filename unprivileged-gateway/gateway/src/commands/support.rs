@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A shorter text is in many words; masking it would spoil the whole and reveal it.
 const SECRET_CHARS_MIN: usize = 4;
 
-/// Name in the archive, path below the page's address, what it is.
+/// Name in the archive, path on the admin port, description.
 const PAGES: [(&str, &str, &str); 9] = [
     ("status.json", "/api/v1/status", "signals, destinations, storage, memory, the last refused configuration"),
     ("targets.json", "/api/v1/targets", "what is scraped, and how it went"),

@@ -73,7 +73,7 @@ fn when(ms: &Value) -> String {
     at.map_or("-".to_owned(), |at| at.to_string())
 }
 
-/// Foreign text on one line.
+/// Untrusted text on one line.
 pub(crate) fn words(v: &Value, max: usize) -> String {
     let text = v.as_str().unwrap_or("-");
     let mut line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(max).collect();
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_words_cannot_repaint_the_terminal() {
+    fn untrusted_text_cannot_control_the_terminal() {
         assert_eq!(words(&"a\u{1b}[2Jb\nc".into(), 80), "a [2Jb c");
         assert_eq!(words(&"abcdef".into(), 3), "abc…");
     }

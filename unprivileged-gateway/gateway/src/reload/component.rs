@@ -10,13 +10,13 @@ use std::fmt;
 use std::path::PathBuf;
 use store::destinations_of;
 
-/// One thing at work.
+/// A part of the running gateway that a reload can restart alone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Component {
     /// A destination by kind and name, with all its signals.
     Send(&'static str, String),
     Journal,
-    /// The gateway's side of the listener.
+    /// The client of the probe socket.
     Probe,
     /// Metrics of the host and of the gateway itself.
     LocalMetrics,
@@ -28,7 +28,7 @@ pub(super) enum Component {
     ProfiledPrograms,
     /// The watches of the Kubernetes API.
     Kubernetes,
-    /// The scrape loop. It remembers their series, so it never begins again.
+    /// The scrape loop. It remembers the targets' series, so it is never restarted.
     Scrapes,
     /// The same for profiles.
     Pulls,
@@ -52,7 +52,7 @@ impl fmt::Display for Component {
 }
 
 impl Component {
-    /// Everything that `config` sets to work.
+    /// The components that `config` enables.
     pub(super) fn enabled_in(config: &Config) -> BTreeSet<Component> {
         let takes = |signal| !destinations_of(config, signal).is_empty();
         let mut parts: BTreeSet<Component> =
@@ -78,12 +78,12 @@ impl Component {
         parts
     }
 
-    /// True: once at work, it stays.
+    /// True: once started, it is never stopped by a reload.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self, Component::Scrapes | Component::Pulls)
     }
 
-    /// The lines of the configuration that are this part's own.
+    /// The part of the configuration that this component depends on.
     pub(super) fn slice(&self, all: &Config) -> Config {
         let mut own = Config { node: all.node.clone(), storage: all.storage.clone(), ..Config::default() };
         let (scrape, profiles) = (all.scrape.clone().unwrap_or_default(), all.profiles.clone().unwrap_or_default());
@@ -133,7 +133,7 @@ fn only<T: Clone>(all: &BTreeMap<String, T>, name: &str) -> BTreeMap<String, T> 
     all.get_key_value(name).map(|(name, one)| (name.clone(), one.clone())).into_iter().collect()
 }
 
-/// Files of certificates that a destination reads once, when it is set up: when they change, it begins again.
+/// Certificate files that a destination reads once at its start: it is restarted when they change.
 pub(super) fn certificates(slice: &Config) -> Vec<PathBuf> {
     let files = |tls: &DestinationTls| match tls {
         DestinationTls::Off => Vec::new(),

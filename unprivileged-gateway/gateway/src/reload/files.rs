@@ -8,10 +8,10 @@ use net::tls::FileVersion;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Time between two looks.
+/// Time between two polls.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Files as they are now; none: it cannot be looked at.
+/// The current version of each file; none: its metadata cannot be read.
 pub(super) type Stamps = Vec<(PathBuf, Option<FileVersion>)>;
 
 /// What `request` would read, and `others`.
@@ -42,14 +42,14 @@ impl Watch {
         Watch { seen: read.clone(), read }
     }
 
-    /// True: the files are others than those that were read last, and have been the same for two looks.
+    /// True: the files differ from those that were read last, and have been unchanged for two polls.
     pub(super) fn is_due(&mut self, now: Stamps) -> bool {
         let rests = now == self.seen;
         self.seen = now;
         rests && self.seen != self.read
     }
 
-    /// They are read now, for whatever reason.
+    /// Records that the files are being read, whatever the trigger.
     pub(super) fn read(&mut self, now: Stamps) {
         self.read = now;
     }
@@ -65,7 +65,7 @@ mod tests {
     fn a_swapped_config_map_is_due_once_it_rests_and_only_once() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let at = |name: &str| folder.path().join(name);
-        // As a kubelet lays it out: file -> ..data/file, ..data -> a folder with a time in its name.
+        // The kubelet's layout: file -> ..data/file, ..data -> a folder with a time in its name.
         for (version, text) in [("..1", "node: {}\n"), ("..2", "node: { name: b }\n")] {
             fs::create_dir(at(version)).expect("a folder");
             fs::write(at(version).join("gateway.yaml"), text).expect("a file");

@@ -24,7 +24,7 @@ use tokio::time::MissedTickBehavior;
 /// The trigger of an automatic reload.
 const A_FILE: &str = "a changed file";
 
-/// Who changes the configuration.
+/// Applies reloads.
 pub struct Reloader {
     pub request: Request,
     /// In force; the WAL service reads it too.
@@ -98,7 +98,7 @@ impl Reloader {
             (shown.loaded_ms, shown.refused) = (unix_ms(), None);
             shown.needs_restart = needs_restart.clone();
         });
-        let text = notified(&loaded, &change, &needs_restart);
+        let text = describe_change(&loaded, &change, &needs_restart);
         for line in text.lines() {
             tracing::info!(asked_by = who, "configuration: {line}");
         }
@@ -114,8 +114,8 @@ impl Reloader {
     }
 }
 
-/// What a reload came to, a line each.
-fn notified(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
+/// The result of a reload, one line a change.
+fn describe_change(loaded: &Loaded, change: &supervisor::Change, needs_restart: &[&str]) -> String {
     let mut lines = vec![match change.parts.as_slice() {
         [] => "loaded; nothing that runs has changed".to_owned(),
         parts => format!("loaded; changed: {}", parts.join(", ")),

@@ -27,17 +27,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// How long tasks may take to end once they are signalled; what is left then is broken off.
+/// How long tasks may take to end once they are signalled; the rest are then aborted.
 const TASKS_END: Duration = Duration::from_secs(4);
-/// When the whole gateway ends: how long destinations may continue with what came last. A receiver that takes no late samples lacks what is only sent
-/// after the next start.
+/// At shutdown: how long destinations may continue to send the newest records. A receiver that rejects late samples would lose those that are only
+/// sent after the next start.
 const FINAL_DRAIN: Duration = Duration::from_millis(750);
 /// A destination with a larger backlog is not waited for. Unit: stored bytes.
-const LAST_POST_BYTES: u64 = 4 << 20;
-/// How often they are looked at meanwhile.
+const FINAL_DRAIN_BYTES_MAX: u64 = 4 << 20;
+/// How often the backlog is polled meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// What the others work with; none of it changes while the process lives.
+/// What all components share; none of it changes while the process runs.
 #[derive(Clone)]
 pub struct SharedServices {
     pub store: Store,
@@ -64,30 +64,30 @@ struct RunningComponent {
 
 /// The OTLP listeners that are open.
 struct OtlpListeners {
-    /// What they were opened by.
+    /// The settings that they were opened with.
     configured_by: (config::Otlp, Vec<String>),
     listeners: Listeners,
     /// How long calls in flight may take, once they are to close.
     stop: watch::Sender<Option<Duration>>,
 }
 
-/// The list.
+/// Owns the running components and listeners.
 pub struct Supervisor {
     services: SharedServices,
     workers: BTreeMap<Component, RunningComponent>,
     listeners: Option<OtlpListeners>,
-    /// What is in force of it.
+    /// The stages in force.
     process: Vec<Stage>,
     /// Listeners that are served, and those that only finish their calls.
     listener_tasks: JoinSet<()>,
 }
 
-/// What a change has come to.
+/// The result of a reload.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Parts that began again, began or ended, as users call them.
+    /// Components that were restarted, started or stopped, as users call them.
     pub(super) parts: Vec<String>,
-    /// Parts that should work and do not, with the reason.
+    /// Components that failed to start, with the reason.
     pub(super) failed: Vec<String>,
     /// Where OTLP is taken now, if that has changed.
     pub(super) addresses: Option<LocalAddrs>,
@@ -118,7 +118,7 @@ impl Supervisor {
         all.into_iter().collect()
     }
 
-    /// Makes `config` the plan. Errors: why it cannot be; every component continues as before.
+    /// Applies `config`. Errors: the reason; every component then continues as before.
     pub(super) async fn apply(&mut self, config: &Config) -> Result<Change, String> {
         let wanted = Component::enabled_in(config);
         let begin: Vec<Component> = wanted.iter().filter(|part| self.needs_restart(part, config)).cloned().collect();
@@ -147,7 +147,7 @@ impl Supervisor {
             return Err(why);
         }
 
-        // Nothing ends and nothing waits for it: the next offer passes the new ones.
+        // No component is restarted for this: the next request passes the new stages.
         self.services.store.process(stages);
         let mut change = Change::default();
         for part in &begin {
@@ -202,7 +202,7 @@ impl Supervisor {
         let certificates = stamps(&slice);
         let mut worker = RunningComponent { slice, certificates, stop, tasks: JoinSet::new(), threads: Vec::new() };
         if let Err(why) = self.set_up(&part, &stopped, &mut worker) {
-            // Who had begun already ends by himself.
+            // Stops the tasks and threads that had started already.
             worker.stop.send_replace(true);
             return Err(format!("{part}: {why}"));
         }
@@ -281,7 +281,7 @@ impl Supervisor {
         }
     }
 
-    /// `Some`: the listeners are to be others; inside, those to open. Errors: an address or a certificate that cannot be had.
+    /// `Some`: the listeners change; inside, those to open. Errors: an address that cannot be bound, or a certificate that cannot be loaded.
     fn prepare_listeners(&self, config: &Config) -> Result<Option<Option<BoundListeners>>, String> {
         let page = config.receive.otlp.clone().map(|otlp| (otlp, config.http.hosts.clone()));
         let now = self.listeners.as_ref();
@@ -296,7 +296,7 @@ impl Supervisor {
         Ok(Some(Some(bound.with_pods(watched.pods.clone()))))
     }
 
-    /// Serves `bound` in place of the listeners that are open; calls in flight there are finished in peace.
+    /// Serves `bound` in place of the listeners that are open; their calls in flight can finish.
     fn open(&mut self, config: &Config, bound: Option<BoundListeners>) {
         let beginnings = config.send.remote_write.values().any(|to| to.protocol == 2);
         self.services.targets.beginnings.store(beginnings, Ordering::Relaxed);
@@ -327,12 +327,12 @@ fn stamps(slice: &Config) -> Vec<Option<FileVersion>> {
     certificates(slice).iter().map(|path| FileVersion::of(path)).collect()
 }
 
-/// Until every destination that is well has all that is held. One that fails, or is far behind, is not worth waiting for.
+/// Waits until every healthy destination has sent its backlog. One that fails, or is far behind, is not waited for.
 async fn drain_destinations(store: &Store) {
     let well = |state| matches!(state, DestinationState::Ok | DestinationState::Idle);
     let waits = |log: &SignalLog| {
         let behind = |d: &wal::DestinationStats| {
-            let few = (1..=LAST_POST_BYTES).contains(&d.waiting.bytes);
+            let few = (1..=FINAL_DRAIN_BYTES_MAX).contains(&d.waiting.bytes);
             few && d.configured
                 && d.id.kind() != VIEW.0
                 && log.ledger(&d.id).is_some_and(|ledger| well(ledger.health().state))
@@ -352,7 +352,7 @@ async fn stop_all(workers: Vec<RunningComponent>, until: Instant) {
         worker.stop.send_replace(true);
     });
     for RunningComponent { mut tasks, threads, .. } in workers {
-        // What is left behind is dropped, and thereby broken off: nothing in a task holds what must not be lost.
+        // Remaining tasks are dropped, which aborts them: no task holds data that must not be lost.
         let _ = timeout_at(until, async { while tasks.join_next().await.is_some() {} }).await;
         let joined = tokio::task::spawn_blocking(move || threads.into_iter().filter_map(|t| t.join().err()).count());
         if joined.await.unwrap_or(1) > 0 {

@@ -8,7 +8,7 @@ use gateway::cli::{Format, check};
 use std::error::Error;
 use std::path::PathBuf;
 
-/// Stands for every secret in the files; no answer may hold it.
+/// The value of every secret in the files; no output may hold it.
 const MARKER: &str = "hunter2";
 /// At least so many broken files are kept.
 const FILES_MIN: usize = 40;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 type Test = Result<(), Box<dyn Error>>;
 
-/// Stands for every secret below; nothing that is shown may hold it.
+/// The value of every secret below; no output may hold it.
 const MARKER: &str = "hunter2";
 
 fn environment() -> FakeEnvironment {
@@ -133,7 +133,7 @@ fn with_a_file_the_probe_is_expected_only_where_it_is_written() -> Test {
 }
 
 #[test]
-fn what_is_collected_and_taken_by_no_destination_is_reported() -> Test {
+fn a_collected_signal_without_a_destination_is_reported() -> Test {
     let reported = |text: &str| load_texts(&[text], Vec::new()).map(|loaded| loaded.findings.render());
     let alone = reported("scrape: { self: {}, host: {} }\nlogs: { journal: {} }\n")?;
     for path in ["`scrape.self` gives series", "`scrape.host` gives series", "`logs.journal` gives logs"] {
@@ -402,7 +402,7 @@ fn a_config_compares_equal_slice_by_slice() -> Test {
 }
 
 #[test]
-fn what_is_printed_loads_again_to_the_same_values() -> Test {
+fn a_printed_configuration_loads_again_to_the_same_values() -> Test {
     let text = "receive: { otlp: { grpc: 127.0.0.1:1, max_request: 3MiB, auth: none } }
 http: { auth: { bearer_file: /run/t }, hosts: [ 'a', 'yes', '012' ] }
 local_view: { window: 90s }
@@ -443,7 +443,7 @@ fn a_second_reader_of_yaml_sees_the_same_configuration() -> Test {
 }
 
 #[test]
-fn check_says_its_verdict_in_its_exit_code_and_writes_nothing_secret() -> Test {
+fn check_reports_by_its_exit_code_and_prints_no_secret() -> Test {
     let folder = tempfile::tempdir()?;
     let write = |name: &str, text: &str| -> Result<Request, Box<dyn Error>> {
         let file = folder.path().join(name);

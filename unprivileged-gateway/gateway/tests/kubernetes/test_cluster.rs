@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 /// Longer than anything here takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Who applies the objects, for the real server.
+/// The field manager for server-side apply.
 const MANAGER: &str = "bulkhead-scenarios";
 
 pub(crate) struct TestCluster {
@@ -65,12 +65,12 @@ impl TestCluster {
         let number = SCENARIOS.fetch_add(1, Relaxed);
         let namespace = format!("bulkhead-{}-{number}", std::process::id());
         let outputs = WatchOutputs::default();
-        let mut stage = TestCluster { client, fake, namespace, outputs, _discovery: JoinSet::new() };
+        let mut cluster = TestCluster { client, fake, namespace, outputs, _discovery: JoinSet::new() };
         if definitions == Definitions::Installed {
-            stage.install().await;
+            cluster.install().await;
         }
-        let namespace = stage.namespace.clone();
-        stage.put(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace } })).await;
+        let namespace = cluster.namespace.clone();
+        cluster.put(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace } })).await;
         let monitors = Monitors { interval: Duration::from_secs(15), ..Monitors::default() };
         let scrape = Scrape {
             servicemonitors: Some(monitors),
@@ -78,9 +78,9 @@ impl TestCluster {
             ..Scrape::default()
         };
         let config = Config { kubernetes: Some(kubernetes), scrape: Some(scrape), ..Config::default() };
-        let fed = stage.outputs.clone();
-        stage._discovery.spawn(async move { kubernetes::run(&config, fed, short_delays()).await });
-        Some(stage)
+        let fed = cluster.outputs.clone();
+        cluster._discovery.spawn(async move { kubernetes::run(&config, fed, short_delays()).await });
+        Some(cluster)
     }
 
     /// The definitions of ServiceMonitor and PodMonitor.
@@ -173,7 +173,7 @@ impl TestCluster {
         self.outputs.registry.jobs().get(id.as_str()).cloned()
     }
 
-    /// Waits until the board satisfies `found`.
+    /// Waits until `found` returns a value.
     pub(crate) async fn until<T>(&self, what: &str, found: impl Fn(&TestCluster) -> Option<T>) -> T {
         let mut changes = self.outputs.registry.changes();
         let waiting = async {
@@ -181,13 +181,13 @@ impl TestCluster {
                 if let Some(found) = found(self) {
                     return found;
                 }
-                changes.changed().await.expect("the board lives");
+                changes.changed().await.expect("the registry exists");
             }
         };
         match tokio::time::timeout(TIMEOUT, waiting).await {
             Ok(found) => found,
             Err(_) => panic!(
-                "waited in vain until {what}:\n{:#?}\n{:#?}",
+                "timed out waiting until {what}:\n{:#?}\n{:#?}",
                 self.outputs.status.look(),
                 self.outputs.registry.jobs()
             ),
@@ -197,10 +197,11 @@ impl TestCluster {
     /// Waits until a monitor's endpoint has exactly these addresses as targets.
     pub(crate) async fn until_targets(&self, monitor: &str, index: usize, addresses: &[&str]) -> Arc<Job> {
         let what = format!("{monitor}/{index} has the targets {addresses:?}");
-        self.until(&what, |stage| stage.job(monitor, index).filter(|job| addresses_of(&job.targets) == addresses)).await
+        self.until(&what, |cluster| cluster.job(monitor, index).filter(|job| addresses_of(&job.targets) == addresses))
+            .await
     }
 
-    /// Takes away what a real server would keep.
+    /// Deletes what a real server would keep.
     pub(crate) async fn close(self) {
         if self.fake.is_none() {
             self.delete("v1", "Namespace", &self.namespace).await;

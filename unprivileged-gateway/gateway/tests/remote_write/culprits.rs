@@ -1,4 +1,4 @@
-//! Requests that are refused or fail because of what is in them, and receivers that fail by themselves: who is to blame, and what it costs.
+//! Requests that fail because of their content, and receivers that fail regardless of it: whether the cause is isolated, and at what cost.
 
 use super::feeder::{BEGIN_MS, SeriesPlan, SeriesSource};
 use super::{faulted, missing, receiver, settle, url};
@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use std::time::{Duration, Instant};
 use store::AT_MOST;
 
-/// A hundred series of each target, and one of them that is a culprit.
+/// A hundred series of each target; the receiver fails on one of them, the culprit.
 const PLAN: SeriesPlan = SeriesPlan { targets: 3, series: 100 };
 const CULPRIT: &str = "m_42\",instance=\"t1\"";
 
@@ -179,7 +179,7 @@ async fn an_operator_sets_aside_what_fails_and_old_records_go_when_too_many_wait
     let ledger = feeder.drained().await;
     let all = u64::from(PLAN.targets * PLAN.series);
     assert_eq!(ledger.quarantined.get("set_aside").map(|loss| loss.records), Some(all), "{ledger:?}");
-    // Three records a round; those of the first two rounds have been read ahead, and are on their way or wait.
+    // Three records a round; those of the first two rounds have been read ahead, and are in flight or queued.
     for round in 1..5 {
         feeder.feed(&PLAN, round).await;
     }
@@ -233,7 +233,7 @@ async fn the_receiver_decides_about_late_samples_of_otlp() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn descriptions_of_families_come_by_themselves_and_no_sample_waits_for_them() {
+async fn metadata_is_sent_separately_and_no_sample_waits_for_it() {
     let scraped = || {
         let mut writer = SeriesWriter::new(&[("job", "j")]);
         writer.family("lat_seconds", Type::Histogram, "How long it took.");

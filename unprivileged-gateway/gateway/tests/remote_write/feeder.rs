@@ -114,13 +114,13 @@ impl SeriesSource {
         let offers =
             (0..plan.targets).map(|target| self.store.append_and_sync(SeriesSource::offered(plan, target, round, &[])));
         for taken in futures_util::future::join_all(offers).await {
-            taken.expect("room in the log");
+            taken.expect("space in the WAL");
         }
     }
 
     /// One scrape of one target in which some series have the time of round 0.
     pub(crate) async fn feed_late(&self, plan: &SeriesPlan, target: u32, round: u32, late: &[u32]) {
-        self.store.append_and_sync(SeriesSource::offered(plan, target, round, late)).await.expect("room in the log");
+        self.store.append_and_sync(SeriesSource::offered(plan, target, round, late)).await.expect("space in the WAL");
     }
 
     /// A request of OTLP metrics, received at that time.
@@ -134,7 +134,7 @@ impl SeriesSource {
             source: Source::OtlpHttp,
             origin: None,
         };
-        self.store.append_and_sync(offered).await.expect("room in the log");
+        self.store.append_and_sync(offered).await.expect("space in the WAL");
     }
 
     /// A record of series as it is, from a target of that name.
@@ -154,7 +154,7 @@ impl SeriesSource {
             source,
             origin: None,
         };
-        self.store.append_and_sync(offered).await.expect("room in the log");
+        self.store.append_and_sync(offered).await.expect("space in the WAL");
     }
 
     pub(crate) fn destination(&self) -> Arc<Ledger> {

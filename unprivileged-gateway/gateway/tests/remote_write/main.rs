@@ -58,7 +58,7 @@ async fn settle(sink: &Sink, wanted: impl Fn() -> u64) -> u64 {
     }
 }
 
-/// Two hours of scraping while the receiver is down, then in every way half up, then well.
+/// Two hours of scraping while the receiver is down, then fails in every partial way, then recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
     for protocol in [1, 2] {
@@ -81,7 +81,7 @@ async fn an_outage_of_two_hours_loses_and_changes_no_sample() {
             let before = faulted(&sink);
             sink.fault(trouble);
             let begun = Instant::now();
-            // Until it has hurt some requests, or everything got through in spite of it.
+            // Until the fault has hit some requests, or everything got through in spite of it.
             while faulted(&sink) < before + 3 && begun.elapsed() < Duration::from_secs(6) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -144,7 +144,7 @@ fn child(dir: &Path, url: &str, drain: bool) -> Child {
 
 const KILL_PLAN: SeriesPlan = SeriesPlan { targets: 12, series: 20 };
 
-/// Not a test of its own: appends records until it is killed, and writes down what is synced.
+/// Not a test of its own: appends records until it is killed, and records what is synced.
 #[test]
 fn the_process_that_is_killed() {
     let Some(dir) = std::env::var_os("BULKHEAD_FEEDER") else { return };
@@ -177,7 +177,7 @@ async fn kill_9_at_any_moment_loses_and_changes_no_synced_sample() {
             _ => Fault::default(),
         });
         let mut process = child(dir.path(), &url(&sink), false);
-        // Moments spread over a commit, over a second of cursors and over the first claim, the same in every run.
+        // Moments spread over a commit, over a second of cursors and over the first `sent_upto`, the same in every run.
         tokio::time::sleep(Duration::from_millis(300 + round * 617 % 1_900)).await;
         process.kill().expect("a process of ours");
         process.wait().expect("a process of ours");

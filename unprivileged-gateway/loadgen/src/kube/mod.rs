@@ -152,7 +152,7 @@ impl Api {
         self.shared.cuts.send_modify(|cuts| *cuts += 1);
     }
 
-    /// What goes wrong from now on; `door` is the plural name of a kind, such as `pods`.
+    /// Sets the active fault; its `listener` is the plural name of a kind, such as `pods`.
     pub fn fault(&self, fault: Fault) {
         self.shared.faults.set(fault);
     }

@@ -1,4 +1,4 @@
-//! The server's front: paths, verbs, pages and watches over HTTP/1.1.
+//! The server's HTTP/1.1 interface: paths, verbs, pages and watches.
 //!
 //! `/api/v1/...` and `/apis/GROUP/VERSION/...` as the real one has them: GET, POST, PUT, PATCH, DELETE. A watch is a task that reads the
 //! store's history from its resource version on and writes lines into its answer. `POST /control/{fault,cut,forget}` and
@@ -51,7 +51,7 @@ async fn connection(socket: TcpStream, shared: Arc<Shared>) {
     let _ = socket.set_nodelay(true);
     let service = service_fn(move |request| answer(request, shared.clone()));
     let mut http1 = hyper::server::conn::http1::Builder::new();
-    // How a connection ends is the client's business.
+    // Errors of a client's connection are ignored.
     let _ = http1.timer(TokioTimer::new()).serve_connection(TokioIo::new(socket), service).await;
 }
 

@@ -64,7 +64,7 @@ impl StoredObject {
     }
 }
 
-/// One change. `before` carries the new resource version already, as the last word about what has gone.
+/// One change. `before` carries the new resource version already, as a `DELETED` event must.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) version: u64,
@@ -91,7 +91,7 @@ impl Change {
 /// Namespace (empty where there is none) and name.
 type Name = (String, String);
 
-/// The server's memory.
+/// The stored objects and their history.
 pub struct Store {
     kinds: Vec<Kind>,
     objects: BTreeMap<String, BTreeMap<Name, Arc<StoredObject>>>,

@@ -1,7 +1,7 @@
 //! The control port: set faults and limits, read what arrived.
 //!
-//! `POST /fault {json}`, `POST /settings {json}`, `POST /reset`, `GET /report[?runs=1]`, `GET /profiles`, `GET /series`, `GET /missing?lane=&sender=&upto=`, `GET /recent[?limit=]`,
-//! `GET /healthy`. There is no authentication, hence loopback only.
+//! `POST /fault {json}`, `POST /settings {json}`, `POST /reset`, `GET /report[?runs=1]`, `GET /profiles`, `GET /series`, `GET
+//! /missing?lane=&sender=&upto=`, `GET /recent[?limit=]`, `GET /healthy`. There is no authentication, hence loopback only.
 
 use super::Shared;
 use super::fault::Fault;

@@ -1,4 +1,4 @@
-//! Bodies opened: decompressed within a limit, then walked for records.
+//! Decodes request bodies: decompresses them within a limit, then walks their records.
 //!
 //! Loki pushes and OTLP exports become the same thing here: records with a text in which the number is looked for. Limitation: the
 //! walk of a Loki push is complete for what Loki reads (labels, timestamp, line, metadata) and blind for everything else.
@@ -129,7 +129,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Ticks every record of a request; streams for which `stored` is false are left out.
+/// Records every record of a request; streams for which `stored` is false are left out.
 pub fn store(
     record: &mut SinkState,
     faults: &Faults,

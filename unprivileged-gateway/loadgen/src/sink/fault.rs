@@ -1,7 +1,7 @@
 //! Faults that the sink can simulate.
 //!
 //! One fault is active at a time; posting another replaces it, posting `{}` clears it, `for_s` clears it automatically. Ratios are counted, not
-//! rolled, so that a run can be repeated.
+//! random, so that a run can be repeated.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Mutex;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub enum InvalidResponse {
     /// 200 and a login page.
     Html,
-    /// 599, a status that no register knows.
+    /// 599, an unregistered status.
     OddStatus,
     /// The connection ends without an answer.
     Close,
@@ -42,7 +42,7 @@ pub struct Fault {
     pub invalid: Option<InvalidResponse>,
     /// Only pushes with a stream whose labels contain this get the status; Loki's text then names that stream.
     pub stream: Option<String>,
-    /// The answer's body instead of Loki's own words.
+    /// The response body instead of Loki's own text.
     pub text: Option<String>,
     /// Sent as Retry-After, and as RetryInfo over gRPC.
     pub retry_after_s: Option<u64>,
@@ -54,7 +54,7 @@ pub struct Fault {
     pub for_s: Option<f64>,
 }
 
-/// What one request meets.
+/// What the fault does to one request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FaultDecision {
     Serve,
@@ -151,7 +151,7 @@ impl Faults {
     }
 }
 
-/// Loki's own words for a status (its validation and limit texts), naming `stream` where the real one does.
+/// Loki's own text for a status (its validation and limit messages), naming `stream` where the real one does.
 pub fn loki_text(status: u16, stream: Option<&str>) -> String {
     let named = stream.unwrap_or("{service_name=\"unknown\"}");
     match status {
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_ratio_is_counted_and_not_rolled() {
+    async fn a_ratio_is_counted_and_not_random() {
         let faults = Faults::default();
         faults.set(Fault { status: Some(503), ratio: Some(0.25), ..Fault::default() });
         let mut failed = 0;

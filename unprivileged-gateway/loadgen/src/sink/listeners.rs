@@ -82,7 +82,7 @@ async fn connection(socket: TcpStream, kind: Kind, shared: Arc<Shared>) {
     let _ = socket.set_nodelay(true);
     let io = TokioIo::new(socket);
     let service = service_fn(move |request| answer(request, kind, shared.clone()));
-    // How a connection ends is the client's business; what counted is in the record.
+    // Errors of a client's connection are ignored; its requests are recorded already.
     if kind == Kind::OtlpGrpc {
         let mut http2 = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         http2.initial_stream_window_size(8 << 20).initial_connection_window_size(24 << 20).max_frame_size(1 << 20);
@@ -424,7 +424,7 @@ fn retry_info(code: u16, seconds: u64) -> Vec<u8> {
     status
 }
 
-/// A body without an end: 64 KiB of the same complaint, for as long as the client reads.
+/// A body without an end: 64 KiB of the same error text, for as long as the client reads.
 struct Endless;
 
 impl Body for Endless {

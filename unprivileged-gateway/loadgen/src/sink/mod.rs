@@ -1,7 +1,7 @@
 //! Recording servers: a Loki, an OTLP gRPC, an OTLP HTTP, a Pyroscope and a remote-write backend that count what arrives.
 //!
-//! They refuse, limit and answer as the real servers do ([`settings`]), also where that is odd, and fail on request ([`fault`]). Limitation: only
-//! record numbers and counters are kept, and the last `keep` records.
+//! They refuse, limit and answer as the real servers do ([`settings`]), also where that is surprising, and fail on request ([`fault`]). Limitation:
+//! only record numbers and counters are kept, and the last `keep` records.
 
 pub mod decode;
 pub mod fault;
@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Where to listen; `None`: that listener stays shut. Port 0 picks a free one.
+/// Where to listen; `None`: that listener is off. Port 0 picks a free one.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub loki: Option<SocketAddr>,

@@ -37,7 +37,7 @@ pub(super) fn unmarshal(lane: RecordKind, request: &[u8]) -> Result<(), Refusal>
     })
 }
 
-/// Tempo's part: each span has a trace and a number.
+/// Tempo's part: each span has a trace id and a span id.
 pub(super) fn spans(request: &[u8]) -> Result<(), Refusal> {
     records(request, |span| {
         let is_empty =

@@ -26,7 +26,7 @@ pub struct Profile {
     pub times: u64,
 }
 
-/// What came to `/ingest`, the way of SDKs.
+/// A request to `/ingest`, the endpoint of SDKs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingested {
     pub query: String,
@@ -37,7 +37,7 @@ pub struct Ingested {
 /// Bodies remembered of `/ingest`.
 const INGESTED_MAX: usize = 1_000;
 
-/// The list.
+/// The stored profiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profiles {
     pub by_id: BTreeMap<String, Profile>,

@@ -1,4 +1,4 @@
-//! Pyroscope's judgement of pushed profiles: the good ones of a push are stored, also when it is refused.
+//! Pyroscope's validation of pushed profiles: the good ones of a push are stored, also when it is refused.
 //!
 //! Order as in its distributor: decompression, the tenant's rate, then contents and time. The answer names one fault, the first that carries a
 //! code. Limitation: of the contents only what [`Opened`] holds is looked at; formats other than pprof are stored unseen.
@@ -187,7 +187,7 @@ fn open(raw: &[u8], most: usize) -> Result<Opened, Option<String>> {
     Ok(Opened { size: bytes.len(), has_types, profile })
 }
 
-/// Why bytes are no pprof, in the words of Go's generated readers.
+/// Why bytes are not a pprof, in the messages of Go's generated readers.
 fn flaw(bytes: &[u8]) -> String {
     const FIELDS: [(&str, u8); 14] = [
         ("SampleType", 2),

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Registers kept, over all lanes.
+/// Senders tracked, over all record kinds.
 const SENDERS_MAX: usize = 4_096;
-/// Runs printed for one sender; a register in more pieces than this is not delivered whole anyway.
+/// Runs printed for one sender; a set with more runs than this is incomplete anyway.
 const RUNS_MAX: usize = 200_000;
 
 /// A kind of record at a kind of listener.
@@ -62,7 +62,7 @@ pub struct ListenerCounts {
     pub line_bytes: u64,
 }
 
-/// One sender's register, as printed.
+/// The sequence numbers of one sender, as printed.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Sender {
     pub lane: RecordKind,
@@ -82,7 +82,7 @@ pub struct Report {
     pub listeners: BTreeMap<String, ListenerCounts>,
     pub unique: u64,
     pub duplicates: u64,
-    /// Numbers that the bounded registers could not hold; the verification refuses a report where this is not 0.
+    /// Numbers that the bounded sets could not hold; the verification refuses a report where this is not 0.
     pub untracked: u64,
     /// Records that a simulated server refused or dropped, by its own reason; repeats included.
     #[serde(default)]

@@ -1,6 +1,6 @@
 //! Requests checked and answered as Loki, Tempo and Pyroscope do it.
 //!
-//! The judgements are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]; here they become records, counters and the servers' own form of
+//! The checks are in [`super::loki`], [`super::otlp`] and [`super::pyroscope`]; here they become records, counters and the servers' own form of
 //! answers: text from Loki, `google.rpc.Status` over OTLP, JSON from Pyroscope. Everything discarded is counted by its reason.
 
 use super::Shared;
@@ -177,7 +177,7 @@ fn refuse_otlp(shared: &Shared, kind: Kind, headers: &HeaderMap, code: u16, text
     typed(http, "application/x-protobuf", status(code, text))
 }
 
-/// Success; over gRPC packed as the request was.
+/// Success; over gRPC compressed as the request was.
 pub(super) fn accepted(kind: Kind, headers: &HeaderMap) -> Answer {
     const PARTIAL_SUCCESS: [u8; 2] = [0x0a, 0x00];
     match kind {

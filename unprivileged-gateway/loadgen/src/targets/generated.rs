@@ -1,8 +1,8 @@
 //! Bodies that look like an exporter's, made for next to nothing.
 //!
-//! Names and labels are written once for all targets, and a request fills in the numbers. Two of three series are counters that move at
-//! a pace of their own, as in real exporters some stand still. Limitation: all targets have the same series, so what a scraper shares
-//! between targets it shares fully.
+//! Names and labels are written once for all targets, and a request fills in the numbers. Two of three series are counters that grow at a pace of
+//! their own; as in real exporters, some are constant. Limitation: all targets have the same series, so what a scraper shares between targets it
+//! shares fully.
 
 use std::fmt::Write as _;
 
@@ -23,14 +23,14 @@ enum ValueKind {
     Bucket(u32),
 }
 
-/// The form: text before each number, and how the number continues.
+/// The text before each number, and how the number changes.
 pub struct BodyTemplate {
     blanks: Vec<(Box<str>, ValueKind)>,
     bytes: usize,
 }
 
 impl BodyTemplate {
-    /// A form with exactly `series` series.
+    /// A template with exactly `series` series.
     pub fn new(series: usize) -> BodyTemplate {
         let mut blanks = Vec::with_capacity(series);
         let mut text = String::new();
@@ -49,7 +49,7 @@ impl BodyTemplate {
                     for i in 0..FAMILY {
                         let (handler, code) = (HANDLERS[i % 4], CODES[i / 4]);
                         let _ = write!(text, "{name}{{handler=\"{handler}\",code=\"{code}\",method=\"GET\"}} ");
-                        // Errors are rare: a third of the counters stands still.
+                        // Errors are rare: a third of the counters is constant.
                         add(&mut text, ValueKind::Counter(if code == "500" { 0 } else { 1 + pace(i) }));
                     }
                 }

@@ -30,10 +30,10 @@ use tokio::task::JoinSet;
 
 /// Generated targets, at most: 127.16.0.0 to 127.31.255.255 hold many more than a machine has descriptors.
 pub const COUNT_MAX: usize = 100_000;
-/// Connections that wait for `accept`; a scraper's start is a storm.
+/// Connections that wait for `accept`; a starting scraper opens very many.
 const BACKLOG: u32 = 4_096;
 
-/// What to be.
+/// The targets to simulate.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// 0 picks a free one; the same for all targets.
@@ -55,7 +55,7 @@ struct TargetServer {
     gzip: bool,
     scripts: Vec<Script>,
     begun: Instant,
-    visits: RequestLog,
+    request_log: RequestLog,
 }
 
 /// Targets that answer until this is dropped.
@@ -96,7 +96,7 @@ impl Targets {
             form: BodyTemplate::new(options.series),
             count: options.count,
             gzip: options.gzip,
-            visits: RequestLog::default(),
+            request_log: RequestLog::default(),
             scripts: options.scripts,
             begun: Instant::now(),
         });
@@ -138,12 +138,12 @@ impl Targets {
         groups.into()
     }
 
-    /// Forgets who has come.
+    /// Forgets the recorded requests.
     pub fn forget(&self) {
-        self.fixture.visits.forget();
+        self.fixture.request_log.forget();
     }
 
-    /// Who has come. `interval`: the configured scrape interval; zero leaves lateness out.
+    /// The recorded requests. `interval`: the configured scrape interval; zero leaves lateness out.
     pub fn report(&self, interval: Duration) -> Report {
         self.fixture.report(interval)
     }
@@ -197,7 +197,7 @@ impl TargetServer {
             let Some(script) = number.checked_sub(1).and_then(|i| self.scripts.get(i)) else {
                 return plain(StatusCode::NOT_FOUND, "no such script\n");
             };
-            let step = script.step(self.visits.note(scraper, dialled, self.begun.elapsed()));
+            let step = script.step(self.request_log.note(scraper, dialled, self.begun.elapsed()));
             tokio::time::sleep(step.delay).await;
             let mut response = plain(StatusCode::OK, step.body.clone());
             // Scripts are read before the server listens, but a status of 99 is a number, too.
@@ -210,7 +210,7 @@ impl TargetServer {
         if kind < 16 || target >= self.count {
             return plain(StatusCode::NOT_FOUND, "no target lives here\n");
         }
-        self.visits.note(scraper, dialled, self.begun.elapsed());
+        self.request_log.note(scraper, dialled, self.begun.elapsed());
         let body = self.form.fill(target, self.begun.elapsed().as_secs());
         let zip = self.gzip && text(ACCEPT_ENCODING).contains("gzip");
         let body = if zip { script::gzip(body.as_bytes()) } else { body.into_bytes() };
@@ -227,7 +227,7 @@ impl TargetServer {
                 plain(StatusCode::OK, serde_json::to_vec(&self.report(interval)).unwrap_or_default())
             }
             ("POST", "/reset") => {
-                self.visits.forget();
+                self.request_log.forget();
                 plain(StatusCode::OK, "forgotten\n")
             }
             _ => plain(StatusCode::NOT_FOUND, "paths: GET /report?interval_ms=10000, POST /reset\n"),
@@ -236,7 +236,7 @@ impl TargetServer {
 
     fn report(&self, interval: Duration) -> Report {
         let scripts = self.scripts.iter().enumerate().map(|(i, script)| (script_address(i), script.name.clone()));
-        self.visits.report(interval, &scripts.collect())
+        self.request_log.report(interval, &scripts.collect())
     }
 }
 

@@ -53,12 +53,12 @@ impl RequestLog {
             account.insert(scraper.to_owned(), HashMap::new());
         }
         let Some(page) = account.get_mut(scraper) else { return 0 };
-        let visitor = page.entry(target).or_default();
-        if visitor.times.len() < TIMES_MAX {
-            visitor.times.push(at);
+        let seen = page.entry(target).or_default();
+        if seen.times.len() < TIMES_MAX {
+            seen.times.push(at);
         }
-        visitor.requests += 1;
-        visitor.requests as usize - 1
+        seen.requests += 1;
+        seen.requests as usize - 1
     }
 
     pub(super) fn forget(&self) {
@@ -68,14 +68,14 @@ impl RequestLog {
     pub(super) fn report(&self, interval: Duration, scripts: &HashMap<Ipv4Addr, String>) -> Report {
         let account = self.lock();
         let scrapers = account.iter().map(|(name, page)| {
-            let mut late: Vec<f64> = page.values().flat_map(|visitor| lateness(&visitor.times, interval)).collect();
+            let mut late: Vec<f64> = page.values().flat_map(|seen| lateness(&seen.times, interval)).collect();
             late.sort_by(f64::total_cmp);
             let share = |q: f64| late.get((late.len() as f64 * q) as usize).or(late.last()).copied().unwrap_or(0.0);
             let scraper = Scraper {
-                requests: page.values().map(|visitor| visitor.requests).sum(),
+                requests: page.values().map(|seen| seen.requests).sum(),
                 targets: page.len() as u64,
-                fewest: page.values().map(|visitor| visitor.requests).min().unwrap_or(0),
-                most: page.values().map(|visitor| visitor.requests).max().unwrap_or(0),
+                fewest: page.values().map(|seen| seen.requests).min().unwrap_or(0),
+                most: page.values().map(|seen| seen.requests).max().unwrap_or(0),
                 late_p50_ms: share(0.5),
                 late_p99_ms: share(0.99),
                 late_max_ms: share(1.0),

@@ -101,8 +101,8 @@ fn step(words: &str, body: &str, start_ms: i64) -> Result<ScriptedResponse, Stri
         }
     }
     let raw = if base64 {
-        let letters: Vec<u8> = body.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
-        base64_decode(&letters).ok_or("the body is not base64")?
+        let encoded: Vec<u8> = body.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
+        base64_decode(&encoded).ok_or("the body is not base64")?
     } else {
         let seconds = step.content_type.as_ref().is_some_and(|t| t.starts_with("application/openmetrics-text"));
         times(body, start_ms, seconds)?.into_bytes()
@@ -128,7 +128,7 @@ fn times(body: &str, start_ms: i64, seconds: bool) -> Result<String, String> {
     Ok(out)
 }
 
-/// The fastest level: what is measured is who inflates.
+/// The fastest level: only the scraper's decompression is measured.
 pub(super) fn gzip(raw: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(raw.len() / 4), Compression::fast());
     // A vector takes every byte.

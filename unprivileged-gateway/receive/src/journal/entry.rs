@@ -1,4 +1,4 @@
-//! Entries of the journal, as journalctl prints them, on their way to be an OTLP logs request.
+//! Converts journal entries, as journalctl prints them, to an OTLP logs request.
 //!
 //! Only [`FIELDS`] are read. Any program on the machine can write them, so each may be missing, binary or repeated: of the unit, the host
 //! and the priority the first value counts.
@@ -12,9 +12,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 
 /// The label `job` of every entry.
 pub(super) const JOB: &str = "systemd-journal";
-/// Longest cursor that a mark of the log can hold. Unit: bytes.
+/// Longest cursor that a WAL mark can hold. Unit: bytes.
 const CURSOR_BYTES_MAX: usize = 255;
-/// What journalctl is requested.
+/// The fields requested from journalctl.
 pub(super) const FIELDS: [&str; 14] = [
     "__CURSOR",
     "__REALTIME_TIMESTAMP",
@@ -48,7 +48,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Errors: a word on what is wrong with it.
+    /// Errors: a short reason.
     pub(super) fn parse(fields: &Fields) -> Result<Entry, &'static str> {
         let field =
             |name: &str| fields.get(name).map(|value| String::from_utf8_lossy(value).into_owned()).unwrap_or_default();
@@ -80,7 +80,7 @@ impl Entry {
         })
     }
 
-    /// What it takes in a request, roughly. Unit: bytes.
+    /// Its approximate size in a request. Unit: bytes.
     pub(super) fn weight(&self) -> usize {
         256 + self.message.len() + self.attributes.iter().map(|(_, value)| value.len() + 48).sum::<usize>()
     }

@@ -1,7 +1,7 @@
-//! The system journal, through journalctl: a child that follows it, and a thread that puts what it prints into the log.
+//! Reads the system journal: a journalctl child follows it, and a thread appends its output to the WAL.
 //!
-//! journalctl decodes the journal's files. The journal's cursor is stored in the same record of the log as the entries ([`wal::Origin::Journal`]), so
-//! a start continues behind exactly what is held. The first start of all begins with the newest [`FIRST_ENTRIES`].
+//! journalctl decodes the journal's files. The journal's cursor is stored in the same WAL record as the entries ([`wal::Origin::Journal`]), so a
+//! start continues exactly after the stored entries. The very first start begins with the newest [`FIRST_ENTRIES`].
 //!
 //! Limitation: a journal that forgot the cursor (it was vacuumed) continues with what it has; journalctl then begins at the nearest entry.
 
@@ -28,16 +28,16 @@ use wal::{Origin, Stream};
 
 /// Entries that the first start of all begins with.
 const FIRST_ENTRIES: &str = "1000";
-/// A frame is offered when it holds so much, or so many, or its first entry has waited so long.
+/// A batch is appended when it reaches this size or count, or its first entry has waited this long.
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_ENTRIES: usize = 1_000;
 const LINGER: Duration = Duration::from_millis(200);
 /// Entries between the reader and the writer: with their bound the memory is bounded.
 const ENTRIES_WAITING: usize = 8;
-/// Pause before journalctl is started again: grows by two.
+/// Pause before journalctl is started again; doubles each time.
 const AGAIN_FIRST: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
-/// How often the end is looked for while nothing comes.
+/// How often the stop signal is checked while no entry arrives.
 const LOOK: Duration = Duration::from_millis(100);
 /// Bytes of journalctl's last error output that are logged.
 const STDERR_BYTES_MAX: u64 = 2_048;
@@ -138,7 +138,7 @@ impl JournalReader {
         });
         let ended = self.take(&received);
         drop(received);
-        // It may be gone already; waited for it is in any case.
+        // It may have exited already; it is reaped in any case.
         let _ = child.kill();
         let status = child.wait();
         for thread in reader.into_iter() {
@@ -157,7 +157,7 @@ impl JournalReader {
         format!("journalctl ended ({status}): {}{hint}", reported.trim())
     }
 
-    /// Puts lines into the log, batch by batch. `Err`: a reason to start over; `Ok`: the child's output ended, or we end.
+    /// Appends entries to the WAL, batch by batch. `Err`: a reason to start over; `Ok`: the child's output ended, or the gateway stops.
     fn take(&self, received: &Receiver<Fields>) -> Result<(), String> {
         let (mut batch, mut bytes, mut first): (Vec<Entry>, usize, Option<Instant>) = (Vec::new(), 0, None);
         loop {
@@ -194,7 +194,7 @@ impl JournalReader {
         tracing::warn!("an entry of the journal is left out: {why}; it stays in the journal");
     }
 
-    /// Offers a batch until it is taken: the journal waits meanwhile. Errors: the log knows another place than we thought.
+    /// Retries a batch until it is accepted; the journal waits meanwhile. Errors: the WAL holds another position than expected.
     fn store(&self, batch: &[Entry]) -> Result<(), String> {
         let body: bytes::Bytes = entry::request(batch).encode_to_vec().into();
         let (items, len) = (batch.len() as u32, body.len() as u64);

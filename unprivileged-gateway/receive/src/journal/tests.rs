@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// systemd-journal-remote, and a journalctl to read with. None: that was reported.
+/// systemd-journal-remote, and a journalctl to read with. None: one is missing, and the skip was printed.
 fn writer() -> Option<PathBuf> {
     let named = std::env::var_os("BULKHEAD_JOURNAL_REMOTE").map(PathBuf::from);
     let starts = |path: &PathBuf| {
@@ -155,7 +155,7 @@ fn a_folder_that_is_no_journal_is_reported_and_tried_again_until_the_end() {
     let node = Node::new();
     std::fs::remove_dir(node.dir.path().join("j")).expect("removed");
     let (stop, thread) = node.start();
-    // Long enough for a first attempt, most times; the claim (it ends) holds before and after one.
+    // Usually long enough for a first attempt; the reader must stop both before and after one.
     std::thread::sleep(LOOK);
     let _ = stop.send(true);
     thread.join().expect("it ends although journalctl does not start");

@@ -14,7 +14,7 @@ use std::time::Duration;
 use store::budget::{Budget, BudgetShare, Permit};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-/// How far ahead of the bytes that are here room is reserved, in bytes.
+/// How far ahead of the received bytes memory is reserved, in bytes.
 pub(super) const STEP: u64 = 1 << 20;
 /// How long one request waits for memory in all its steps together: a refusal comes within a second.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ impl RequestMemory {
         RequestMemory { permit: budget.permit(BudgetShare::Ingest), max_wait: TIMEOUT }
     }
 
-    /// Room for `total` bytes in all.
+    /// Reserves memory up to `total` bytes.
     pub(super) async fn reach(&mut self, total: u64) -> Result<(), RequestError> {
         match total.checked_sub(self.permit.bytes()) {
             None | Some(0) => Ok(()),
@@ -42,7 +42,7 @@ impl RequestMemory {
         }
     }
 
-    /// Room for `more` bytes on top of what is held.
+    /// Reserves `more` bytes on top of what is reserved.
     pub(super) async fn grow(&mut self, more: u64) -> Result<(), RequestError> {
         if self.permit.try_grow(more) {
             return Ok(());
@@ -99,7 +99,7 @@ where
         self.next_chunk(false).await
     }
 
-    /// `free`: looking costs nothing, because only the end is expected.
+    /// `free`: no memory is reserved, because only the end of the body is expected.
     async fn next_chunk(&mut self, free: bool) -> Result<Option<Bytes>, RequestError> {
         let Reader { body, meter, taken, .. } = self;
         let next = poll_fn(|context| {
@@ -109,7 +109,7 @@ where
             }
             Pin::new(&mut *body).poll_frame(context).map(Ok)
         });
-        // While the budget is short the body is not even looked at: its bytes stay in the sender's window.
+        // While the budget is short the body is not polled: its bytes stay in the sender's window.
         let frame = match timeout(BODY_IDLE, next).await {
             Err(_) => return Err(self.stalled()),
             Ok(Ok(frame)) => frame,
@@ -127,7 +127,7 @@ where
         Ok(Some(data))
     }
 
-    /// The slow way: waits at the gate, within the request's timeout.
+    /// The slow path: waits at the budget's gate, within the request's timeout.
     async fn chunk_behind_gate(&mut self) -> Result<Option<Result<http_body::Frame<Bytes>, B::Error>>, RequestError> {
         let start = Instant::now();
         let mut max_wait: Pin<Box<Sleep>> = Box::pin(sleep(self.meter.max_wait));
@@ -146,7 +146,7 @@ where
         self.meter.max_wait = self.meter.max_wait.saturating_sub(start.elapsed());
         match frame {
             Some(frame) => Ok(frame),
-            None if self.meter.max_wait.is_zero() => Err(self.no_room()),
+            None if self.meter.max_wait.is_zero() => Err(self.no_capacity()),
             None => Err(self.stalled()),
         }
     }
@@ -164,7 +164,7 @@ where
         RequestError::BodyTimeout(format!("the request body came too slowly: {got} bytes in {took} s; send it again"))
     }
 
-    fn no_room(&self) -> RequestError {
+    fn no_capacity(&self) -> RequestError {
         RequestError::NoMemory(self.meter.permit.short(1, TIMEOUT))
     }
 

@@ -1,6 +1,6 @@
 //! Accepts and serves connections: one task each, until its peer closes it, it reaches its age, or the gateway stops.
 //!
-//! The HTTP listener also takes HTTP/2, and gRPC on it: several SDKs speak gRPC to whatever endpoint they are given.
+//! The HTTP listener also takes HTTP/2, and gRPC on it: several SDKs send gRPC to whatever endpoint they are given.
 
 use super::header_timeout::{HeaderTimer, TimedStream};
 use super::limits::{Admitted, Limits};
@@ -50,9 +50,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Headers of one request, by number.
 const HEADERS_MAX: usize = 64;
 /// Largest read buffer of an HTTP/1.1 connection, in bytes.
-const HTTP_ROOM_MAX: usize = 512 << 10;
+const HTTP_BUFFER_MAX: usize = 512 << 10;
 
-/// One listening address and how it speaks.
+/// One listening address and its protocol.
 pub(super) struct OtlpListener {
     /// Shared with the task that serves it next, after a change of the configuration.
     pub(super) listener: Arc<TcpListener>,
@@ -63,7 +63,7 @@ pub(super) struct OtlpListener {
     pub(super) max_age: Duration,
 }
 
-/// Accepts until `stop` reports it, then waits for calls in flight: at most as long as `stop` specifies.
+/// Accepts until `stop` is signalled, then waits for calls in flight: at most as long as `stop` specifies.
 pub(super) async fn serve<I: Intake>(
     listener: OtlpListener,
     limits: Arc<Limits>,
@@ -78,11 +78,11 @@ pub(super) async fn serve<I: Intake>(
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
         let Some((socket, admitted)) = accepted else {
-            shared.counters.turned_away(listener.source, "too_many");
+            shared.counters.rejected_connection(listener.source, "too_many");
             continue;
         };
         if admitted.is_brief {
-            shared.counters.turned_away(listener.source, "over_limit");
+            shared.counters.rejected_connection(listener.source, "over_limit");
         }
         connections.spawn(connection(socket, admitted, &listener, shared.clone(), stop.clone()));
     }
@@ -124,12 +124,12 @@ fn connection<I: Intake>(
         let Some(tls) = tls else { return serve_connection(socket, source, admitted, &shared, lifetime).await };
         match timeout(HANDSHAKE, tls.accept(socket)).await {
             Ok(Ok(stream)) => serve_connection(stream, source, admitted, &shared, lifetime).await,
-            _ => shared.counters.turned_away(source, "handshake"),
+            _ => shared.counters.rejected_connection(source, "handshake"),
         }
     }
 }
 
-/// Counts a connection while it lives.
+/// Counts a connection while it is open.
 struct Open<'a, I> {
     shared: &'a ReceiverContext<I>,
     source: Source,
@@ -153,7 +153,7 @@ fn jittered(age: Duration) -> Duration {
     age.saturating_mul(percent as u32) / 100
 }
 
-/// When a connection has to think of leaving.
+/// When a connection must begin to close: at its maximum age, or on stop.
 struct ConnectionLifetime {
     old_at: Instant,
     stop: watch::Receiver<Option<Duration>>,
@@ -186,7 +186,7 @@ async fn serve_connection<I: Intake, S>(
             if let Some(stream) = other {
                 let _ = timeout(HANDSHAKE, stream.name_the_http_port()).await;
             }
-            shared.counters.turned_away(source, "handshake");
+            shared.counters.rejected_connection(source, "handshake");
         }
     }
 }
@@ -265,7 +265,7 @@ async fn serve_http1<I: Intake, S>(
         .header_read_timeout(HTTP_IDLE)
         .max_headers(HEADERS_MAX)
         .max_header_size(HEADER_BYTES_MAX)
-        .max_buf_size((admitted.window() as usize).min(HTTP_ROOM_MAX));
+        .max_buf_size((admitted.window() as usize).min(HTTP_BUFFER_MAX));
     let mut connection = pin!(builder.serve_connection(io, service));
     tokio::select! {
         // A request whose first bytes were read is begun before a stop is noticed.

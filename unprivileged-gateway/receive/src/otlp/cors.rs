@@ -13,7 +13,7 @@ pub(super) fn is_listed(origin: &HeaderValue, known: &[String]) -> bool {
     host.is_some_and(|(host, authority)| known.iter().any(|known| *known == host || *known == authority))
 }
 
-/// The answer to a browser's preflight, which carries no credentials. None: the request is none.
+/// The answer to a browser's preflight, which carries no credentials. None: the request is not a preflight.
 pub(super) fn preflight<B>(request: &Request<B>) -> Option<Response<Full<Bytes>>> {
     if request.method() != Method::OPTIONS || !request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
         return None;

@@ -21,7 +21,7 @@ pub mod reason {
     pub const AUTH: &str = "auth";
     /// A browser from a foreign page.
     pub const ORIGIN: &str = "origin";
-    /// No room in the memory budget in time.
+    /// The memory budget had no capacity in time.
     pub const BUDGET: &str = "budget";
     /// The body came too slowly or broke off.
     pub const SLOW: &str = "slow";
@@ -49,7 +49,7 @@ pub trait Counters: Send + Sync + 'static {
     /// A connection opened (+1) or closed (-1).
     fn connections(&self, source: Source, change: i64);
     /// A connection that is over a limit or failed its handshake.
-    fn turned_away(&self, source: Source, why: &'static str);
+    fn rejected_connection(&self, source: Source, why: &'static str);
     /// A request had invalid text, ids or records.
     fn repaired(&self, source: Source);
     /// Records that are safe on the disk; `bytes` of protobuf after decompression.
@@ -64,7 +64,7 @@ impl Counters for Telemetry {
         self.listeners().connections(source, change);
     }
 
-    fn turned_away(&self, source: Source, why: &'static str) {
+    fn rejected_connection(&self, source: Source, why: &'static str) {
         self.listeners().closed_early(source, why);
     }
 
@@ -95,7 +95,7 @@ pub struct NoCounters;
 
 impl Counters for NoCounters {
     fn connections(&self, _: Source, _: i64) {}
-    fn turned_away(&self, _: Source, _: &'static str) {}
+    fn rejected_connection(&self, _: Source, _: &'static str) {}
     fn accepted(&self, _: Source, _: Signal, _: u32, _: u64) {}
     fn refused(&self, _: Source, _: Option<Signal>, _: &'static str, _: u32) {}
     fn repaired(&self, _: Source) {}

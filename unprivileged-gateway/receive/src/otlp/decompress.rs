@@ -10,19 +10,19 @@ use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use zstd::zstd_safe::{DCtx, get_frame_content_size};
 
-/// First step of unpacking, in bytes; each further one doubles up to [`STEP_MAX`].
+/// First step of decompression, in bytes; each further one doubles up to [`STEP_MAX`].
 const STEP_FIRST: usize = 64 << 10;
 /// Largest step, in bytes: also how much is done before other tasks have their turn.
 const STEP_MAX: usize = 512 << 10;
 /// Largest window that a zstd frame may require, as a power of two: 16 MiB, the largest request.
 const ZSTD_WINDOW_LOG_MAX: u32 = 24;
-/// The first bytes of a snappy stream, against a bare block.
+/// The first bytes of a snappy stream, which distinguish it from a bare block.
 const SNAPPY_STREAM: &[u8] = b"\xff\x06\x00\x00sNaPpY";
 /// Block sizes of lz4 frames by their code (4 to 7), in bytes; the decoder holds about three blocks.
 const LZ4_BLOCKS: [u64; 4] = [64 << 10, 256 << 10, 1 << 20, 4 << 20];
 const LZ4_BLOCKS_HELD: u64 = 3;
 
-/// How a body is packed.
+/// How a body is compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ContentCoding {
     Gzip,
@@ -106,7 +106,7 @@ fn broken(why: impl std::fmt::Display) -> RequestError {
     RequestError::Malformed(format!("the compressed body cannot be read: {why}"))
 }
 
-/// The unpacked bytes, at most `max`; `meter` then holds exactly them.
+/// The decompressed bytes, at most `max`; `meter` then holds exactly their size.
 pub(super) async fn inflate(
     packing: ContentCoding,
     packed: Bytes,
@@ -127,15 +127,15 @@ pub(super) async fn inflate(
     let (mut out, mut step) = (Vec::new(), STEP_FIRST);
     loop {
         // One byte more than allowed is read, to distinguish "exactly full" from "too large".
-        let room = step.min(max + 1 - out.len());
-        meter.grow(room as u64 * (1 + scratch_per_byte)).await?;
-        out.reserve_exact(room);
-        let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(room as u64).read_to_end(&mut out)));
+        let chunk_len = step.min(max + 1 - out.len());
+        meter.grow(chunk_len as u64 * (1 + scratch_per_byte)).await?;
+        out.reserve_exact(chunk_len);
+        let read = catch_unwind(AssertUnwindSafe(|| decoder.by_ref().take(chunk_len as u64).read_to_end(&mut out)));
         match read {
             Err(_) => return Err(broken("the decoder gave up")),
             Ok(Err(error)) => return Err(broken(error)),
             Ok(Ok(_)) if out.len() > max => return Err(too_large(max)),
-            Ok(Ok(read)) if read < room => break,
+            Ok(Ok(read)) if read < chunk_len => break,
             Ok(Ok(_)) => {}
         }
         step = (step * 2).min(STEP_MAX);

@@ -33,9 +33,9 @@ pub enum RequestError {
     BodyTimeout(String),
     /// No memory in time.
     NoMemory(BudgetExceeded),
-    /// Our own fault, for instance a credential file that cannot be read.
+    /// A fault of the gateway, for instance a credential file that cannot be read.
     Unready(String),
-    /// The intake's own no, and how many records it was about.
+    /// The intake's refusal, and the number of records refused.
     Refused(Refusal, u32),
 }
 

@@ -1,8 +1,8 @@
 //! OTLP over gRPC: one unary message in, an empty answer out.
 //!
-//! The framing of a unary call is read here rather than by a generated service, because that one takes the whole message into its own buffer, and
-//! unpacks it, before anyone can be requested memory; statuses, codes and their encoding are tonic's. Limitation: only what OTLP needs of gRPC is
-//! here (unary, no compressed answers).
+//! The framing of a unary call is read here rather than by a generated service, which would buffer and decompress the whole message before memory can
+//! be reserved for it; statuses, codes and their encoding are tonic's. Limitation: only what OTLP needs of gRPC is here (unary, no compressed
+//! answers).
 
 use super::body::{Reader, STEP};
 use super::decompress::{ContentCoding, GRPC_PACKINGS, inflate};
@@ -64,7 +64,7 @@ pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
-/// What the gRPC specification requests: plain HTTP, so that other clients understand it as well.
+/// As the gRPC specification requires: a plain HTTP status, so that other clients understand it as well.
 fn not_grpc() -> Response<Answer> {
     let mut response = Response::new(Answer::empty());
     *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
@@ -79,7 +79,7 @@ fn with_type(mut response: Response<Answer>) -> Response<Answer> {
 fn refused(fault: &RequestError) -> Response<Answer> {
     let mut response = Response::new(Answer::empty());
     if fault.status().add_header(response.headers_mut()).is_err() {
-        // A message that is no header value; the code alone is.
+        // The message is not a valid header value; send the code alone.
         let _ = Status::new(fault.status().code(), "").add_header(response.headers_mut());
     }
     if let RequestError::Compression(_) = fault {
@@ -116,7 +116,7 @@ where
     shared.offer(Source::OtlpGrpc, signal, peer, message, None, reader.meter).await
 }
 
-/// The one message of the call, unpacked.
+/// The one message of the call, decompressed.
 async fn message<B>(reader: &mut Reader<B>, packing: Option<ContentCoding>, max: usize) -> Result<Bytes, RequestError>
 where
     B: Body<Data = Bytes> + Unpin,

@@ -40,7 +40,7 @@ impl HeaderTimer {
         }
     }
 
-    /// A whole head is here; the guard goes home until the answer is given.
+    /// The head is complete; the timer is suspended until the response is sent.
     pub(super) fn head_is_read(self: &Arc<HeaderTimer>) -> RequestInProgress {
         self.phase.store(BUSY, Ordering::Release);
         RequestInProgress(self.clone())

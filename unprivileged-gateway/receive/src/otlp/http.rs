@@ -85,7 +85,7 @@ where
     response
 }
 
-/// All that can be reported before the body is looked at.
+/// All checks that do not need the body.
 fn evaluate<I: Intake, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
@@ -100,7 +100,7 @@ fn evaluate<I: Intake, B>(
     })
 }
 
-/// May this sender send such a thing here?
+/// The checks that do not depend on the encoding.
 pub(super) fn admit<I: Intake, B>(
     shared: &ReceiverContext<I>,
     request: &Request<B>,
@@ -175,7 +175,7 @@ where
     shared.offer(Source::OtlpHttp, signal, peer, body, repair, meter).await
 }
 
-/// The whole body, unpacked, with the memory that it holds.
+/// The whole body, decompressed, with the memory that it holds.
 pub(super) async fn body_of<I, B>(
     shared: &ReceiverContext<I>,
     request: Request<B>,
@@ -204,7 +204,7 @@ where
     Ok((body, reader.meter))
 }
 
-/// For those who speak neither OTLP nor gRPC: the code counts, the text is for users.
+/// For clients that use neither OTLP nor gRPC: the status code matters, the text is for users.
 pub(super) fn refused_as_json(fault: &RequestError) -> Response<Full<Bytes>> {
     refused(fault, Encoding::Json)
 }

@@ -1,4 +1,4 @@
-//! Profiles that programs push themselves: `POST /ingest`, the way of Pyroscope's own SDKs.
+//! Profiles that programs push themselves: `POST /ingest`, as Pyroscope's SDKs do.
 //!
 //! The body is stored unparsed with its query and content type and forwarded unchanged, so every format works and series keep their
 //! names. An invalid one is noticed by the backend and quarantined.

@@ -67,7 +67,7 @@ pub struct BoundListeners {
     pods: PodIndex,
 }
 
-/// Open listeners of earlier listeners, so that an address that stays is never closed: source, address as configured, socket.
+/// Sockets that are open already, so that a reload never closes an address that stays: source, address as configured, socket.
 #[derive(Clone, Default)]
 pub struct Listeners(Vec<(Source, SocketAddr, Arc<TcpListener>)>);
 
@@ -92,7 +92,7 @@ impl Otlp {
         Otlp::rebind(config, hosts, budget, counters, &Listeners::default())
     }
 
-    /// The same beside listeners that are still served: `open` are their listeners, which are used again where the address stays.
+    /// The same during a reload: the sockets in `open` are used again where the address stays.
     pub fn rebind(
         config: &config::Otlp,
         hosts: &[String],
@@ -135,7 +135,7 @@ impl Otlp {
 }
 
 impl BoundListeners {
-    /// Names the pods behind what comes in.
+    /// Enriches requests with the metadata of their pods.
     pub fn with_pods(self, pods: PodIndex) -> BoundListeners {
         BoundListeners { pods, ..self }
     }

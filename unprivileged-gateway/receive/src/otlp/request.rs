@@ -22,7 +22,7 @@ use store::{enrich, profiles};
 use telemetry::now_ns;
 use telemetry::source::Source;
 
-/// What was taken of a request: all of it, or all but some records that no backend can store.
+/// What was accepted of a request: all of it, or all but some records that no backend can store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Taken {
     pub(super) rejected: u32,
@@ -57,7 +57,7 @@ pub(super) struct ReceiverContext<I> {
     pub(super) budget: Budget,
     pub(super) counters: Arc<dyn Counters>,
     pub(super) gate: Authorizer,
-    /// Who is behind an address; empty without Kubernetes.
+    /// Finds the pod of an address; empty without Kubernetes.
     pub(super) pods: PodIndex,
     /// Largest request, before and after decompression, in bytes.
     pub(super) max_request: usize,
@@ -114,7 +114,7 @@ impl<I: Intake> ReceiverContext<I> {
         let Validated { items, bytes, repair } = evaluate(request, bytes, repair, self.max_request, &mut meter).await?;
         let taken = repair.map(|repair| self.report(source, signal, repair)).unwrap_or_default();
         if items == 0 {
-            return Ok(taken); // nothing to keep: fine at once, as other receivers say it
+            return Ok(taken); // nothing to store: immediate success, as with other receivers
         }
         let length = bytes.len() as u64;
         meter.shrink_to(length);
@@ -171,7 +171,7 @@ impl<I: Intake> ReceiverContext<I> {
         Ok(Taken::default())
     }
 
-    /// Counts the records that were left out, and words it for the sender.
+    /// Counts the records that were left out, and builds the message for the sender.
     fn report(&self, source: Source, signal: Signal, repair: Repair) -> Taken {
         self.counters.repaired(source);
         let causes =
@@ -185,7 +185,7 @@ impl<I: Intake> ReceiverContext<I> {
     }
 }
 
-/// A request that can be kept.
+/// A request that can be stored.
 struct Validated {
     items: u32,
     bytes: Bytes,

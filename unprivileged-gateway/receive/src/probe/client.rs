@@ -19,10 +19,10 @@ use tokio::sync::watch;
 /// Pauses after a probe that is not there: it may be starting.
 const ABSENT_FIRST: Duration = Duration::from_millis(200);
 const ABSENT_MAX: Duration = Duration::from_secs(5);
-/// Pauses after one that does not keep to the protocol.
+/// Pauses after a protocol error.
 const BROKEN_FIRST: Duration = Duration::from_secs(1);
 const BROKEN_MAX: Duration = Duration::from_secs(60);
-/// A connection that held this long has made up for what was before.
+/// A connection that lasted this long resets the backoff.
 const GOOD_AFTER: Duration = Duration::from_secs(60);
 
 /// What the client needs.
@@ -35,7 +35,7 @@ pub struct Setup {
     pub store: Store,
     pub budget: Budget,
     pub telemetry: Telemetry,
-    /// Names for what comes; none on a bare node.
+    /// Kubernetes metadata for the records; none on a bare node.
     pub lines: LogFileMetadata,
     pub stop: watch::Receiver<bool>,
 }

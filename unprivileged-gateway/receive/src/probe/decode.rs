@@ -33,8 +33,8 @@ impl Decoder {
     /// The text of the bytes at `offset`, and whether they seem to have another encoding.
     pub(super) fn decode(&self, offset: u64, bytes: &Bytes) -> (Bytes, bool) {
         // A position of storage format 1 may fall within a unit.
-        let odd = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
-        let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[odd..]);
+        let misalignment = usize::from(self.utf16().is_some() && offset % 2 == 1).min(bytes.len());
+        let (decoded, has_errors) = self.encoding.decode_without_bom_handling(&bytes[misalignment..]);
         let mut text = decoded.strip_prefix('\u{feff}').unwrap_or(&decoded);
         if self.flushed_at == Some(offset) {
             text = text.strip_prefix("\r\n").or_else(|| text.strip_prefix('\n')).unwrap_or(text);

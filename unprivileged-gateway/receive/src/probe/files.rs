@@ -94,10 +94,10 @@ pub(super) struct ChunkContext {
     pub(super) received_at: u64,
 }
 
-/// What the watch knows of the pod behind a file, for the intake metadata.
+/// Kubernetes metadata of a file's pod, for the intake metadata.
 pub(super) type Names = Vec<(String, String)>;
 
-/// Who sent it, in intake metadata.
+/// The peer in the intake metadata.
 pub(super) const PEER: &str = "probe";
 
 fn offered(
@@ -139,7 +139,7 @@ impl AnnouncedFiles {
         AnnouncedFiles { sources, ..AnnouncedFiles::default() }
     }
 
-    /// A file was announced; the same number again may only bring a new path. Errors: a text for the log, the connection has no meaning.
+    /// Registers an announced file; the same number again may only bring a new path. Errors: a protocol violation, as a text for the log.
     pub(super) fn open(&mut self, opened: &Opened) -> Result<Arc<LogFile>, String> {
         if opened.path.len() > PATH_BYTES_MAX {
             return Err(format!("file {} has a path of {} bytes", opened.file, opened.path.len()));

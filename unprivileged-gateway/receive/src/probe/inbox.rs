@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CHUNK: usize = 64 << 10;
 /// Kind of a frame with stacks in its header.
 const STACKS_KIND: u8 = 5;
-/// What a table of stacks takes while it is turned into a profile, in its own lengths.
+/// Memory for turning a table of stacks into a profile, as a multiple of the table's size.
 const STACKS_FACTOR: u64 = 3;
 
 /// A frame, and the memory it takes until it is in the log.
@@ -29,7 +29,7 @@ pub(super) struct ReceivedFrame {
 pub(super) enum FrameError {
     /// The other end is gone, or its machine is in trouble: no protocol error.
     Gone(String),
-    /// What came is not the protocol.
+    /// A protocol error.
     Broken(String),
 }
 
@@ -82,8 +82,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     body
                 }
             };
-            let room = rest.min(self.chunk.len());
-            let taken = read(&mut self.from, &mut self.chunk[..room]).await?;
+            let len_max = rest.min(self.chunk.len());
+            let taken = read(&mut self.from, &mut self.chunk[..len_max]).await?;
             if taken == 0 {
                 return Err(self.ended());
             }
@@ -95,7 +95,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Length of what follows the header. A length above its cap is refused by the decoder, which must get as far as reporting it.
+    /// Length of what follows the header, limited to the caps, so that the decoder gets to report a length above them.
     fn body(&self) -> usize {
         let word =
             |at: usize| u32::from_le_bytes([self.head[at], self.head[at + 1], self.head[at + 2], self.head[at + 3]]);
@@ -112,7 +112,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         while permit.bytes() < need {
             match permit.grow(need - permit.bytes(), TIMEOUT).await {
                 Ok(()) => {}
-                // Others hold the memory: the probe waits, as every sender does.
+                // The budget is in use: the probe waits, as every sender does.
                 Err(BudgetExceeded::Busy { .. }) => {}
                 Err(e @ BudgetExceeded::Never { .. }) => {
                     return Err(FrameError::Broken(format!("a frame of {need} bytes: {e}")));

@@ -22,9 +22,9 @@ use wal::Stream;
 
 /// A probe sends Hello immediately.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long sixteen bytes may take.
+/// Timeout for writing an acknowledgement.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A frame that the log refused is offered again this often.
+/// Retry interval for a frame that the WAL refused.
 const APPEND_RETRY: Duration = Duration::from_millis(500);
 /// Number of source names that are remembered as logged.
 const REPORTED_MAX: usize = 64;
@@ -35,9 +35,9 @@ pub(super) enum Disconnect {
     Stopped,
     /// No protocol error: the probe or its socket is gone.
     Gone(String),
-    /// What came is not the protocol.
+    /// A protocol error.
     Broken(String),
-    /// The log took back what had been appended; the probe sends it again on the next connection.
+    /// The WAL gave up a frame that had been appended; the probe sends it again on the next connection.
     Refused(String),
 }
 
@@ -50,7 +50,7 @@ impl std::convert::From<FrameError> for Disconnect {
     }
 }
 
-/// What a turn waits for.
+/// What one iteration waits for.
 enum Event {
     Stop,
     Durable(StreamId, u64),
@@ -70,7 +70,7 @@ pub(super) struct ProbeContext {
     /// Length of a window as configured, if it is.
     pub(super) window: Option<Duration>,
     pub(super) limits: Limits,
-    /// Names for what comes.
+    /// Kubernetes metadata for the records.
     pub(super) lines: LogFileMetadata,
     pub(super) warned: BTreeSet<String>,
 }
@@ -87,9 +87,9 @@ pub(super) struct Session<'a, S> {
     profiles: StreamQueue,
     lengths: WindowCheck,
     stop: watch::Receiver<bool>,
-    /// Lanes that a refusal holds up, and why.
+    /// For each stream, the refusal that blocks it.
     held_up: [Option<String>; 2],
-    /// Pods that came or went: what waits for its names looks again.
+    /// Signals added or removed pods, so that frames that wait for metadata are tried again.
     pods_changed: watch::Receiver<()>,
 }
 
@@ -160,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// What is held already: of logs the files' marks record it, byte by byte.
+    /// Sends the first acknowledgements. That of logs is 0: the files' marks record the stored bytes.
     async fn begin(&mut self) -> Result<(), Disconnect> {
         let mark = self.context.store.mark_synced(Signal::Profiles, &Stream::Stack(self.start));
         let held = mark.and_then(|m| m.contiguous_end()).map_or(0, |end| end.saturating_sub(1));
@@ -172,13 +172,13 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
     async fn turn(&mut self) -> Result<(), Disconnect> {
         self.append_frames()?;
         let context = &*self.context;
-        let room = !self.logs.is_full() && !self.profiles.is_full();
+        let has_capacity = !self.logs.is_full() && !self.profiles.is_full();
         let waiting = self.logs.is_waiting() || self.profiles.is_waiting();
         let event = tokio::select! {
             _ = self.stop.wait_for(|s| *s) => Event::Stop,
             seq = self.logs.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Logs, seq?),
             seq = self.profiles.acknowledged(&context.store, &context.telemetry) => Event::Durable(StreamId::Profiles, seq?),
-            arrived = self.inbox.next(), if room => Event::Arrived(Box::new(arrived?)),
+            arrived = self.inbox.next(), if has_capacity => Event::Arrived(Box::new(arrived?)),
             () = tokio::time::sleep(APPEND_RETRY), if waiting => Event::Again,
             _ = self.pods_changed.changed(), if waiting => Event::Again,
         };
@@ -291,7 +291,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
             pods: self.context.lines.pods(),
             received_at: now_ns(),
         };
-        // A window that cannot be read will not be readable tomorrow: it must not block the next for ever.
+        // Resending cannot repair an unreadable window, so it must not block the next ones.
         let (pieces, unreadable) = match stacks::window(head, bulk, &from, self.context.limits) {
             Ok(window) => (window.pieces.into(), false),
             Err(why) => {
@@ -303,7 +303,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         Ok(())
     }
 
-    /// `profiles.cpu.window` cannot command the probe; a difference is reported once.
+    /// `profiles.cpu.window` does not configure the probe; a difference is logged once.
     fn compare(&mut self, head: &Stacks) {
         let Some(expected) = self.context.window else { return };
         if let Some(length) = self.lengths.unexpected_length(head.from_ns, head.to_ns, expected) {
@@ -316,7 +316,7 @@ impl<S: AsyncRead + AsyncWrite> Session<'_, S> {
         }
     }
 
-    /// What nothing here takes is not acknowledged: the probe keeps it, and reports what it drops for lack of space.
+    /// A signal without a WAL is not acknowledged: the probe keeps it, and reports what it drops for lack of space.
     fn is_served(&mut self, signal: Signal) -> bool {
         let served = self.context.store.log(signal).is_some();
         if !served {

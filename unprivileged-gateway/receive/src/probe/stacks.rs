@@ -26,7 +26,7 @@ pub(super) struct Window {
     pub(super) pieces: Vec<IncomingFrame>,
 }
 
-/// What a window is offered with.
+/// The metadata that a window is appended with.
 pub(super) struct From<'a> {
     pub(super) start: [u8; 16],
     pub(super) seq: u64,
@@ -37,7 +37,7 @@ pub(super) struct From<'a> {
     pub(super) received_at: u64,
 }
 
-/// Errors: a text; the table is not one, and will not become one by being sent again.
+/// Errors: the table is invalid, and resending it cannot help.
 pub(super) fn window(head: &Stacks, bulk: &[u8], from: &From<'_>, limits: Limits) -> Result<Window, String> {
     let table = Table::decode(bulk).map_err(|e| e.to_string())?;
     if !table.process_indexes_valid(head.processes.len()) {

@@ -8,12 +8,12 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use telemetry::{LastError, Telemetry, unix_ms};
 
-/// Notices that rates are taken over; one comes each second.
+/// Status messages that rates are taken over; one comes each second.
 const KEPT: usize = 10;
-/// Entries of a list that are shown; the probe is believed, its lists are bounded all the same.
+/// Entries of a list that are shown; the probe is trusted, but its lists are bounded all the same.
 const LISTED_MAX: usize = 1024;
 
-/// Cheap to clone; all clones are one board.
+/// Cheap to clone; all clones share the state.
 #[derive(Clone)]
 pub struct ProbeState(Arc<Inner>);
 
@@ -48,7 +48,7 @@ pub struct ProbeReport {
     pub rates: Rates,
 }
 
-/// Per second, over the last notices.
+/// Per second, over the last status messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Rates {
     pub cpus: Vec<CpuRate>,
@@ -90,7 +90,7 @@ impl ProbeState {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A probe is there.
+    /// Records that a probe connected.
     pub(super) fn hello(&self, hello: &Hello) {
         let mut hello = hello.clone();
         hello.features.truncate(LISTED_MAX);
@@ -125,7 +125,7 @@ impl ProbeState {
         if let Some(hello) = &state.hello {
             self.0.telemetry.probe().status(hello.start, &status);
         }
-        // A clock that was set back would make rates of invalid data.
+        // A clock that was set back would give invalid rates.
         if state.recent_status.back().is_some_and(|last| last.at_ns >= status.at_ns) {
             state.recent_status.clear();
         }
@@ -135,7 +135,7 @@ impl ProbeState {
         state.recent_status.push_back(status);
     }
 
-    /// No probe is there. True: this is news.
+    /// Records that no probe is connected. True: the state or the error has changed.
     pub(super) fn gone(&self, why: Option<&str>) -> bool {
         let mut state = self.state();
         let was = std::mem::replace(&mut state.connected, false);

@@ -20,8 +20,8 @@ use telemetry::source::Source;
 use telemetry::{FileFault, Telemetry, now_ns};
 use wal::Stream;
 
-/// What may wait in one lane before nothing more is read: the probe itself never has more than 4 MiB of log bytes on the way.
-pub(super) const LANE_BYTES_MAX: u64 = 6 << 20;
+/// Bytes that may wait in one queue before nothing more is read: the probe itself never has more than 4 MiB of log bytes in flight.
+pub(super) const QUEUE_BYTES_MAX: u64 = 6 << 20;
 /// Below this a piece is not halved further when the log reports that it is too large. Unit: bytes.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
@@ -70,13 +70,13 @@ struct Sent {
     sum: AppendedTotals,
 }
 
-/// Part of a source that is gone permanently: what was missing and how much of it.
+/// A part of a stream that is lost permanently: its description and amount.
 pub(super) struct Gap {
     pub(super) what: String,
     pub(super) amount: u64,
 }
 
-/// One slip.
+/// The frames of one stream, from receipt to acknowledgement.
 pub(super) struct StreamQueue {
     signal: Signal,
     waiting: VecDeque<QueueEntry>,
@@ -90,7 +90,7 @@ pub(super) struct StreamQueue {
 
 /// Why an item stays in front.
 enum BlockedReason {
-    /// Its pod may be known in a moment.
+    /// Its pod's metadata may arrive in a moment.
     Nameless,
     Refused(Refusal),
     Lost(Disconnect),
@@ -101,7 +101,7 @@ impl StreamQueue {
         StreamQueue { signal, waiting: VecDeque::new(), bytes: 0, sent: VecDeque::new(), last: None, newest: None }
     }
 
-    /// Holds a number against the order of the socket. Stacks may leave numbers out: the probe's ring drops its oldest.
+    /// Checks the order of a sequence number. Stacks may skip numbers: the probe's ring drops its oldest.
     pub(super) fn number(&mut self, seq: u64) -> Result<(), String> {
         let (signal, newest) = (self.signal, self.newest);
         let next = match (newest, signal) {
@@ -129,15 +129,15 @@ impl StreamQueue {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= LANE_BYTES_MAX
+        self.bytes >= QUEUE_BYTES_MAX
     }
 
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Appends what the log takes. `emit` is notified of every gap; the text of the refusal that holds the lane up, if one does. What waits for the
-    /// names of its pod stays in front too, and is no refusal.
+    /// Appends what the WAL accepts. `emit` is notified of every gap. Returns the text of the refusal that blocks the queue, if one does. A frame
+    /// that waits for its pod's metadata stays in front too, but is not a refusal.
     pub(super) fn append(
         &mut self,
         store: &Store,
@@ -185,7 +185,7 @@ impl StreamQueue {
     }
 
     /// Waits until the next frame is synced and gives the number up to which all are. Never returns while nothing is appended. Safe to cancel.
-    /// Errors: the log took a frame back.
+    /// Errors: the WAL gave up an appended frame.
     pub(super) async fn acknowledged(&mut self, store: &Store, telemetry: &Telemetry) -> Result<u64, Disconnect> {
         let Some(at) = self.sent.iter().position(|s| s.sum.receipt.is_some()) else {
             return std::future::pending().await;
@@ -242,7 +242,7 @@ impl QueuedFrame {
     }
 }
 
-/// One attempt at the front of a lane.
+/// One attempt to append the front of the queue.
 struct AppendAttempt<'a> {
     store: &'a Store,
     telemetry: &'a Telemetry,
@@ -303,7 +303,7 @@ impl AppendAttempt<'_> {
                     self.note(receipt);
                     len
                 }
-                // What is before the new part is held; the new part goes alone.
+                // The bytes before the new part are stored already; only the new part is appended.
                 AppendResult::Trim { from, to } => {
                     most = usize::try_from(to.saturating_sub(from)).unwrap_or(len).max(1);
                     usize::try_from(from.saturating_sub(*offset)).unwrap_or(len).min(len)
@@ -311,7 +311,7 @@ impl AppendAttempt<'_> {
                 AppendResult::Rewind { to } => {
                     return Err(stuck(unexpected_append(format!("the log wants byte {to} of a file first"))));
                 }
-                // Bytes of a file have a place, which is recorded whatever becomes of them.
+                // The range of a file's bytes is recorded even if they are dropped.
                 AppendResult::Dropped => len,
             };
             if !matches!(appended, AppendResult::Trim { .. }) {
@@ -327,7 +327,7 @@ impl AppendAttempt<'_> {
         file.pod.as_ref().map(|pod| self.names.known(pod)).unwrap_or_default()
     }
 
-    /// A file of which nothing is held needs no end.
+    /// A file without stored bytes needs no end marker.
     fn close(&mut self, file: &LogFile, closed: &Closed, known: &ChunkContext) -> Result<(), BlockedReason> {
         if self.log.log.watermark(&file.stream()).is_none() {
             return Ok(());
@@ -375,14 +375,14 @@ impl AppendAttempt<'_> {
             }
             pieces.pop_front();
         }
-        // Whatever became of it, its number is passed: otherwise the next start would request it again.
+        // Its number is marked as stored in any case: otherwise the next start would request it again.
         self.close_gap(&stream, 1, seq.saturating_add(1), |missing| Gap {
             what: format!("window {seq} of stacks, which could not be read"),
             amount: if unreadable { missing } else { 0 },
         })
     }
 
-    /// Declares what is between what is held of a stream and `upto`, if anything does.
+    /// Records a gap between the stored end of a stream and `upto`, if there is one.
     fn close_gap(
         &mut self,
         stream: &Stream,
@@ -420,7 +420,7 @@ impl AppendAttempt<'_> {
     }
 }
 
-/// A refusal means "later", unless the log has taken back the frame before: then the connection has no meaning any more.
+/// A refusal is retried, unless the WAL has given up the previous frame: then the connection must end.
 fn stuck(refusal: Refusal) -> BlockedReason {
     match refusal.reason {
         "order" => BlockedReason::Lost(Disconnect::Refused(refusal.message)),

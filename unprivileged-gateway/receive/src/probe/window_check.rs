@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_expected_or_cut_short_by_an_end_is_not_logged() {
+    fn an_expected_length_or_a_last_window_is_not_logged() {
         let mut lengths = WindowCheck::default();
         // 15 s and a little more; then a probe that ended after 3 s and came again 40 s later.
         for (from, to) in [(0, 15), (15, 31), (31, 34), (74, 89), (89, 104)] {

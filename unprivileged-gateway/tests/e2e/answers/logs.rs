@@ -40,7 +40,7 @@ async fn an_attribute_name_that_loki_cannot_write_holds_up_nothing() {
         let bad = line(BAD, seq as u64, 0, &[(6, &attribute(name, "v"))]);
         accepted(&setup, "logs", &request("odd", &[line(GOOD, seq as u64, 0, &[]), bad]));
     }
-    // Either the name is written in another way, or the record is kept with Loki's words.
+    // Either the name is rewritten, or the record is quarantined with Loki's message.
     let held = meanwhile_lines("every record has its place", &setup, &sink, || {
         let held = quarantine(&setup);
         (arrived(&sink, RecordKind::Loki, BAD).0 + held.len() as u64 == 7).then_some(held)
@@ -77,7 +77,7 @@ async fn a_request_larger_than_a_message_inside_loki_arrives_in_parts() {
     assert_eq!(sink.report(false).unreported, 0);
 }
 
-/// A busy stream over its rate and quiet ones, in the same requests. Loki's answer speaks of the last stream of a push alone.
+/// A busy stream over its rate and quiet ones, in the same requests. Loki's response reports only the last stream of a push.
 async fn busy_and_quiet(shard_streams: bool) {
     let _guard = shared().await;
     let limits =
@@ -87,7 +87,7 @@ async fn busy_and_quiet(shard_streams: bool) {
     for n in 0..20 {
         let busy = request("busy", &busy[n * 200..(n + 1) * 200]);
         let (before, after) = quiet[n * 4..n * 4 + 4].split_at(2);
-        // Before and after it: the place in a request decides nothing.
+        // Before and after it: the position in a request must not matter.
         accepted(&setup, "logs", &[request("a quiet one", before), busy, request("quiet", after)].concat());
     }
     all_arrive_once(&setup, &sink, GOOD, 80);
@@ -114,7 +114,7 @@ async fn a_stream_that_is_refused_line_by_line_loses_nothing_beside_quiet_ones()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_above_the_burst_of_the_tenant_gets_in_by_parts() {
+async fn a_request_above_the_burst_of_the_tenant_arrives_in_parts() {
     let _guard = shared().await;
     let limits = Loki { ingestion_rate_mb: 4.0, ingestion_burst_size_mb: 1.0, ..Loki::default() };
     let (setup, gateway, sink) = scenario(limits).await;
@@ -124,7 +124,7 @@ async fn a_request_above_the_burst_of_the_tenant_gets_in_by_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loki_that_takes_no_metadata_gets_lines_without_it_or_holds_them_back_loudly() {
+async fn a_loki_that_takes_no_metadata_gets_lines_without_it_or_the_failure_is_reported() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { allow_structured_metadata: false, ..Loki::default() }).await;
     let records: Vec<_> = (0..40).map(|seq| line(GOOD, seq, 0, &[(6, &attribute("a", "b"))])).collect();
@@ -144,7 +144,7 @@ async fn lines_that_a_blocked_loki_drops_do_not_count_as_sent() {
     let _guard = shared().await;
     let (setup, gateway, sink) = scenario(Loki { block_ingestion_until_s: 1 << 32, ..Loki::default() }).await;
     accepted(&setup, "logs", &request("shop", &lines(GOOD, 7, 0)));
-    wait_for("Loki was asked", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
+    wait_for("a push to Loki", SETTLED, || sink.report(false).discarded.get("blocked_ingestion").copied());
     let row = wait_for("what became of it is shown", PROMPT, || {
         let row = gateway.destination("loki", "logs");
         (row.sent > 0 || row.last_error.contains("ingestion blocked")).then_some(row)

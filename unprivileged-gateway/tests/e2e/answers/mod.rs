@@ -1,7 +1,7 @@
 //! Destinations that answer as real servers do: each scenario sends what a real one refused, limited or dropped.
 //!
-//! The rule in all of them: good records arrive once, a bad one is kept alone with the server's own words, and nothing else waits for it. Records
-//! carry a sender and a number that the recording servers count; senders stand for programs.
+//! Guarantee: good records arrive once, a bad one is quarantined alone with the server's message, and nothing else waits for it. Records carry a
+//! sender and a number that the recording servers count; each sender represents a program.
 
 mod logs;
 mod operator;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const SETTLED: Duration = Duration::from_secs(90);
 /// For a good record behind a bad one.
 const PROMPT: Duration = Duration::from_secs(15);
-/// The program that continues as usual.
+/// The sender that keeps sending valid records.
 const STEADY: u32 = 0xfeed;
 
 fn unix_ns() -> i64 {
@@ -114,7 +114,7 @@ fn meanwhile<T>(
         if let Some(value) = found() {
             return value;
         }
-        assert!(begun.elapsed() < SETTLED, "waited {SETTLED:?} in vain for: {what}");
+        assert!(begun.elapsed() < SETTLED, "timed out after {SETTLED:?} waiting for: {what}");
         accepted(setup, signal, &request("steady", &[record(seq)]));
         wait_for("a good record behind it", PROMPT, || (arrived(sink, lane, STEADY) == (seq + 1, 0)).then_some(()));
     }

@@ -1,4 +1,4 @@
-//! Tempo, and log records to Loki's own OTLP endpoint: packed answers, and ids that a receiver cannot read.
+//! Tempo, and log records to Loki's own OTLP endpoint: compressed answers, and ids that a receiver cannot read.
 
 use super::*;
 use crate::shared;
@@ -20,7 +20,7 @@ fn good(sender: u32, seq: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn spans_arrive_once_at_a_server_that_packs_its_answers() {
+async fn spans_arrive_once_at_a_server_that_compresses_its_answers() {
     let _guard = shared().await;
     for packed in ["", ", compression: gzip", ", compression: zstd", ", compression: none"] {
         let sink = sink().await;
@@ -46,7 +46,7 @@ fn rejected(answer: &Answer) -> u64 {
 }
 
 /// One bad record among three good ones, then more. The bad one may be refused at the listener, alone or with its request, where its sender learns of
-/// it; or be repaired; or be kept with the server's words.
+/// it; or be repaired; or be quarantined with the server's message.
 fn one_among_good_ones(
     (setup, gateway, sink): (&Setup, &Gateway, &Sink),
     (signal, lane): (&str, RecordKind),
@@ -54,14 +54,14 @@ fn one_among_good_ones(
     bad: &[Vec<u8>],
     texts: &[&str],
 ) {
-    let (mut taken, mut notified) = (0, 0);
+    let (mut taken, mut reported_rejected) = (0, 0);
     for bad in bad {
         let records = [good(GOOD, 3 * taken), good(GOOD, 3 * taken + 1), bad.clone(), good(GOOD, 3 * taken + 2)];
         let answer = post(setup, signal, &request("shop", &records));
         assert!([200, 400].contains(&answer.status), "{}", answer.text());
         if answer.status == 200 {
             taken += 1;
-            notified += rejected(&answer);
+            reported_rejected += rejected(&answer);
         }
     }
     let place = (setup, sink, signal, lane);
@@ -69,7 +69,7 @@ fn one_among_good_ones(
     let held = meanwhile("every record has its place", place, steady, || {
         let held = quarantine(setup);
         let kept: u64 = held.iter().filter_map(|piece| piece["records"].as_u64()).sum();
-        let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + notified + kept;
+        let placed = arrived(sink, lane, GOOD).0 + arrived(sink, lane, BAD).0 + reported_rejected + kept;
         (placed >= 4 * taken).then_some(held)
     });
     assert_alone(&held, texts);

@@ -1,4 +1,4 @@
-//! Two databases side by side, and the list of differences that are meant.
+//! Compares two databases, and lists the intended differences.
 //!
 //! Scrapers do not come at the same moment, so times are translated first: the n-th scrape of a target is scrape n for both, and only times that the
 //! target gave itself stay what they are. Then every series must be in both with the same samples, or one entry of [`INTENDED`] must explain it; an
@@ -27,8 +27,8 @@ fn name(labels: &Labels) -> &str {
     labels.get("__name__").map_or("", String::as_str)
 }
 
-/// Each scraper has a watch of its own: of how long a scrape took, only that there is a reading counts.
-fn watchless(labels: &Labels, sample: Sample) -> Sample {
+/// Scrape durations differ between scrapers, so only their presence is compared.
+fn without_duration(labels: &Labels, sample: Sample) -> Sample {
     match sample {
         Sample::Plain(bits) if bits != STALE && name(labels) == "scrape_duration_seconds" => Sample::Plain(0),
         sample => sample,
@@ -47,7 +47,7 @@ impl JobSeries {
         let mut picture = JobSeries::default();
         for (labels, samples) in stored {
             let translated = samples.into_iter().filter_map(|(at_ms, sample)| match times.binary_search(&at_ms) {
-                Ok(scrape) => (scrape < scrapes).then_some((When::Scrape(scrape), watchless(&labels, sample))),
+                Ok(scrape) => (scrape < scrapes).then_some((When::Scrape(scrape), without_duration(&labels, sample))),
                 Err(_) => Some((When::Given(at_ms), sample)),
             });
             let translated: Samples = translated.collect();
@@ -62,7 +62,8 @@ impl JobSeries {
     pub(super) fn ended(stored: Stored) -> Option<JobSeries> {
         let mut picture = JobSeries::default();
         for (labels, samples) in stored {
-            let mut reported: Vec<Sample> = samples.into_values().map(|sample| watchless(&labels, sample)).collect();
+            let mut reported: Vec<Sample> =
+                samples.into_values().map(|sample| without_duration(&labels, sample)).collect();
             if reported.last() != Some(&Sample::Plain(STALE)) {
                 return None;
             }
@@ -82,13 +83,13 @@ impl JobSeries {
     }
 }
 
-/// What two pictures are compared with.
+/// The two sides of a comparison.
 struct Views<'a> {
     theirs: &'a JobSeries,
     ours: &'a JobSeries,
 }
 
-/// A difference that is meant.
+/// An intended difference.
 pub(super) struct KnownDifference {
     pub(super) name: &'static str,
     /// Prometheus from this version on does as we do.
@@ -299,7 +300,7 @@ impl Verdict {
     }
 }
 
-/// Every series of either picture. `version`: of the Prometheus that made `theirs`.
+/// Compares every series of either side. `version`: of the Prometheus that made `theirs`.
 pub(super) fn compare(job: &str, version: (u32, u32), theirs: &JobSeries, ours: &JobSeries) -> Verdict {
     let views = Views { theirs, ours };
     let mut verdict = Verdict::default();

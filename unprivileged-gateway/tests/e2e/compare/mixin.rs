@@ -39,7 +39,7 @@ const LISTS: [(&str, &str, &str, &[&str]); 7] = [
 const DELAY: &str = "sum by (instance, component_id) (prometheus_remote_storage_highest_timestamp_in_seconds \
                      - ignoring(url, remote_name) group_right(instance) prometheus_remote_storage_queue_highest_sent_timestamp_seconds)";
 
-/// The alerts' conditions and the metrics they are blind without. Those of clustering wait for a cluster, and must be silent until then.
+/// The alerts' conditions and the metrics that they depend on. Those of clustering wait for a cluster, and must be silent until then.
 fn alerts() -> Vec<(String, String, Vec<String>)> {
     let peers = "sum without (state) (cluster_node_peers)";
     let group = "cluster, namespace, job, cluster_name";

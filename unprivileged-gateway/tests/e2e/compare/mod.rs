@@ -1,7 +1,7 @@
 //! Prometheus as the reference: the same targets scraped by both, our remote write taken in by a second Prometheus, and every series
 //! of the two databases compared.
 //!
-//! The scripts under `tests/scrapes` are what a nasty exporter does; the live targets are Prometheus' Go and Python clients and Debian's
+//! The scripts under `tests/scrapes` are misbehaving exporters; the live targets are Prometheus' Go and Python clients and Debian's
 //! node-exporter. `BULKHEAD_PROMETHEUS_BIN` names a newer Prometheus to compare with.
 
 mod differences;
@@ -36,7 +36,7 @@ struct Job {
     at: SocketAddr,
     /// Scrapes to compare.
     scrapes: usize,
-    /// The numbers are of the moment: compare names and labels.
+    /// The values change over time: compare only names and labels.
     moving: bool,
     /// Compare exemplars, too. A live target has had more scrapes by then, and 2.42 keeps but one exemplar of a native histogram.
     scripted: bool,
@@ -57,7 +57,7 @@ impl Job {
     }
 }
 
-/// Scripts as targets. `honored` is `clash` again, because a script counts its visitors.
+/// Scripts as targets. `honored` is a second copy of `clash`, because a script counts its requests.
 async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
     let start_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
     let folder = workspace().join("unprivileged-gateway/tests/scrapes");
@@ -67,7 +67,7 @@ async fn scripted(names: &[&str]) -> (Targets, Vec<Job>) {
         Script::read(name, &text, start_ms).unwrap_or_else(|e| panic!("{e}"))
     };
     let scripts: Vec<Script> = names.iter().map(read).collect();
-    // The last scenario again: it must change nothing.
+    // The last step again: it must change nothing.
     let lengths: Vec<usize> = scripts.iter().map(|script| script.count() + 1).collect();
     let options = targets::Options { scripts, ..targets::Options::default() };
     let targets = Targets::start(options).await.expect("a free port");
@@ -155,7 +155,7 @@ impl ComparisonSetup {
         verdict
     }
 
-    /// Type and help of every family, as Prometheus has them of its targets and as our page shows them: 2.42 keeps none that are sent
+    /// Type and help of every family, as Prometheus has them of its targets and as our web UI shows them: 2.42 keeps none that are sent
     /// to it. Gives how many there were.
     fn compare_descriptions(&self, verdict: &mut Verdict) -> usize {
         let theirs = self.reference.send_request("/api/v1/metadata").expect("descriptions");
@@ -220,20 +220,20 @@ async fn nasty_targets_end_up_as_prometheus_stores_them() {
     };
     write(leaving.file_sd().to_string());
     let all: Vec<Job> = jobs.iter().chain(&quoted).cloned().collect();
-    let Some(stage) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
+    let Some(comparison) = ComparisonSetup::start(scenario, &all, Some(&list)) else { return };
     wait_for("both have seen who will leave", TIMEOUT, || {
         let came = leaving.report(Duration::ZERO);
         (came.len() == 2 && came.values().all(|scraper| scraper.requests >= 2)).then_some(())
     });
     write("[]".into());
-    let mut verdict = stage.compare_all(&jobs);
-    verdict.add(stage.compare(&left[0].name, JobSeries::ended));
-    stage.evaluate(scenario, &verdict);
+    let mut verdict = comparison.compare_all(&jobs);
+    verdict.add(comparison.compare(&left[0].name, JobSeries::ended));
+    comparison.evaluate(scenario, &verdict);
     assert!(verdict.series > 150, "only {verdict}");
     // 2.42 reads no quoted names, and stores what we make of them: frames that it knows, as Alloy does.
     let names = ["plain", "http_requests", "plain_quoted"];
     wait_for("quoted names", TIMEOUT, || {
-        let stored = stage.receiver.stored("script", "utf8");
+        let stored = comparison.receiver.stored("script", "utf8");
         let named = |name: &&str| stored.keys().any(|labels| labels.get("__name__").is_some_and(|known| known == name));
         let code = stored.keys().any(|labels| labels.get("status_code").is_some_and(|code| code == "200"));
         (code && names.iter().all(named)).then_some(())
@@ -258,9 +258,9 @@ async fn live_exporters_end_up_as_prometheus_stores_them() {
             Err(why) => skip(&format!("{scenario}, {name}"), &why),
         }
     }
-    let Some(stage) = ComparisonSetup::start(scenario, &jobs, None) else { return };
-    let mut verdict = stage.compare_all(&jobs);
-    let described = stage.compare_descriptions(&mut verdict);
-    stage.evaluate(scenario, &verdict);
+    let Some(comparison) = ComparisonSetup::start(scenario, &jobs, None) else { return };
+    let mut verdict = comparison.compare_all(&jobs);
+    let described = comparison.compare_descriptions(&mut verdict);
+    comparison.evaluate(scenario, &verdict);
     assert!(described > 20, "only {described} families have a description");
 }

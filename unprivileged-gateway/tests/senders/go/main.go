@@ -1,5 +1,5 @@
 // A scrape target made with client_golang, the library behind most exporters: native histograms over protobuf, exemplars, and every
-// classic type. Each scraper (told by its user agent) has a registry of its own that moves one step a scrape, so that two scrapers see the
+// classic type. Each scraper (identified by its user agent) has a registry of its own that moves one step a scrape, so that two scrapers see the
 // same sequence of numbers whenever they come. Prints its port.
 package main
 

@@ -1,6 +1,6 @@
 """A scrape target made with Prometheus' own Python client: OpenMetrics with exemplars, created times, info and state sets.
 
-The numbers stand still, so that every scraper sees the same. Prints its port.
+The numbers are constant, so that every scraper sees the same. Prints its port.
 """
 
 import http.server

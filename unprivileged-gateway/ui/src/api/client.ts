@@ -1,4 +1,4 @@
-// A question to the gateway, and the four ways it can go wrong.
+// Requests to the gateway, and the four ways in which they can fail.
 //
 // Limitation: an answer is trusted to have the shape of types.ts; both come out of one build and ship in one binary.
 import { keyOf, remember, saved } from './saved';
@@ -37,12 +37,12 @@ export function address(path: string, query: Query = {}): string {
 export async function getJson<T>(path: string, query: Query = {}, signal?: AbortSignal): Promise<T> {
   const url = address(path, query);
   const answer = (saved?.answers[keyOf(url)] ?? (await call(url, {}, ANSWER_TIMEOUT_MS, signal))) as T;
-  // Only a page's own requests end with it.
+  // Only a page's own requests have a signal, and only those belong to a saved view.
   if (signal) remember(url);
   return answer;
 }
 
-/** Has something done, which may take its time. */
+/** Sends a command, which may take long. */
 export function postJson<T>(path: string, query: Query = {}, signal?: AbortSignal, body?: object): Promise<T> {
   return call(address(path, query), { method: 'POST', body: body ? JSON.stringify(body) : null }, ORDER_TIMEOUT_MS, signal);
 }

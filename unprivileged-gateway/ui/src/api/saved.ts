@@ -18,5 +18,5 @@ export function remember(address: string): void {
   requests.set([path.replace(/traces\/.*/, 'trace'), params.get('query'), params.get('limit'), params.has('before'), params.has('baseline')].join(' '), address);
 }
 
-/** A live view asks for another time whenever it is opened. */
+/** Leaves out the time range, which differs whenever a live view is opened. */
 export const keyOf = (address: string): string => address.replace(/[?&](from_ms|to_ms|window_s)=\d+/g, '').replace('?', '&');

@@ -1,7 +1,7 @@
 // The one event stream of the web UI; it reconnects automatically.
 //
-// A stream that fails, or is silent for SILENCE_MS (the gateway speaks every second), is closed; after RETRY_MS the status is requested once, which
-// also shows *why* the stream failed (EventSource hides the code), and only then the stream is opened again. Limitation: changing the question of the
+// A stream that fails, or is silent for SILENCE_MS (the gateway sends every second), is closed; after RETRY_MS the status is requested once, which
+// also shows *why* the stream failed (EventSource hides the code), and only then the stream is opened again. Limitation: changing the query of the
 // tail opens a new stream; lines between the two are found by the page's own reload.
 import { ApiError, address, getJson, type Query } from './client';
 import type { LogsEvent, Status } from './types';
@@ -72,7 +72,7 @@ export class Stream {
     this.silence = setTimeout(() => this.fail(), SILENCE_MS);
   }
 
-  /** A stream that breaks as soon as it is opened must not be opened in a circle; the status then comes by polling every RETRY_MS. */
+  /** A stream that breaks as soon as it is opened must not be reopened in a loop; the status then comes by polling every RETRY_MS. */
   private fail(): void {
     this.close();
     if (Date.now() - this.opened < RETRY_MS) return this.later();

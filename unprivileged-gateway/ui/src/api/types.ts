@@ -56,7 +56,7 @@ export interface Rejection {
   reason: string;
   records: number;
   text: string;
-  /** Whose record the newest is; empty where that is not known. */
+  /** The source of the newest record; empty where that is not known. */
   from: string;
   at_ms: number;
 }
@@ -429,7 +429,7 @@ export interface Opinion {
   answered: boolean;
   misses: string[];
   adds: string[];
-  /** Name, its word, ours. */
+  /** A member's name, its state as the other member sees it, and as this one does. */
   differs: [string, string, string][];
 }
 

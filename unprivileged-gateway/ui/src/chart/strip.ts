@@ -70,7 +70,7 @@ export class Strip {
     this.canvas.redraw();
   }
 
-  /** The text twin follows the numbers. */
+  /** Updates the text alternative. */
   relabel(text: string): void {
     this.canvas.el.setAttribute('aria-label', `${this.o.label}. ${text}`);
   }

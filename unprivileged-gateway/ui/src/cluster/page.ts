@@ -1,4 +1,4 @@
-// Cluster: who is there, how far away, with how many targets, and does every member see the same?
+// Cluster: its members, their latency and targets, and whether all members see the same.
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';
@@ -13,7 +13,7 @@ const POLL_MS = 2_000;
 const POLL_ALONE_EACH = 5;
 const EVENTS_SHOWN = 12;
 const COLOURS = 8;
-/** Who went less than this ago still has a row. */
+/** A member that left less than this ago still has a row. */
 const GONE_MS = 3_600_000;
 
 const STATES: Record<Peer['state'], State> = { participant: 'ok', viewer: 'wait', terminating: 'off' };
@@ -35,7 +35,7 @@ export const cluster: Page = {
 
 class ClusterView {
   private turn = 0;
-  /** The members that were queried; others make a new question. */
+  /** The members that were compared; when they change, the comparison is requested again. */
   private compared = '';
   private isRequesting = false;
   private readonly notice = h('div', { role: 'status' });
@@ -130,7 +130,7 @@ function row(peer: Peer, colour: string): HTMLElement {
   );
 }
 
-/** The newest event of each who is not there any more. */
+/** The newest event of each member that is gone. */
 function gone(answer: ClusterAnswer, now: number): ClusterEvent[] {
   const there = new Set(answer.peers.map((peer) => peer.name));
   const last = answer.events.filter((event, i, all) => !there.has(event.member) && all.findIndex((other) => other.member === event.member) === i);

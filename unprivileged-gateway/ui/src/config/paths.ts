@@ -1,4 +1,4 @@
-// Which key a line of YAML stands for: `http.listen` for the line `  listen: …` below `http:`.
+// The key that a line of YAML belongs to: `http.listen` for the line `  listen: …` below `http:`.
 //
 // Follows indentation only, which is enough for what the gateway prints (block style, two spaces, no anchors). A list item counts as
 // part of the key that holds it.

@@ -27,7 +27,7 @@ export class LogList {
   readonly el = h('div.loglist', { tabindex: '0', role: 'group', 'aria-label': 'Log lines, newest last' });
   private readonly lines = new WeakMap<Element, LogLine>();
   private readonly more = h('button.linklike.older', { type: 'button', onclick: () => this.loadOlder() }, 'Older lines');
-  /** Where the list was put by us: the scroll event that follows is not the reader's. */
+  /** The scroll position that we set: the scroll event that follows is not the user's. */
   private placed = -1;
 
   constructor(private readonly actions: Actions) {

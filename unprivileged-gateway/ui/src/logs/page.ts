@@ -1,6 +1,6 @@
 // Logs: what is being logged now, which service and level stand out, which trace belongs to this line?
 //
-// One question (filter, facets, range) is put three ways: the lines on screen, the facets with the histogram, and the live tail.
+// One query (filter, facets, range) is used three ways: the lines on screen, the facets with the histogram, and the live tail.
 // Scrolling up, opening a line or choosing a range pauses the tail: new lines are counted, not shown; the gateway keeps receiving.
 import type { Page, PageContext } from '../app';
 import { getJson, type Query } from '../api/client';
@@ -142,7 +142,7 @@ class LogsPage {
     this.refresh();
   }
 
-  /** The question changed: everything is requested again, and the address records it. */
+  /** The query changed: everything is requested again, and the address records it. */
   private refresh(): void {
     this.keep();
     this.drawChips();
@@ -217,7 +217,7 @@ class LogsPage {
     this.gather ??= this.context.scope.after(GATHER_MS, () => this.showWaiting());
   }
 
-  /** A busy tail comes ten times a second; the document is laid out four times. */
+  /** A busy tail comes ten times a second; the document is updated four times. */
   private showWaiting(): void {
     this.gather = undefined;
     const lines = this.waiting.splice(0);

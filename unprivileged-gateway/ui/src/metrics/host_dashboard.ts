@@ -1,4 +1,4 @@
-// What an operator wants to see of a host first: five questions, each answered by names that node-exporter made common.
+// The default charts of a host: five sections, drawn from the metric names that node-exporter made common.
 import type { SeriesName } from '../api/types';
 import type { Labels } from './series_semantics';
 

@@ -1,4 +1,4 @@
-// Metrics: what did this number do, and what did its neighbours do at the same moment?
+// Metrics: what did this number do, and what did related ones do at the same moment?
 import type { Page, PageContext } from '../app';
 import { getJson } from '../api/client';
 import { isUserActive } from '../user_activity';

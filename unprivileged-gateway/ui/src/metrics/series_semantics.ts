@@ -63,7 +63,7 @@ function shortSeconds(n: number): string {
 
 const escaped = (value: string) => value.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n');
 
-/** The question for one name with some labels held. */
+/** The selector for one name with some labels fixed. */
 export function selector(name: string, where: Labels): string {
   const matchers = Object.entries(where).map(([label, value]) => `${label}="${escaped(value)}"`);
   return matchers.length ? `${name}{${matchers.join(',')}}` : name;
@@ -95,7 +95,7 @@ export function summed(series: readonly Series[], by: string, step_ms: number): 
   return [...groups].map(([name, points]) => ({ name, points: [...points.values()].sort((a, b) => a[0] - b[0]).map(([t, v]): Point => [t, v]) }));
 }
 
-/** What distinguishes one series from its neighbours: only the labels in which they differ. */
+/** What distinguishes one series from the others: only the labels in which they differ. */
 export function nameOf(labels: Labels, all: readonly Series[]): string {
   const differs = Object.keys(labels).filter((label) => all.some((s) => (s.labels[label] ?? '') !== labels[label]));
   const parts = differs.map((label) => labels[label] ?? '').filter(Boolean);

@@ -1,7 +1,7 @@
 // The pipes between lanes and gauge: two narrow canvases, so that a frame repaints little.
 //
-// Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once and stands still. With nothing flowing, or
-// reduced motion, nothing is drawn between the seconds. Positions are measured once a second, not per frame.
+// Dashes run while bytes flow, faster with more of them (logarithm); a pipe without flow is drawn once. With nothing flowing, or reduced motion,
+// nothing is drawn between the seconds. Positions are measured once a second, not per frame.
 import type { SignalName, Status } from '../api/types';
 import { isUserActive } from '../user_activity';
 import type { PageContext } from '../app';

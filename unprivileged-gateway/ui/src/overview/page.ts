@@ -1,4 +1,4 @@
-// Overview: is everything delivered? If not: what is held, how long is there room, is anything lost?
+// Overview: is everything delivered? If not: what waits, how long does the space last, is anything lost?
 import type { Page, PageContext } from '../app';
 import type { Status } from '../api/types';
 import { fill, h } from '../dom/element';

@@ -1,6 +1,6 @@
 // Quarantine: what destinations have refused permanently, why, and a way to send it again once the reason is gone.
 //
-// Is here only while there is something in it. The list is read from the disk, so it is requested when the number changes, not by the clock.
+// Shown only while it is not empty. The list is read from the disk, so it is requested when the number changes, not periodically.
 import { getJson, postJson } from '../api/client';
 import type { QuarantineAnswer, QuarantinedPiece, ReplayAnswer } from '../api/types';
 import type { PageContext } from '../app';

@@ -1,6 +1,6 @@
-// The way out for a destination that fails on some records: they go to quarantine, and the others get through.
+// The remedy for a destination that fails on some records: they go to quarantine, and the others get through.
 //
-// Requires a confirmation, and shows where the records are afterwards. Is there only while there is something to set aside.
+// Requires a confirmation, and shows where the records are afterwards. Shown only while there is something to set aside.
 import { postJson } from '../api/client';
 import type { DestinationStatus, SetAsideAnswer } from '../api/types';
 import type { PageContext } from '../app';

@@ -1,8 +1,8 @@
 // The gauge is the write-ahead log: its surface is the waiting bytes over the window, its height storage.max, its marks the real
 // thresholds; the right edge is now. Drawn once a second.
 //
-// Limitation: a gateway whose history has the total only (`waiting_bytes` without `waiting.logs` …) leaves the water of the time before
-// this page was opened without a hue.
+// Limitation: if the gateway's history has only the total (`waiting_bytes` without `waiting.logs` …), the area before this page was opened has no
+// signal colours.
 import type { Status } from '../api/types';
 import type { PageContext } from '../app';
 import { canvas, font } from '../chart/canvas';

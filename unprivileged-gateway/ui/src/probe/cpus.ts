@@ -7,7 +7,7 @@ import { h, text } from '../dom/element';
 const SHOWN_MS = 120_000;
 const KEPT = 200;
 const STEP_MS = 10_000; // the page may poll this rarely when no user looks
-/** Room above the wanted rate, so that its mark is seen. */
+/** Space above the wanted rate, so that its mark is seen. */
 const HEADROOM = 1.15;
 
 const memory = new Map<number, Point[]>();

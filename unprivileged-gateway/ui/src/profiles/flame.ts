@@ -2,7 +2,7 @@
 //
 // The canvas sticks to the top of a box that scrolls; each drawing walks down from the zoomed node and leaves out what is narrower than
 // half a pixel, off to a side, or in a row that is scrolled away. Origin is colour and pattern: a kernel frame has a bar along its
-// foot, a runtime's frame a row of dots, a truncated one is hatched. Arrows walk the frames and speak; the table beside it holds the same numbers.
+// foot, a runtime's frame a row of dots, a truncated one is hatched. Arrows walk the frames and announce them; the table holds the same numbers.
 import { canvas, font, type Canvas } from '../chart/canvas';
 import { h } from '../dom/element';
 import * as format from '../dom/format';
@@ -24,7 +24,7 @@ export interface FlameOptions {
   scope: PageLifecycle;
   /** A node was clicked or entered: the graph now begins there. */
   zoomed(node: number): void;
-  /** Nanoseconds that one sample stands for. */
+  /** Nanoseconds that one sample represents. */
   period_ns(): number;
 }
 
@@ -38,7 +38,7 @@ export class Flame {
   private hover = -1;
   private flags: Uint8Array | null = null;
   private hatch: CanvasPattern | null = null;
-  /** Boxes of the last drawing, for tests and for the curious. */
+  /** Boxes of the last drawing, for tests and debugging. */
   drawn = 0;
 
   constructor(private readonly o: FlameOptions) {
@@ -161,7 +161,7 @@ export class Flame {
       g.fillRect(x, y, width, ROW_PX - 1);
       return;
     }
-    // A little lighter or darker by name, so that neighbours of one origin stay apart.
+    // A little lighter or darker by name, so that adjacent frames of one origin stay distinct.
     const shade = ((tree.name[node] ?? 0) * 7) % 5;
     if (shade) {
       g.fillStyle = shade & 1 ? `rgba(255,255,255,${0.025 * shade})` : `rgba(0,0,0,${0.028 * shade})`;
@@ -265,7 +265,7 @@ export class Flame {
     const tree = this.tree;
     if (!exists || !tree) return;
     this.focus = node;
-    // What is outside the zoom brings the view with it.
+    // A frame outside the zoomed subtree changes the zoom.
     if (!pathTo(tree, node).includes(this.zoom) && !pathTo(tree, this.zoom).includes(node)) {
       this.zoom = tree.parent[node] ?? 0;
       this.o.zoomed(this.zoom);

@@ -139,7 +139,7 @@ class ProfilesPage {
     return range || !this.context.app.time.live ? { from_ms: Math.round(from), to_ms: Math.round(to) } : { from_ms: Math.round(from) };
   }
 
-  /** Processes of the window, the graph of what is picked and, without either, why there is nothing. */
+  /** The query parameters that select the process, pod and kind. */
   private who(): Record<string, string> {
     return { ...this.picked, pod: this.pod, kind: this.kind };
   }

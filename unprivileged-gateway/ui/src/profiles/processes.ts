@@ -1,4 +1,4 @@
-// Who uses the CPU: services, and the processes of each, with the cores they used over what is shown.
+// CPU use by service and process, in cores over the shown range.
 import type { ProcessGroup, ProcessesAnswer } from '../api/types';
 import { fill, h } from '../dom/element';
 import * as format from '../dom/format';

@@ -1,4 +1,4 @@
-// The flame graph in words: the functions that use most, or who calls one of them and what it calls.
+// The flame graph as tables: the functions that use most, or the callers and callees of one.
 import { h, type Child } from '../dom/element';
 import * as format from '../dom/format';
 import { KINDS, TRUNCATED, around, functions, matching, nameAt, type Fn, type Tree } from './tree';

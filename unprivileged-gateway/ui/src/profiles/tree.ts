@@ -1,7 +1,7 @@
 // A flame graph as numbers: who calls whom, how wide, how deep; and the queries on it. Pure, no recursion.
 //
 // Columns instead of objects, children of each node side by side and widest first: 50,000 nodes are laid out once, and a drawing walks down only
-// while a box is wide enough to be seen. Limitation: widest first means that neighbours in time are not side by side.
+// while a box is wide enough to be seen. Limitation: widest first means that the order does not reflect time.
 import type { ProfileAnswer, ProfileNode } from '../api/types';
 import { shown } from '../dom/format';
 

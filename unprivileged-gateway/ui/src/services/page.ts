@@ -21,7 +21,7 @@ export const services: Page = {
   mount: (context) => withView(context, [45, 400], () => start(context)),
 };
 
-/** An address without a page leads here once a service has sent spans; until then Overview says how to send. */
+/** An address without a page leads here once a service has sent spans; until then Overview shows how to send. */
 export async function beginWithServices(): Promise<void> {
   const answer = await getJson<ServicesAnswer>('services').catch(() => null);
   if (answer?.services.some((row) => row.requests_per_s > 0) && readRoute().page === 'overview') location.replace(routeOf('services'));

@@ -1,4 +1,4 @@
-// What is above every page while the gateway does not answer or does not let us in. The numbers below stay, dimmed.
+// The notice above every page while the gateway does not respond or refuses access. The numbers below stay, dimmed.
 import { RETRY_MS, type Stream } from '../api/stream';
 import type { Status } from '../api/types';
 import { h, type Child } from '../dom/element';

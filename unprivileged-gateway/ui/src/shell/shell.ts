@@ -30,7 +30,7 @@ export class Shell {
   private readonly mark = stateMark('off');
   private readonly word = h('span', null, 'Connecting');
   private readonly pill = h('a.pill', { href: '#/overview', 'aria-live': 'polite', 'data-testid': 'state' }, this.mark, this.word);
-  /** Blinks with each status that arrives: it stands for the stream, not for a timer. */
+  /** Blinks with each status that arrives: it reflects the stream, not a timer. */
   private readonly dot = h('span.d');
   private readonly live = h('button.btn.live', { type: 'button', onclick: () => this.pause() }, this.dot, h('span', null, 'Live'));
   private readonly range = segments('Time range', RANGES, 900, (s) => this.app.time.setRange(s));

@@ -1,6 +1,6 @@
 // Ten thousand targets in some forty elements: the list is as high as all of them, and only the rows in sight exist.
 //
-// Rows come from the gateway a window at a time; while one is on its way its places are empty, and the list does not move.
+// Rows come from the gateway a window at a time; while one is loading its rows are empty, and the list does not move.
 import type { Target } from '../api/types';
 import { fill, h, type Child } from '../dom/element';
 import * as format from '../dom/format';

@@ -36,7 +36,7 @@ class TargetsPage {
   private job: string;
   private selected: string;
   private turn = 0;
-  /** Where the window begins that is on its way. */
+  /** The offset of the window that is loading. */
   private pending = -1;
   private readonly list: TargetList;
   private readonly jobs = h('div.jobs', { role: 'group', 'aria-label': 'Jobs' });

@@ -1,4 +1,4 @@
-// Duration of each trace over time, logarithmic; failed ones are squares. The list beside it is its text twin.
+// Duration of each trace over time, logarithmic; failed ones are squares. The list next to it is its text alternative.
 import type { TraceRow } from '../api/types';
 import type { PageContext } from '../app';
 import { drawTimeAxis } from '../chart/axis';

@@ -121,7 +121,7 @@ function spanRow(p: Placed, axis: Axis, color: string): HTMLElement {
 
 const share = (seconds: number, axis: Axis) => Math.max(0, Math.min(100, (seconds / axis.length_s) * 100 || 0));
 
-/** Right of the bar, else left of it, else inside: wherever there is room. */
+/** Right of the bar, else left of it, else inside: wherever there is space. */
 function barLabel(words: string, left: number, wide: number, failed: boolean): HTMLElement {
   const need = Math.min(60, 8 + words.length * 1.6);
   const end = left + wide;

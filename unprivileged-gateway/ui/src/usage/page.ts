@@ -1,4 +1,4 @@
-// Usage: who sends most, and what does it cost?
+// Usage: the volume of each sender, and its cost.
 import type { Page } from '../app';
 import { getJson } from '../api/client';
 import type { UsageAnswer } from '../api/types';

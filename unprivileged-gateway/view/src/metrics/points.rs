@@ -76,7 +76,7 @@ impl Window {
     }
 }
 
-/// Increase per second between neighbours, at the time of the later one.
+/// Increase per second between adjacent samples, at the time of the later one.
 fn rates(samples: &[(i64, f64)]) -> Vec<(i64, f64)> {
     let rate = |pair: &[(i64, f64)]| {
         let [(before_ms, before), (at_ms, value)] = pair else { return None };
@@ -87,7 +87,7 @@ fn rates(samples: &[(i64, f64)]) -> Vec<(i64, f64)> {
     samples.windows(2).filter_map(rate).collect()
 }
 
-/// The middle one of the times between neighbours.
+/// The median time between adjacent samples.
 fn usual_gap(samples: &[(i64, f64)]) -> u64 {
     let mut gaps: Vec<u64> = samples.windows(2).map(|pair| pair[1].0.abs_diff(pair[0].0)).collect();
     gaps.sort_unstable();

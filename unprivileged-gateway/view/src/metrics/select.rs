@@ -33,7 +33,7 @@ enum Test {
     Like(Regex),
 }
 
-/// The text is no selector; the sentence explains where and what to write.
+/// The text is not a selector; the message gives the position and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("query is not a selector: {0}; write NAME{{label=\"value\", other=~\"pattern\"}}")]
 pub struct BadSelector(String);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_selector_is_named_and_never_panics() {
+    fn an_invalid_selector_is_explained_and_never_panics() {
         for text in [
             "",
             "{}",
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn no_text_brings_the_reader_down() {
+    fn no_text_makes_the_selector_parser_panic() {
         let mut rng = fastrand::Rng::with_seed(11);
         let pieces =
             ["m", "{", "}", "a", "=", "!", "~", "\"", "'", "`", "\\", ",", " ", "[", "(", "*", "ä", "\0", "x=\"y\""];

@@ -152,7 +152,7 @@ fn a_frame_is_shown_once_and_a_damaged_one_not_at_all() {
 }
 
 #[test]
-fn what_leaves_gives_back_every_byte_it_was_counted_with() {
+fn eviction_frees_every_counted_byte() {
     let mut metrics = Metrics::default();
     for second in 0..200_i64 {
         let rows: Vec<(String, f64)> = (0..20).map(|i| (format!("mode{}", i + second % 3), 1.0)).collect();
@@ -169,7 +169,7 @@ fn what_leaves_gives_back_every_byte_it_was_counted_with() {
 }
 
 #[test]
-fn the_view_keeps_to_its_bytes_and_says_what_it_let_go() {
+fn the_view_keeps_to_its_bytes_and_counts_evictions() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     for second in 0..600_i64 {
         let rows: Vec<String> = (0..200).map(|i| format!("mode{i}")).collect();
@@ -185,7 +185,7 @@ fn the_view_keeps_to_its_bytes_and_says_what_it_let_go() {
 }
 
 #[test]
-fn a_request_of_a_million_times_does_not_make_a_million_pages() {
+fn the_timestamps_of_one_request_are_limited() {
     let mut metrics = Metrics::default();
     let mut writer = SeriesWriter::new(&[]);
     (0..5000).for_each(|i| writer.sample("m", &[], 0.0, i));

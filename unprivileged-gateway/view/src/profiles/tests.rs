@@ -118,14 +118,14 @@ fn stacks_with_the_same_beginning_become_one_branch() {
     let helper = view.profile(&ProfileQuery { pid: Some(8), ..ProfileQuery::default() }).flame_graph();
     assert_eq!((helper.samples, helper.ends), (40, [("gap", 40)].into()));
     assert_eq!(
-        view.profile(&ProfileQuery { service: "nobody".into(), ..app }).flame_graph().nodes.len(),
+        view.profile(&ProfileQuery { service: "unknown".into(), ..app }).flame_graph().nodes.len(),
         1,
         "a root alone"
     );
 }
 
 #[test]
-fn a_tree_that_is_too_large_loses_its_thinnest_twigs_and_no_branch() {
+fn a_tree_that_is_too_large_loses_its_smallest_nodes_and_no_parent() {
     let raw = record(
         T0_S,
         &[
@@ -150,7 +150,7 @@ fn a_tree_that_is_too_large_loses_its_thinnest_twigs_and_no_branch() {
 }
 
 #[test]
-fn old_windows_leave_and_room_is_kept() {
+fn old_windows_are_evicted_and_the_size_limit_holds() {
     let view = minute();
     view.expire((T0_S + 25 + 900) * SECOND_NS);
     let rest = view.processes(&ProfileQuery::default());
@@ -171,7 +171,7 @@ fn old_windows_leave_and_room_is_kept() {
 }
 
 #[test]
-fn what_is_no_profile_is_left_out_and_reported() {
+fn an_invalid_profile_is_left_out_and_reported() {
     let view = View::new(1 << 20, Duration::from_secs(900));
     assert!(view.profiles(1, &IntakeMetadata::default(), b"no gzip").is_err());
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

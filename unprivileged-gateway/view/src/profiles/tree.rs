@@ -63,7 +63,7 @@ pub(super) struct Tree {
     /// The root first; parents before children.
     nodes: Vec<Node>,
     places: HashMap<Key, u32>,
-    /// Steps that found no room.
+    /// Steps that were left out at the node limit.
     refused: usize,
 }
 
@@ -143,7 +143,7 @@ impl Tree {
             .map(move |leaf| (std::iter::successors(Some(leaf), parent).map(|node| node.key.step).collect(), leaf.own))
     }
 
-    /// The thickest `most` nodes, in the order in which they grew.
+    /// The largest `most` nodes, in the order of their creation.
     pub(super) fn prune(self, most: usize) -> FlameGraph {
         let mut thickest: Vec<u32> = (0..self.nodes.len() as u32).collect();
         // Equal ones by age: a parent is older than its child.

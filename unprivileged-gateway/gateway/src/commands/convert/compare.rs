@@ -97,7 +97,7 @@ pub(super) fn compare(scrape: &Scrape, saved: &SavedTargets) -> Result<Compariso
     Ok(out)
 }
 
-/// The job under which a gateway shows what Alloy's built-in exporters do.
+/// The gateway's job that replaces a built-in exporter of Alloy, if the target is one.
 fn is_builtin_exporter(requested: &ScrapedTarget, scrape: &Scrape) -> Option<&'static str> {
     let exporter = |name: &str| requested.url.contains(&format!("/api/v0/component/prometheus.exporter.{name}."));
     match () {
@@ -262,11 +262,11 @@ mod tests {
 
     #[test]
     fn every_target_is_kept_changed_lost_or_new() {
-        let pod = |name: &str, port: &str, asks: &str| {
+        let pod = |name: &str, port: &str, annotation: &str| {
             json!({
                 "__address__": format!("10.0.0.1:{port}"), "__meta_kubernetes_namespace": "shop", "__meta_kubernetes_pod_name": name,
                 "__meta_kubernetes_pod_ip": "10.0.0.1", "__meta_kubernetes_pod_container_port_number": port,
-                "__meta_kubernetes_pod_container_name": "app", "__meta_kubernetes_pod_annotation_prometheus_io_scrape": asks, "job": "pods",
+                "__meta_kubernetes_pod_container_name": "app", "__meta_kubernetes_pod_annotation_prometheus_io_scrape": annotation, "job": "pods",
             })
         };
         let named = |job: &str, instance: &str| json!({"job": job, "instance": instance});

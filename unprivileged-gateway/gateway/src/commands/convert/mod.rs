@@ -1,7 +1,7 @@
 //! `gateway convert`: another collector's files into ours.
 //!
 //! Reads the files, calls the crate `convert`, and writes `gateway.yaml` to standard output or a file, the report to another, losses to
-//! standard error. What could not be carried over is the exit code's business too.
+//! standard error. Losses also decide the exit code.
 //!
 //! With a list of targets that the old side saved, the new file is run over it, and the report lists the targets that would be lost.
 
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_reported_and_nothing_is_written() {
+    fn unreadable_input_is_reported_and_nothing_is_written() {
         let (exit, out, err, report) = converted(&[("a.alloy", "x = [\n")], "a.alloy");
         assert_eq!((exit, out.as_str(), report.as_str()), (Exit::Config, "", ""));
         assert!(err.contains("a.alloy:2:1") || err.contains("a.alloy:1:"), "{err}");

@@ -1,4 +1,4 @@
-//! Converted stages at work: records go through them as they did through Alloy's, and what comes out is compared with what came out there.
+//! Runs records through converted stages, and compares the result with that of Alloy's stages.
 
 use config::{FakeEnvironment, Request, Stage, load, read_section};
 use convert::{Input, SourceFormat};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const MAX: usize = 1 << 20;
 
-/// The stages of the file that is beside the other known conversions, but those that leave things to chance.
+/// The stages of the converted test file; `chance`: whether to include those that sample.
 fn stages(chance: bool) -> StagePipeline {
     let text = include_str!("../../../../convert/tests/alloy/stages.alloy").to_owned();
     let done = convert::convert(SourceFormat::Alloy, vec![Input { name: "stages.alloy".to_owned(), text }]);
@@ -30,7 +30,7 @@ fn stages(chance: bool) -> StagePipeline {
     StagePipeline::new(&compiled).expect("what is converted is sound")
 }
 
-/// What is left of a line of a pod; none: it fell.
+/// What is left of a line of a pod; none: it was dropped.
 fn line(chain: &StagePipeline, pod: [&str; 4], offset: u64, text: &str) -> Option<String> {
     let names = ["namespace", "app", "pod", "container"];
     let known: Vec<_> = names.iter().zip(pod).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
@@ -82,7 +82,7 @@ fn attributes(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
         .collect()
 }
 
-/// All that is known of a span, its own attributes over its resource's; none: it fell.
+/// All attributes of a span, its own over its resource's; none: it was dropped.
 fn span(
     chain: &StagePipeline,
     name: &str,

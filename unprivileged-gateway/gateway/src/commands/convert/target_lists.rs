@@ -104,7 +104,7 @@ impl SavedTargets {
                 }));
                 true
             }
-            // Its rules are the converted file's too; before them is what counts.
+            // The converted file has the same rules, so only their input counts.
             "discovery.relabel" => true,
             _ if kind.starts_with("discovery.") => {
                 let exports = section("exports");
@@ -121,7 +121,7 @@ impl SavedTargets {
         self.cluster.service_monitors.iter().next().is_some() || self.cluster.pod_monitors.iter().next().is_some()
     }
 
-    /// What discovery knew. Without a list of that, what was scraped: rules have been at these labels, but those of Kubernetes are as they were.
+    /// The discovered labels. Without a list of them, those of the scraped targets: rules have changed these, but not those of Kubernetes.
     pub(super) fn discovered_labels(&self) -> Vec<Labels> {
         match self.found.is_empty() {
             true => self.requested.iter().map(|requested| requested.found.clone()).collect(),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lists_no_targets_is_refused() {
+    fn input_without_a_target_list_is_refused() {
         for text in [
             "",
             "{}",

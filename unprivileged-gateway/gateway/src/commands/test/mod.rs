@@ -18,7 +18,7 @@ use test_file::{BY_ANY, Case, TestFile, Wanted, mistakes};
 /// Largest file of tests, in bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Something that was expected and is otherwise.
+/// An expectation that was not met.
 struct Difference {
     what: String,
     wanted: String,
@@ -164,7 +164,7 @@ fn compare(case: &Case, outcome: &Outcome) -> Vec<Difference> {
     differences
 }
 
-/// What a stop did to what was there before it.
+/// Describes how a rule changed the outcome.
 fn did(before: &Outcome, now: &Outcome) -> String {
     match (before, now) {
         (_, Outcome::Dropped(_)) => "dropped it".to_owned(),
@@ -222,7 +222,7 @@ fn as_text(all: &[CaseResult<'_>], out: &mut dyn Write) -> io::Result<()> {
         0 => format!("{} passed\n", tests(all.len())),
         failed => format!("{failed} of {} failed\n", tests(all.len())),
     };
-    // A name may hold anything; a terminal must not obey it.
+    // A name may hold control characters, which must not reach the terminal.
     let plain: String = text.chars().map(|c| if c.is_control() && c != '\n' { '\u{fffd}' } else { c }).collect();
     out.write_all(plain.as_bytes())
 }

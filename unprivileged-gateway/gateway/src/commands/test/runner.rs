@@ -100,7 +100,7 @@ impl<'a> TestRunner<'a> {
         }
     }
 
-    /// Through `process`, as `store::Store::lay` does it.
+    /// Applies `process`, as the store does before it appends.
     fn process(&self, offered: IncomingFrame) -> Result<IncomingFrame, Outcome> {
         let Some(stages) = &self.stages else { return Ok(offered) };
         let worked = stages.apply(&offered).map_err(|refusal| Outcome::Unusable(refusal.message))?;
@@ -342,14 +342,14 @@ fn requested<'a>(config: &'a mut Config, case: &Case) -> Option<&'a mut ScrapeSe
     }
 }
 
-/// A rule or stage, and what was there behind it.
+/// A rule or stage, and the outcome after it.
 pub(super) struct RuleResult {
     pub(super) rule: String,
     pub(super) outcome: Outcome,
 }
 
-/// Runs a case with no rule at all, which is the first stop, then with one more each time, in the order in which it meets them. Behind the first only
-/// those are reported that changed something.
+/// Runs a case without any rule, then with one more each time, in the order in which they apply. After the first run, only rules that changed
+/// something are reported.
 pub(super) fn trace_rules(config: &Config, case: &Case) -> Result<Vec<RuleResult>, String> {
     let mut now = config.clone();
     let (mut relabel, mut metric_relabel) = (Vec::new(), Vec::new());

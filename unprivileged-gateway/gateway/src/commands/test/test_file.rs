@@ -1,7 +1,6 @@
 //! The file of a test: what comes in, and what is to become of it.
 //!
-//! An exam paper with the answers printed beside the questions. Each case gives one record, target or series and the expected result; [`mistakes`]
-//! finds invalid cases before any is run.
+//! Each case gives one record, target or series and the expected result; [`mistakes`] finds invalid cases before any is run.
 
 use config::unit::FreeText;
 use config::{Config, SemanticError, Stage, nearest};
@@ -191,7 +190,7 @@ impl Log {
     }
 }
 
-/// Everything that cannot be meant so.
+/// The errors of all invalid cases.
 pub(super) fn mistakes(document: &TestFile, config: &Config) -> Vec<SemanticError> {
     let mut validator = CaseValidator { config, at: "tests".to_owned(), found: Vec::new() };
     if document.tests.is_empty() {

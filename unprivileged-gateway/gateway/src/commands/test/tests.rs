@@ -130,7 +130,7 @@ fn a_share_is_decided_by_the_test_and_a_key_is_read_as_at_run_time() {
 }
 
 #[test]
-fn mistakes_are_shown_where_they_stand() {
+fn mistakes_are_shown_with_their_position() {
     let reported = |test: &str| {
         let (exit, out, err) = result(RULES, &format!("tests:\n  - {test}\n"), Format::Text);
         assert_eq!((exit, out.as_str()), (Exit::Config, ""), "{err}");

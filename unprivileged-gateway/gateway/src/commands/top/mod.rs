@@ -60,7 +60,7 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
         let mut trouble = None;
         match runtime.block_on(screen.wait_for(answers.recv())) {
             WaitResult::Done(Some(Ok(answer))) => before = now.replace(answer),
-            // A gateway that is started again comes back; a script wants to know.
+            // On a screen, wait for a gateway that restarts; for a script, fail.
             WaitResult::Done(Some(Err(e))) if is_screen && now.is_some() => trouble = Some(e),
             WaitResult::Done(Some(Err(e))) => {
                 drop(screen);
@@ -75,7 +75,7 @@ pub fn verb(config: &Config, pace: RefreshOptions, out: &mut dyn Write, err: &mu
                 document = format!("{}\n{document}", words(&Value::from(format!("no answer: {trouble}")), width));
             }
             screen.draw(&document, height, out)?;
-            // The first table has no rates yet; it is for the eye only.
+            // The first table has no rates yet, so it does not count.
             shown += u64::from(before.is_some());
         }
         if pace.count.is_some_and(|count| shown >= count) {
@@ -245,7 +245,7 @@ impl StatusDelta<'_> {
     }
 }
 
-/// As wide for a few as for many, so that a table does not dance.
+/// Of constant width, so that the columns do not shift.
 fn per_second(rate: Option<f64>) -> String {
     match rate {
         None => format!("{:>9}", "-"),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_what_came_between_two_looks() {
+    fn a_rate_is_the_difference_between_two_samples() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 10_000, 3000, 11));
         let document =
             StatusDelta { before: Some(&before), now: &now }.document(usize::MAX).expect("memory takes every line");
@@ -298,7 +298,7 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     }
 
     #[test]
-    fn what_a_destination_rejected_or_fails_on_is_listed_with_the_remedy() {
+    fn rejected_and_failing_records_are_listed_with_the_remedy() {
         let mut now = status(102_000, 10_000, 3000, 11);
         let to = &mut now["destinations"][0];
         to["summary"] = "waits for 1 record of shop/cart: HTTP 500, others get through".into();
@@ -316,7 +316,7 @@ loki/logs    retrying        0.5        7  1.5 KiB  1 min 1 s  5 s ago: 503 [2J 
     }
 
     #[test]
-    fn after_a_restart_there_is_no_rate_until_the_next_look() {
+    fn after_a_restart_there_is_no_rate_until_the_next_sample() {
         let (before, now) = (status(100_000, 10_000, 1000, 10), status(102_000, 101_000, 3000, 11));
         assert_eq!(StatusDelta { before: Some(&before), now: &now }.rate(|status| number(&status["now_ms"])), None);
         assert_eq!(StatusDelta { before: None, now: &now }.rate(|status| number(&status["now_ms"])), None);

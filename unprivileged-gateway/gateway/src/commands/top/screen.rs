@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Read, Write};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// The other page of the terminal, without a cursor; and back.
+/// Enters the alternate screen and hides the cursor; and back.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 /// To the upper left; the rest of the line; the rest of the page.
@@ -34,7 +34,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Call it within a runtime. `is_terminal`: whether there is anything to borrow.
+    /// Call it within a runtime. Without `is_terminal`, the terminal's settings are left alone.
     pub(super) fn open(is_terminal: bool) -> io::Result<Screen> {
         let (press, pressed) = mpsc::channel(1);
         let signals =

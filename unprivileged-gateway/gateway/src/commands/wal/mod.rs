@@ -26,9 +26,9 @@ use wal::inspect::{InspectError, Inspection, LockHolder, LogView, holder};
 
 /// Rows of `wal quarantine list`; the API gives no more at a time.
 const ROWS_MAX: usize = 1_000;
-/// A look at the counters, a page of an export.
+/// Timeout for reading the counters or a page of an export.
 const SOON: Duration = Duration::from_secs(30);
-/// Reading every record of a large backlog.
+/// Timeout for reading every record of a large backlog.
 const LONG: Duration = Duration::from_secs(3600);
 
 /// Why a verb ends without an answer, and with which code.
@@ -71,7 +71,7 @@ pub fn answer(loaded: &Loaded, verb: &WalCommand, out: &mut dyn Write, err: &mut
     let ended = perform(loaded, verb, out, err).and_then(|exit| Ok(out.flush().map(|()| exit)?));
     match ended {
         Ok(exit) => exit,
-        // `gateway wal export | head` is no failure worth words.
+        // A closed pipe (`gateway wal export | head`) needs no message.
         Err(CommandError::Output(e)) if e.kind() == io::ErrorKind::BrokenPipe => Exit::Success,
         Err(CommandError::Output(e)) => {
             let _ = writeln!(err, "error: writing the answer failed: {e}");
@@ -177,7 +177,7 @@ fn shown(
     }
 }
 
-/// Who has the log.
+/// Where the WALs are read from.
 enum Source {
     Folder(Inspection),
     Gateway(Client),

@@ -1,4 +1,4 @@
-//! The verbs on real folders, beside a gateway that has ended, one that runs, and one that cannot be reached.
+//! The `wal` verbs on real folders, with a gateway that has ended, one that runs, and one that cannot be reached.
 
 mod replay;
 mod trouble;
@@ -62,7 +62,7 @@ impl TestGateway {
         (Store::open(&self.loaded(send).config, telemetry.clone()).unwrap(), telemetry)
     }
 
-    /// 20 requests of two log lines each, a frame that is none, and three quarantined pieces.
+    /// 20 requests of two log lines each, an invalid frame, and three quarantined pieces.
     async fn fill(&self) -> Store {
         let (store, _) = self.store(OLD);
         for i in 0..20 {
@@ -87,7 +87,7 @@ impl TestGateway {
     }
 
     fn emit(&self, send: &str, verb: &WalCommand) -> CommandOutput {
-        reported(&self.loaded(send), verb)
+        run_verb(&self.loaded(send), verb)
     }
 }
 
@@ -150,7 +150,7 @@ impl CommandOutput {
     }
 }
 
-fn reported(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
+fn run_verb(loaded: &Loaded, verb: &WalCommand) -> CommandOutput {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let exit = answer(loaded, verb, &mut out, &mut err);
     CommandOutput { exit, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
@@ -227,14 +227,14 @@ async fn a_stopped_gateways_folder_is_shown_and_not_a_byte_of_it_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_exported_is_what_was_sent() {
+async fn an_export_has_the_records_that_were_sent() {
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
         let file = fixture.dir.path().join("out.jsonl");
         let verb = WalCommand::Export { signal: Some("logs".to_owned()), output: Some(file.clone()) };
-        let notified = fixture.emit(NEW, &verb);
-        assert_eq!((notified.exit, notified.out.as_str(), notified.err.as_str()), (Exit::Success, "", ""));
+        let outcome = fixture.emit(NEW, &verb);
+        assert_eq!((outcome.exit, outcome.out.as_str(), outcome.err.as_str()), (Exit::Success, "", ""));
         assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let text = std::fs::read_to_string(&file).unwrap();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -319,9 +319,9 @@ async fn damage_ends_verify_and_export_with_one_and_is_named() {
         assert!(range.contains(&(at as u64)), "{hole}");
         let text = fixture.emit(NEW, &verify(Format::Text)).out;
         assert!(text.contains("DAMAGED") && text.contains(&format!("logs/{name}: bytes")), "{text}");
-        let notified = fixture.emit(NEW, &export());
-        assert_eq!((notified.exit, notified.lines().len()), (Exit::Failed, 20));
-        assert!(notified.err.contains(&name) && notified.err.contains("not complete"), "{}", notified.err);
+        let outcome = fixture.emit(NEW, &export());
+        assert_eq!((outcome.exit, outcome.lines().len()), (Exit::Failed, 20));
+        assert!(outcome.err.contains(&name) && outcome.err.contains("not complete"), "{}", outcome.err);
     });
 }
 
@@ -331,18 +331,18 @@ async fn a_held_folder_whose_holder_does_not_answer_is_refused_with_its_pid() {
     let store = fixture.fill().await;
     tokio::task::block_in_place(|| {
         for verb in [stats(Format::Text), verify(Format::Text), export(), forgetting("loki/old"), list()] {
-            let notified = fixture.emit(NEW, &verb);
-            assert_eq!((notified.exit, notified.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
-            assert!(notified.err.contains(&format!("process {}", std::process::id())), "{}", notified.err);
-            assert!(notified.err.contains("127.0.0.1:9"), "{}", notified.err);
+            let outcome = fixture.emit(NEW, &verb);
+            assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Unavailable, ""), "{verb:?}");
+            assert!(outcome.err.contains(&format!("process {}", std::process::id())), "{}", outcome.err);
+            assert!(outcome.err.contains("127.0.0.1:9"), "{}", outcome.err);
         }
     });
     store.close();
     drop(store);
     std::fs::remove_dir_all(fixture.storage()).unwrap();
-    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
-    assert_eq!(notified.exit, Exit::Storage);
-    assert!(notified.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", notified.err);
+    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!(outcome.exit, Exit::Storage);
+    assert!(outcome.err.contains("there is no storage folder") && !fixture.storage().exists(), "{}", outcome.err);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -350,17 +350,13 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
     let fixture = TestGateway::new();
     fixture.filled().await;
     tokio::task::block_in_place(|| {
-        let notified = fixture.emit(OLD, &forgetting("loki/old"));
-        assert_eq!(notified.exit, Exit::Failed);
-        assert!(notified.err.contains("still in the configuration"), "{}", notified.err);
-        let notified = fixture.emit(NEW, &forgetting("loki/none"));
-        assert!(notified.exit == Exit::Failed && notified.err.contains("loki/logs, loki/old"), "{}", notified.err);
-        let notified = fixture.emit(NEW, &forgetting("operator/keep"));
-        assert!(
-            notified.exit == Exit::Failed && notified.err.contains("still in the configuration"),
-            "{}",
-            notified.err
-        );
+        let outcome = fixture.emit(OLD, &forgetting("loki/old"));
+        assert_eq!(outcome.exit, Exit::Failed);
+        assert!(outcome.err.contains("still in the configuration"), "{}", outcome.err);
+        let outcome = fixture.emit(NEW, &forgetting("loki/none"));
+        assert!(outcome.exit == Exit::Failed && outcome.err.contains("loki/logs, loki/old"), "{}", outcome.err);
+        let outcome = fixture.emit(NEW, &forgetting("operator/keep"));
+        assert!(outcome.exit == Exit::Failed && outcome.err.contains("still in the configuration"), "{}", outcome.err);
         let place = ("storage.path", fixture.storage().display().to_string());
         let overrides = vec![Override {
             layer: config::Layer::Flag,
@@ -368,12 +364,12 @@ async fn forgetting_beside_a_stopped_gateway_lasts_and_what_is_in_use_is_refused
             value: config::OverrideValue::At(place.0, place.1),
         }];
         let unconfigured = load(&Request { overrides, ..Request::default() }, &FakeEnvironment::default()).unwrap();
-        let notified = reported(&unconfigured, &forgetting("loki/old"));
-        assert!(notified.exit == Exit::Usage && notified.err.contains("-c"), "{}", notified.err);
+        let outcome = run_verb(&unconfigured, &forgetting("loki/old"));
+        assert!(outcome.exit == Exit::Usage && outcome.err.contains("-c"), "{}", outcome.err);
 
-        let notified = fixture.emit(NEW, &forgetting("loki/old"));
-        assert_eq!((notified.exit, notified.err.as_str()), (Exit::Success, ""));
-        assert!(notified.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", notified.out);
+        let outcome = fixture.emit(NEW, &forgetting("loki/old"));
+        assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Success, ""));
+        assert!(outcome.out.contains("loki/old is forgotten in the logs log: 41 records"), "{}", outcome.out);
         let value = fixture.emit(NEW, &stats(Format::Json)).json();
         assert_eq!(destination(&value, "logs", "loki/old"), &Value::Null);
         assert_eq!(destination(&value, "logs", "loki/logs")["waiting"]["records"], 41);
@@ -446,11 +442,11 @@ async fn a_running_gateway_answers_as_its_folder_would() {
         assert_eq!((missing.exit, missing.err.contains("99")), (Exit::Failed, true));
 
         for (name, sentence) in [("loki/logs", "still in the configuration"), ("loki/no/ne", "not registered")] {
-            let notified = fixture.emit(NEW, &forgetting(name));
-            assert!(notified.exit == Exit::Failed && notified.err.contains(sentence), "{notified:?}");
+            let outcome = fixture.emit(NEW, &forgetting(name));
+            assert!(outcome.exit == Exit::Failed && outcome.err.contains(sentence), "{outcome:?}");
         }
-        let notified = fixture.emit(NEW, &forgetting("loki/old"));
-        assert!(notified.exit == Exit::Success && notified.out.contains("41 records"), "{notified:?}");
+        let outcome = fixture.emit(NEW, &forgetting("loki/old"));
+        assert!(outcome.exit == Exit::Success && outcome.out.contains("41 records"), "{outcome:?}");
         assert_eq!(destination(&fixture.emit(NEW, &stats(Format::Json)).json(), "logs", "loki/old"), &Value::Null);
     });
     let dropped = telemetry.dropped_by_rule(Signal::Logs, &Default::default());
@@ -466,17 +462,17 @@ async fn a_gateway_that_has_another_folder_is_not_taken_for_the_holder() {
     requested.more = other.more.clone();
     // One process acts as both gateways here, so the lock of the first is made to name another.
     std::fs::write(requested.storage().join("lock"), "1\n").unwrap();
-    let notified = tokio::task::block_in_place(|| requested.emit(NEW, &forgetting("loki/old")));
-    assert_eq!(notified.exit, Exit::Unavailable);
-    assert!(notified.err.contains("process 1 holds") && notified.err.contains("instead"), "{}", notified.err);
-    let notified = tokio::task::block_in_place(|| other.emit(NEW, &stats(Format::Text)));
-    assert_eq!(notified.exit, Exit::Success, "auth: none needs no key");
+    let outcome = tokio::task::block_in_place(|| requested.emit(NEW, &forgetting("loki/old")));
+    assert_eq!(outcome.exit, Exit::Unavailable);
+    assert!(outcome.err.contains("process 1 holds") && outcome.err.contains("instead"), "{}", outcome.err);
+    let outcome = tokio::task::block_in_place(|| other.emit(NEW, &stats(Format::Text)));
+    assert_eq!(outcome.exit, Exit::Success, "auth: none needs no key");
     held.close();
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_https_only_the_configured_certificate_is_believed() {
+async fn over_https_only_the_configured_certificate_is_trusted() {
     let mut fixture = TestGateway::new();
     let pem = |name: &str| fixture.dir.path().join(name);
     for name in ["a", "b"] {
@@ -487,15 +483,15 @@ async fn over_https_only_the_configured_certificate_is_believed() {
     let (cert, key) = (pem("a.crt"), pem("a.key"));
     let tls = format!(", tls: {{ cert_file: '{}', key_file: '{}' }}", cert.display(), key.display());
     let (store, _, _open) = serving(&mut fixture, &tls, NEW).await;
-    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
-    assert_eq!((notified.exit, notified.err.as_str()), (Exit::Success, ""));
+    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Success, ""));
     std::fs::copy(fixture.dir.path().join("b.crt"), &cert).unwrap();
-    let notified = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
-    assert_eq!(notified.exit, Exit::Unavailable);
-    assert!(notified.err.contains("another certificate"), "{}", notified.err);
+    let outcome = tokio::task::block_in_place(|| fixture.emit(NEW, &stats(Format::Text)));
+    assert_eq!(outcome.exit, Exit::Unavailable);
+    assert!(outcome.err.contains("another certificate"), "{}", outcome.err);
     let mut mutual = fixture.loaded(NEW);
     mutual.config.http.auth = Auth::Mtls;
-    let notified = tokio::task::block_in_place(|| reported(&mutual, &stats(Format::Text)));
-    assert!(notified.exit == Exit::Unavailable && notified.err.contains("client certificate"), "{}", notified.err);
+    let outcome = tokio::task::block_in_place(|| run_verb(&mutual, &stats(Format::Text)));
+    assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("client certificate"), "{}", outcome.err);
     store.close();
 }

@@ -102,7 +102,7 @@ fn unquote(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// A metadata or attribute name in the characters that Loki keeps. Errors: its words for a name of which nothing is left.
+/// A metadata or attribute name in the characters that Loki keeps. Errors: Loki's message for a name of which nothing is left.
 pub(super) fn normalize(name: &str) -> Result<Cow<'_, str>, String> {
     let keeps = |b: u8| b.is_ascii_alphanumeric();
     let is_plain = |pair: &[u8]| keeps(pair[0]) || pair[0] == b'_' && keeps(pair[1]);

@@ -1,4 +1,4 @@
-//! Loki's judgement of a push: what it stores, what it discards, and what it answers.
+//! Loki's validation of a push: what it stores, what it discards, and what it answers.
 //!
 //! The order of the checks is Loki's: labels and entries in the distributor, the tenant's rate, the size of the message to the ingester, then
 //! each stream's own rate and times. The answer describes the last stream alone, as Loki's does; [`Verdict::unreported`] counts what was
@@ -49,7 +49,7 @@ pub(super) struct Verdict {
     pub(super) stored: Vec<Vec<bool>>,
     /// Entries by reason, as in `loki_discarded_samples_total`.
     pub(super) discarded: Vec<(&'static str, u64)>,
-    /// Discarded entries that the answer does not speak of.
+    /// Discarded entries that the response does not mention.
     pub(super) unreported: u64,
 }
 
@@ -76,7 +76,7 @@ struct Passed {
     entries: Vec<(usize, usize, u64)>,
 }
 
-/// An ingester's complaint about an entry: its time, whether it is about the rate, and the reason.
+/// An ingester's error for an entry: its time, whether it is about the rate, and the reason.
 type EntryError = (i64, bool, String);
 
 impl Loki {
@@ -171,7 +171,7 @@ impl Loki {
         Ok(verdict)
     }
 
-    /// The ingester's part: each stream separately. Only the last one's complaint becomes the answer.
+    /// The ingester's part: each stream separately. Only the last one's error becomes the response.
     fn ingest(
         &mut self,
         limits: &Limits,
@@ -243,7 +243,7 @@ impl Verdict {
 }
 
 impl Known {
-    /// Marks in `stored` what is kept. Gives the complaints, and how many entries were too old for the stream.
+    /// Marks in `stored` what is kept. Returns the errors, and how many entries were too old for the stream.
     fn append(
         &mut self,
         limits: &Limits,
@@ -297,7 +297,7 @@ impl Known {
     }
 }
 
-/// The answer of an ingester; its status is that of the last complaint.
+/// The response of an ingester; its status is that of the last error.
 fn error_text(entry_errors: &[EntryError], total: usize, labels: &str) -> Option<(u16, String)> {
     let status = if entry_errors.last()?.1 { 429 } else { 400 };
     let mut text = String::new();

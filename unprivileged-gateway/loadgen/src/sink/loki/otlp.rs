@@ -34,7 +34,7 @@ const INDEXED: [&str; 18] = [
 
 type Pair = (Cow<'static, str>, Cow<'static, str>);
 
-/// Errors: Loki's words for an attribute that has no name it can use.
+/// Errors: Loki's message for an attribute without a usable name.
 pub(in crate::sink) fn streams(request: ExportLogsServiceRequest, now_ns: i64) -> Result<Vec<Stream<'static>>, String> {
     let mut streams: BTreeMap<String, Vec<Entry<'static>>> = BTreeMap::new();
     for logs in request.resource_logs {

@@ -1,4 +1,4 @@
-//! Makes JSON text readable whose strings are no valid Unicode.
+//! Repairs JSON text whose strings are not valid Unicode.
 
 /// `text` without a byte order mark, and with U+FFFD for invalid UTF-8 and for escapes of half a surrogate pair. None: longer than `max`.
 pub(super) fn replace_invalid(text: &[u8], max: usize) -> Option<Vec<u8>> {

@@ -103,7 +103,7 @@ impl Out {
         self.bytes[start..].rotate_right(size);
     }
 
-    fn check_room<E: Error>(&mut self) -> Result<(), E> {
+    fn check_capacity<E: Error>(&mut self) -> Result<(), E> {
         self.full = self.bytes.len() > self.max;
         if self.full { Err(E::custom("too large")) } else { Ok(()) }
     }
@@ -161,7 +161,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
                 None => drop(map.next_value::<IgnoredAny>()?),
                 Some(field) => map.next_value_seed(FieldSeed { field, out: &mut *self.out, depth: self.depth })?,
             }
-            self.out.check_room()?;
+            self.out.check_capacity()?;
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
                 let start = out.bytes.len();
                 let read =
                     record.deserialize_any(ValueVisitor { field, out: &mut *out, depth, packed: false, element: true });
-                out.check_room()?;
+                out.check_capacity()?;
                 if let (Err(error), Some(repair)) = (read, &mut out.repair) {
                     repair.add_malformed(error);
                     out.bytes.truncate(start);
@@ -244,7 +244,7 @@ impl<'de> Visitor<'de> for ArrayVisitor<'_> {
             if array.next_element_seed(element)?.is_none() {
                 break;
             }
-            out.check_room()?;
+            out.check_capacity()?;
         }
         if packed && out.bytes.len() > start {
             out.close(start);

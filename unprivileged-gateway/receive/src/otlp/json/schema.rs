@@ -1,6 +1,6 @@
 //! OTLP's messages as tables: what a JSON name becomes on the wire.
 //!
-//! Source: opentelemetry-proto 1.x, `common`, `resource`, `logs`, `trace`, `metrics`. A test holds it against the descriptors published
+//! Source: opentelemetry-proto 1.x, `common`, `resource`, `logs`, `trace`, `metrics`. A test compares it with the descriptors published
 //! with the `opentelemetry-proto` crate. Limitation: a field added upstream is ignored in JSON until its row is added here.
 
 /// How a value is written.

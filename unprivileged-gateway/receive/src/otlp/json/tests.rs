@@ -186,7 +186,7 @@ fn another_decoders_json_means_the_same_here() {
 }
 
 #[test]
-fn what_other_decoders_lose_is_kept() {
+fn values_that_other_decoders_lose_are_kept() {
     let gauge = metrics_of(r#"{"name":"g","gauge":{"dataPoints":[{"asDouble":"NaN"},{"asInt":"0"}]}}"#).unwrap();
     let Some(Data::Gauge(gauge)) = &gauge.resource_metrics[0].scope_metrics[0].metrics[0].data else { panic!("gauge") };
     assert!(matches!(gauge.data_points[0].value, Some(number_data_point::Value::AsDouble(v)) if v.is_nan()));
@@ -276,7 +276,7 @@ fn nesting_and_growth_are_bounded() {
     assert!(matches!(nested(15), Err(RequestError::Malformed(text)) if text.contains("nested deeper than 32")));
     assert!(matches!(nested(100_000), Err(RequestError::Malformed(_))));
     let unknown = format!(r#"{{"x":{}{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
-    let _ = record(&unknown); // either verdict is fine; the stack is not
+    let _ = record(&unknown); // either result is fine; a stack overflow is not
     let zeros = format!(r#"{{"histogram":{{"dataPoints":[{{"bucketCounts":[{}]}}]}}}}"#, vec!["0"; 10_000].join(","));
     let grown = metrics_of(&zeros).unwrap().encoded_len() as u64;
     assert!(grown > zeros.len() as u64 * 3 && grown <= zeros.len() as u64 * GROWTH_MAX);
@@ -288,7 +288,7 @@ fn nesting_and_growth_are_bounded() {
     assert!(matches!(full, Err(RequestError::TooLarge(_))));
 }
 
-/// Whatever is thrown at it, it answers; and what it takes is protobuf that another decoder reads.
+/// No input panics, and accepted input gives protobuf that another decoder reads.
 #[test]
 fn mutated_json_never_panics_and_never_makes_broken_protobuf() {
     let mut random = fastrand::Rng::with_seed(7);

@@ -72,7 +72,7 @@ async fn gzip_zstd_and_large_messages_are_taken() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_request_without_records_is_fine_and_goes_nowhere() -> Outcome {
+async fn a_request_without_records_succeeds_and_is_not_stored() -> Outcome {
     let listeners = open_listeners();
     let mut grpc = Grpc::new(channel(listeners.grpc).await?);
     export_logs(&mut grpc, ExportLogsServiceRequest::default()).await?;

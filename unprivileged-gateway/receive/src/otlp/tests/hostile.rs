@@ -1,4 +1,4 @@
-//! Bombs, mutations and noise: a clean no, bounded memory, and the listeners stay open.
+//! Decompression bombs, mutations and noise: requests are refused, memory is bounded, and the listeners stay open.
 
 use super::grpc::{framed, raw};
 use super::*;
@@ -6,13 +6,13 @@ use crate::otlp::errors::RpcStatus;
 use model::otlp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// 8 MiB of zeros, packed.
+/// 8 MiB of zeros, compressed.
 fn bomb(pack: impl Fn(&[u8]) -> Vec<u8>) -> Vec<u8> {
     pack(&vec![0; 8 << 20])
 }
 
 #[tokio::test]
-async fn bombs_are_defused_in_any_packing() -> Outcome {
+async fn decompression_bombs_are_refused_in_every_compression() -> Outcome {
     // A budget that could not hold what the bombs unpack to: they are stopped by their limits, not by the lack of memory.
     let config = config::Otlp { max_request: 3 << 20, ..config() };
     let listeners = open_with(config, &[], 16 << 20, FakeIntake::new());
@@ -83,7 +83,7 @@ async fn two_thousand_mutated_requests_get_the_verdict_that_prost_gives() -> Out
     for n in 0..2000 {
         let whole = logs(random.usize(..4), random.usize(..40)).encode_to_vec();
         let bytes = mutate(&mut random, &whole);
-        // What another decoder reads is kept as it came, but for ids of a wrong length; of the rest, what a repair makes readable.
+        // What another decoder reads is stored unchanged, except for ids of a wrong length; of the rest, what a repair makes readable.
         let mut repair = otlp::Repair::default();
         let is_sound = otlp::check(otlp::RequestKind::Logs, &bytes).is_ok_and(|counts| !counts.odd_ids);
         let repaired = otlp::repaired(otlp::RequestKind::Logs, &bytes, 1 << 20, &mut repair).filter(|_| !is_sound);
@@ -138,7 +138,7 @@ async fn mutated_compressed_bodies_are_taken_or_refused_cleanly() -> Outcome {
 }
 
 #[tokio::test]
-async fn noise_on_the_line_closes_the_line_and_nothing_else() -> Outcome {
+async fn random_bytes_close_only_their_connection() -> Outcome {
     let listeners = open_listeners();
     let mut random = fastrand::Rng::with_seed(22);
     for n in 0..60 {

@@ -98,7 +98,7 @@ async fn a_chunked_body_is_taken_like_any_other() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_request_without_records_is_fine_and_goes_nowhere() -> Outcome {
+async fn a_request_without_records_succeeds_and_is_not_stored() -> Outcome {
     let listeners = open_listeners();
     let empty_scope = ExportLogsServiceRequest { resource_logs: vec![ResourceLogs::default()] };
     for body in [Vec::new(), empty_scope.encode_to_vec()] {
@@ -173,7 +173,7 @@ async fn an_unreadable_body_is_400_with_a_status_in_the_senders_encoding() -> Ou
 }
 
 #[tokio::test]
-async fn a_refusal_of_the_intake_is_spoken_in_http() -> Outcome {
+async fn a_refusal_of_the_intake_becomes_an_http_status() -> Outcome {
     let refusal = |class, retry_after| Refusal { class, reason: "full", message: "logs are full".into(), retry_after };
     let minute = Some(Duration::from_millis(1500));
     for (class, retry, status, code, wait) in [
@@ -238,7 +238,7 @@ async fn headers_over_the_limit_are_refused() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_missing_or_wrong_credential_lets_nothing_in() -> Outcome {
+async fn a_missing_or_wrong_credential_is_refused() -> Outcome {
     let folder = tempfile::tempdir()?;
     let path = folder.path().join("token");
     std::fs::write(&path, "sesame\n")?;

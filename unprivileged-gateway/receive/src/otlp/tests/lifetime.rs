@@ -54,7 +54,7 @@ async fn an_old_grpc_connection_finishes_its_calls_and_takes_no_more() -> Outcom
 }
 
 #[tokio::test]
-async fn an_old_http_connection_says_that_it_closes() -> Outcome {
+async fn an_old_http_connection_announces_its_close() -> Outcome {
     let listeners = aged(Duration::from_millis(300));
     let socket = dial(listeners.http).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(socket)).await?;
@@ -106,7 +106,7 @@ async fn a_stop_does_not_wait_longer_than_its_deadline() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_head_that_dribbles_is_cut_off_and_an_idle_connection_is_not() -> Outcome {
+async fn a_slow_request_head_times_out_and_an_idle_connection_does_not() -> Outcome {
     let listeners = open_listeners();
     let mut idle = dial(listeners.http).await?;
     let mut slow = dial(listeners.http).await?;

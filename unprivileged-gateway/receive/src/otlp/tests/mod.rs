@@ -112,7 +112,7 @@ pub(super) struct Tally {
     pub(super) accepted: Mutex<u64>,
     pub(super) refused: Mutex<Vec<(&'static str, u32)>>,
     pub(super) calls: Mutex<Vec<FinishedCall>>,
-    pub(super) turned_away: Mutex<Vec<&'static str>>,
+    pub(super) rejected_connections: Mutex<Vec<&'static str>>,
     pub(super) open: watch::Sender<i64>,
 }
 
@@ -120,8 +120,8 @@ impl Counters for Tally {
     fn connections(&self, _: Source, change: i64) {
         self.open.send_modify(|open| *open += change);
     }
-    fn turned_away(&self, _: Source, why: &'static str) {
-        self.turned_away.lock().unwrap().push(why);
+    fn rejected_connection(&self, _: Source, why: &'static str) {
+        self.rejected_connections.lock().unwrap().push(why);
     }
     fn accepted(&self, _: Source, _: Signal, records: u32, _: u64) {
         *self.accepted.lock().unwrap() += u64::from(records);

@@ -130,7 +130,7 @@ async fn without_memory_not_a_byte_is_taken_and_the_sender_is_refused_within_a_s
 }
 
 #[tokio::test]
-async fn an_intake_that_waits_is_felt_by_senders_and_not_by_memory() -> Outcome {
+async fn a_blocked_intake_slows_senders_and_memory_stays_bounded() -> Outcome {
     let budget = 8 * MIB;
     let listeners = open_with(config::Otlp { max_request: MIB, ..config() }, &[], budget, FakeIntake::new());
     listeners.intake.open(false);
@@ -152,7 +152,7 @@ async fn an_intake_that_waits_is_felt_by_senders_and_not_by_memory() -> Outcome 
             if status == StatusCode::OK { Ok(()) } else { Err(()) }
         });
     }
-    // Those that found no memory are refused while the intake is still shut.
+    // Requests without memory are refused while the intake is still blocked.
     let (mut refused, mut accepted, mut most) = (0, 0, 0);
     while let Ok(Some(call)) = tokio::time::timeout(Duration::from_millis(1500), calls.join_next()).await {
         assert!(call?.is_err(), "accepted by a shut intake");
@@ -225,7 +225,7 @@ async fn a_body_that_stops_coming_is_given_up() -> Outcome {
     Ok(())
 }
 
-/// A request that no packing makes much smaller.
+/// A request that hardly compresses.
 fn dense(bytes: usize) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(1);
     let mut request = logs(1, 0);
@@ -235,7 +235,7 @@ fn dense(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn unpacked_and_translated_bytes_are_paid_for_as_well() -> Outcome {
+async fn decompressed_and_translated_bytes_are_charged_too() -> Outcome {
     let config = config::Otlp { max_request: 3 << 20, ..config() };
     let listeners = open_with(config, &[], 24 * MIB, FakeIntake::new());
     let body = dense(3_000_000);
@@ -248,7 +248,7 @@ async fn unpacked_and_translated_bytes_are_paid_for_as_well() -> Outcome {
         (protobuf, "lz4", lz4(&body)),
         (text, "identity", json.clone()),
     ] {
-        // Room for what comes over the wire, not for what comes out.
+        // Enough memory for the compressed bytes, not for the decompressed ones.
         let others = listeners.budget.limit() - packed.len() as u64 - MIB;
         let others = listeners.budget.take(BudgetShare::ReadAhead, others, Duration::ZERO).await?;
         let request = || post("/v1/logs", &[("content-type", kind), ("content-encoding", name)], packed.clone());

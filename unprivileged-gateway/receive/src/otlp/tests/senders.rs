@@ -102,6 +102,6 @@ async fn connections_over_the_limit_are_answered_and_closed() -> Outcome {
     let (status, headers, _) = send(listeners.http, post("/v1/logs", &[], body.clone())).await?;
     assert_eq!((status, headers[header::CONNECTION].to_str()?), (StatusCode::OK, "close"));
     assert_eq!(raw(listeners.grpc, &[], framed(0, &body)).await?.0, 0);
-    assert_eq!(*listeners.tally.turned_away.lock().unwrap(), ["over_limit"; 2]);
+    assert_eq!(*listeners.tally.rejected_connections.lock().unwrap(), ["over_limit"; 2]);
     Ok(())
 }

@@ -50,7 +50,7 @@ async fn export(to: SocketAddr, tls: ClientTlsConfig) -> Outcome {
 }
 
 #[tokio::test]
-async fn both_listeners_speak_tls() -> Outcome {
+async fn both_listeners_serve_tls() -> Outcome {
     let folder = tempfile::tempdir()?;
     let authority = authority();
     let tls = Some(write_pair(folder.path(), &leaf(&authority, &["localhost"])));
@@ -146,7 +146,7 @@ async fn a_handshake_that_does_not_come_is_given_up() -> Outcome {
     tokio::time::advance(crate::otlp::connection::HANDSHAKE + Duration::from_millis(1)).await;
     tokio::time::resume();
     assert_eq!(socket.read(&mut [0; 10]).await?, 0);
-    assert_eq!(*listeners.tally.turned_away.lock().unwrap(), ["handshake"]);
+    assert_eq!(*listeners.tally.rejected_connections.lock().unwrap(), ["handshake"]);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The journey of frames through the socket: order, repeats, overlaps, gaps, a log that is full.
+//! Frames from the probe socket to the WAL: order, repeats, overlaps, gaps, a full WAL.
 
 use super::*;
 use model::envelope::Kind as Envelope;
@@ -62,7 +62,7 @@ fn a_file_without_bytes_leaves_nothing_behind() {
 }
 
 #[test]
-fn what_comes_again_on_a_new_connection_is_stored_once() {
+fn frames_resent_on_a_new_connection_are_stored_once() {
     let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(1);
     line.open(1, 1, 0);
@@ -124,7 +124,7 @@ fn a_gap_is_declared_counted_and_passed() {
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"log_bytes\"} 100"), "{text}");
     assert!(text.contains("bulkhead_probe_gaps_total{stream=\"stacks\"} 4"), "{text}");
     let mark = gateway.store.mark_synced(Signal::Profiles, &wal::Stream::Stack([1; 16]));
-    assert_eq!(mark.and_then(|m| m.contiguous_end()), Some(7), "nothing is asked for again");
+    assert_eq!(mark.and_then(|m| m.contiguous_end()), Some(7), "nothing is requested again");
     gateway.end();
 }
 
@@ -171,11 +171,11 @@ fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_continues() 
         line.bytes(n + 1, 1, n * 4, &format!("{n:03}\n"));
     }
     line.stacks(1, 1);
-    assert_eq!(line.durable(), (StreamId::Profiles, 1), "stacks do not wait for the logs' room");
+    assert_eq!(line.durable(), (StreamId::Profiles, 1), "stacks do not wait for space in the logs' WAL");
     let refused = |g: &Gateway| g.telemetry.refused_by_reason(Signal::Logs)["full"];
     eventually("a refusal is counted", || refused(&gateway) > 0);
     assert_eq!(gateway.telemetry.sources().iter().map(|s| s.refused).max(), Some(1), "once a frame, not once a try");
-    // The destination takes everything: there is room again.
+    // The destination takes everything, which frees space.
     let log = &gateway.store.log(Signal::Logs).expect("served").log;
     let loki = wal::DestinationId::new("loki", "logs");
     let upto = log.stats().synced_seq;
@@ -193,7 +193,7 @@ fn a_full_log_keeps_the_probe_waiting_in_order_and_the_other_stream_continues() 
 }
 
 #[test]
-fn the_board_says_who_is_there_and_what_went_wrong() {
+fn the_status_shows_the_connected_probe_and_the_last_error() {
     let (_fixture, mut probe, gateway) = setup();
     let mut line = probe.greet(7);
     for n in 1..=3u64 {

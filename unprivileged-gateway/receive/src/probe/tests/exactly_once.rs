@@ -1,4 +1,4 @@
-//! Nothing twice, nothing missing, whatever is killed.
+//! Scenario: connections, the probe and the gateway end at arbitrary moments. Guarantee: each byte and window is stored exactly once.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ fn windows_of_one_probe_start_are_stored_exactly_once_across_starts_of_the_gatew
             line.stacks(seq, 1);
         }
         sent += 5;
-        // Some rounds end in the middle, with frames on the way.
+        // Some rounds end in the middle, with frames in flight.
         if round % 2 == 0 {
             line.until(StreamId::Profiles, sent);
         } else {
@@ -76,7 +76,7 @@ fn another_probe_start_begins_its_own_numbers() {
 }
 
 #[test]
-fn a_gateway_that_dies_between_laying_and_acknowledging_loses_nothing_and_stores_nothing_twice() {
+fn a_crash_between_append_and_acknowledgement_loses_nothing_and_stores_nothing_twice() {
     let fixture = TestStorage::new();
     let line_of = |n: u64| format!("line {n:06}\n");
     let bytes = line_of(0).len() as u64;

@@ -1,4 +1,4 @@
-//! A probe that has been taken over, or never was one.
+//! A compromised probe, or another program on its socket.
 
 use super::*;
 use crate::probe::inbox::FrameReader;
@@ -91,7 +91,7 @@ fn bytes_that_are_not_the_protocol_end_the_connection_and_nothing_else() {
 }
 
 #[test]
-fn frames_out_of_order_and_files_never_announced_are_not_believed() {
+fn frames_out_of_order_and_files_never_announced_are_rejected() {
     let fixture = TestStorage::new();
     let (store, telemetry) = fixture.store(&fixture.storage);
     let budget = Budget::new(16 << 20);
@@ -140,7 +140,7 @@ fn a_probe_that_breaks_the_protocol_is_retried_with_backoff() {
         line.raw(&[b'?'; 64]);
         line.hung_up();
     }
-    // The pause after the first rudeness has passed; an honest probe at the same place is served.
+    // The backoff after the first protocol error has passed; a valid probe on the same socket is served.
     let mut line = probe.greet(1);
     assert!(begun.elapsed() >= Duration::from_secs(3), "1 s and then 2 s: {:?}", begun.elapsed());
     line.open(1, 1, 0);

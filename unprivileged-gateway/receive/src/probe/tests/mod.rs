@@ -1,4 +1,4 @@
-//! The client of the socket against a probe that follows a script: every frame, every number and every rudeness is the test's.
+//! The socket's client against a scripted probe: the test decides every frame, sequence number and protocol error.
 
 mod delivery;
 mod exactly_once;
@@ -28,7 +28,7 @@ use tokio::sync::watch;
 /// Nothing here takes this long; a test that waits for it has failed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A gateway without receivers, pages and destinations.
+/// A gateway without receivers, web UI and destinations.
 pub(super) struct TestStorage {
     pub(super) dir: tempfile::TempDir,
     pub(super) storage: PathBuf,
@@ -88,7 +88,7 @@ impl TestStorage {
     }
 }
 
-/// A folder, a probe that listens in it, and a gateway that comes to it.
+/// A folder, a probe that listens in it, and a gateway that connects to it.
 pub(super) fn setup() -> (TestStorage, FakeProbe, Gateway) {
     let fixture = TestStorage::new();
     let probe = FakeProbe::listen(&fixture);
@@ -130,7 +130,7 @@ pub(super) fn held(store: &Store, signal: Signal) -> Vec<(IntakeMetadata, Vec<u8
     }
 }
 
-/// The other end.
+/// The scripted probe.
 pub(super) struct FakeProbe {
     listener: UnixListener,
     pub(super) validator: AckValidator,
@@ -153,7 +153,7 @@ impl FakeProbe {
         }
     }
 
-    /// The next connection, before a word is reported.
+    /// The next connection, before the handshake.
     pub(super) fn accept(&mut self) -> FakeConnection<'_> {
         let (stream, _) = self.listener.accept().expect("the gateway comes");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a socket takes a timeout");
@@ -161,7 +161,7 @@ impl FakeProbe {
         FakeConnection { stream, validator: &mut self.validator, holds: [0; 2] }
     }
 
-    /// The next connection, greeted, with the gateway's first two numbers.
+    /// The next connection after Hello, with the gateway's first two acknowledgements.
     pub(super) fn greet(&mut self, start: u8) -> FakeConnection<'_> {
         let mut line = self.accept();
         line.emit(0, &Message::Hello(hello(start)), b"");
@@ -182,18 +182,18 @@ impl FakeConnection<'_> {
     }
 
     pub(super) fn raw(&mut self, bytes: &[u8]) {
-        // A gateway that has hung up is what some tests want.
+        // Some tests expect the gateway to have disconnected.
         let _ = self.stream.write_all(bytes);
     }
 
-    /// The next number, if it is one to believe.
+    /// The next acknowledgement, validated.
     pub(super) fn durable(&mut self) -> (StreamId, u64) {
         let mut record = [0; ACK_BYTES];
         self.stream.read_exact(&mut record).expect("a number comes");
         self.validator.validate(Ack::from_bytes(record)).expect("a number to believe")
     }
 
-    /// Reads numbers until `index` has reached `seq`.
+    /// Reads acknowledgements until `index` has reached `seq`.
     pub(super) fn until(&mut self, index: StreamId, seq: u64) {
         while self.durable() != (index, seq) {}
     }
@@ -243,7 +243,7 @@ pub(super) fn opened(file: u32, id: u8, position: u64) -> Opened {
     }
 }
 
-/// A window of one stack, met `count` times, from the second `seq` on.
+/// A window of one stack, sampled `count` times, from the second `seq` on.
 pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
     let mut strings = StringTable::default();
     let function = strings.number("main");
@@ -267,7 +267,7 @@ pub(super) fn window(seq: u64, count: u32) -> (Stacks, Table) {
     (head, table)
 }
 
-/// What a gateway without Kubernetes calls things.
+/// The metadata source of a gateway without Kubernetes.
 pub(super) fn nameless() -> LogFileMetadata {
     LogFileMetadata::new(PodIndex::default(), TIMEOUT)
 }

@@ -1,4 +1,4 @@
-//! What the socket's frames are called where a Kubernetes watch is at work.
+//! The labels of the probe's frames when a Kubernetes watch runs.
 
 use super::*;
 use pods::sample;
@@ -65,8 +65,8 @@ fn stacks_are_called_by_their_container() {
     annotated.meta.annotations.insert("profiles.grafana.com/service_name".into(), "checkout".into());
     gateway.pods.put(annotated.into());
     let mut line = probe.greet(1);
-    let homes = [(CONTAINER, UID), ("restarted-since", "other"), ("ffffffffffffffff", "nobody")];
-    for (seq, (container, uid)) in (1..).zip(homes) {
+    let containers = [(CONTAINER, UID), ("restarted-since", "other"), ("ffffffffffffffff", "unknown")];
+    for (seq, (container, uid)) in (1..).zip(containers) {
         let (head, table) = window(seq, 1);
         let head = Stacks { container: container.into(), pod_uid: uid.into(), ..head };
         line.emit(seq, &Message::Stacks(head), &table.encode());
@@ -79,7 +79,7 @@ fn stacks_are_called_by_their_container() {
         [
             format!("__name__=process_cpu service_name=ebpf/shop/web node=n1 namespace=shop {pod} container=web"),
             "__name__=process_cpu service_name=checkout node=n1 namespace=shop pod=cart-other container=web".to_owned(),
-            "__name__=process_cpu service_name=ebpf/container/ffffffffffff node=n1 container_id=ffffffffffff pod_uid=nobody"
+            "__name__=process_cpu service_name=ebpf/container/ffffffffffff node=n1 container_id=ffffffffffff pod_uid=unknown"
                 .to_owned(),
         ]
     );

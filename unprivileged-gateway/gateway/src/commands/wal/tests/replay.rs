@@ -68,7 +68,7 @@ async fn backends() -> (Sink, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
+async fn replay_delivers_pieces_that_are_now_accepted_and_keeps_the_rest() {
     let (sink, send) = backends().await;
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
@@ -90,40 +90,40 @@ async fn what_was_refused_goes_out_once_it_is_wanted_and_the_rest_stays() {
     let total = |fixture: &TestGateway| fixture.emit(&send, &list()).json()["total"].as_u64().unwrap();
 
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, None)));
-    assert_eq!((notified.exit, notified.err.as_str()), (Exit::Failed, ""), "{notified:?}");
+    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, None)));
+    assert_eq!((outcome.exit, outcome.err.as_str()), (Exit::Failed, ""), "{outcome:?}");
     assert!(
-        notified.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
+        outcome.out.contains("loki/logs: 3 refused again, 0 not tried; still in quarantine: HTTP 400"),
         "{}",
-        notified.out
+        outcome.out
     );
     sink.fault(Fault { status: Some(503), ..Fault::default() });
-    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(Some("loki/logs"), None)));
+    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(Some("loki/logs"), None)));
     assert!(
-        notified.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
+        outcome.out.contains("loki/logs: 0 refused again, 3 not tried; still in quarantine: HTTP 503"),
         "{}",
-        notified.out
+        outcome.out
     );
     assert_eq!(tokio::task::block_in_place(|| total(&fixture)), 7);
 
     sink.fault(Fault::default());
     tokio::task::block_in_place(|| {
         let second = fixture.emit(&send, &list()).json()["items"][5]["id"].as_u64();
-        let notified = fixture.emit(&send, &replay(None, second));
-        assert_eq!((notified.exit, notified.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
+        let outcome = fixture.emit(&send, &replay(None, second));
+        assert_eq!((outcome.exit, outcome.out.as_str()), (Exit::Success, "loki/logs: 1 piece sent, 1 record\n"));
         assert_eq!(total(&fixture), 6);
         assert_eq!(
             fixture.emit(&send, &replay(None, second)).out,
             "there was nothing to send\n",
             "it is marked as handled"
         );
-        let notified = fixture.emit(&send, &replay(None, None));
-        assert_eq!(notified.exit, Exit::Failed);
+        let outcome = fixture.emit(&send, &replay(None, None));
+        assert_eq!(outcome.exit, Exit::Failed);
         assert!(
-            notified.out.contains("loki/gone: 0 refused again, 1 not tried")
-                && notified.out.contains("not in the configuration"),
+            outcome.out.contains("loki/gone: 0 refused again, 1 not tried")
+                && outcome.out.contains("not in the configuration"),
             "{}",
-            notified.out
+            outcome.out
         );
         assert_eq!(total(&fixture), 1);
         let left = fixture.emit(&send, &export_quarantine()).lines();
@@ -160,8 +160,8 @@ async fn handled_entries_are_hidden_and_free_their_space_with_the_older_ones() {
         assert_eq!((&value["total"], &value["records"]), (&json!(2), &json!(2)));
         assert_eq!(fixture.emit(NEW, &show(2)).exit, Exit::Failed);
         assert_eq!(fixture.emit(NEW, &export_quarantine()).lines().len(), 2);
-        let notified = fixture.emit(NEW, &replay(None, None));
-        assert!(notified.exit == Exit::Unavailable && notified.err.contains("start it"), "{notified:?}");
+        let outcome = fixture.emit(NEW, &replay(None, None));
+        assert!(outcome.exit == Exit::Unavailable && outcome.err.contains("start it"), "{outcome:?}");
     });
     let (store, _) = fixture.store(NEW);
     store.quarantine().release_up_to(2, 1);
@@ -172,7 +172,7 @@ async fn handled_entries_are_hidden_and_free_their_space_with_the_older_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
+async fn retained_records_are_replayed_from_the_given_time() {
     let (sink, send) = backends().await;
     let mut fixture = TestGateway::new();
     let (store, _, _open) = serving(&mut fixture, "", &send).await;
@@ -189,18 +189,18 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     let again = |to: &str| WalCommand::Replay { destination: to.to_owned(), since: None, until: None, signal: None };
     let arrived = |sink: &Sink| sink.report(false).listeners.get("loki").map_or(0, |listener| listener.records);
     tokio::task::block_in_place(|| {
-        let notified = fixture.emit(&send, &again("loki/logs"));
+        let outcome = fixture.emit(&send, &again("loki/logs"));
         assert!(
-            notified.exit == Exit::Success
-                && notified.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
-            "{notified:?}"
+            outcome.exit == Exit::Success
+                && outcome.out.contains("loki/logs: 40 records of logs sent, 0 records refused"),
+            "{outcome:?}"
         );
         assert_eq!(arrived(&sink), 40);
         for (to, why) in
             [("remote_write/prom", "in the order of their times"), ("loki/none", "not in the configuration")]
         {
-            let notified = fixture.emit(&send, &again(to));
-            assert!(notified.exit == Exit::Failed && notified.err.contains(why), "{notified:?}");
+            let outcome = fixture.emit(&send, &again(to));
+            assert!(outcome.exit == Exit::Failed && outcome.err.contains(why), "{outcome:?}");
         }
     });
     let config = fixture.loaded(&send).config;
@@ -208,10 +208,10 @@ async fn what_the_log_still_holds_goes_out_again_from_the_hour_that_is_named() {
     let row = retained::replay((&store, &config), &DestinationId::new("loki", "logs"), (Signal::Logs, log), span).await;
     assert_eq!((row.map(|row| row.sent), arrived(&sink)), (Ok(20), 60));
     sink.fault(Fault { status: Some(400), ..Fault::default() });
-    let notified = tokio::task::block_in_place(|| fixture.emit(&send, &again("loki/logs")));
+    let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &again("loki/logs")));
     assert!(
-        notified.exit == Exit::Failed && notified.out.contains("0 records of logs sent, 40 records refused"),
-        "{notified:?}"
+        outcome.exit == Exit::Failed && outcome.out.contains("0 records of logs sent, 40 records refused"),
+        "{outcome:?}"
     );
     assert_eq!((arrived(&sink), store.quarantine().kept()), (60, 0), "the log has them; they need no second place");
     store.close();
@@ -227,14 +227,14 @@ async fn once_everything_is_sent_nothing_is_kept_in_whatever_order_it_went() {
         store.quarantine().store(&piece).await.unwrap();
     }
     for (id, kept) in [(Some(3), 3), (Some(1), 2), (None, 0)] {
-        let notified = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, id)));
-        assert_eq!((notified.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {notified:?}");
+        let outcome = tokio::task::block_in_place(|| fixture.emit(&send, &replay(None, id)));
+        assert_eq!((outcome.exit, store.quarantine().kept()), (Exit::Success, kept), "{id:?}: {outcome:?}");
     }
     store.close();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_piece_that_was_sent_is_not_counted_as_dropped_when_room_is_needed() {
+async fn a_piece_that_was_sent_is_not_counted_as_dropped_when_space_is_needed() {
     let fixture = TestGateway::new();
     let (store, telemetry) = fixture.store(NEW);
     let piece = |n: u64| {

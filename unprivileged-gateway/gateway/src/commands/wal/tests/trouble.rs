@@ -1,4 +1,4 @@
-//! A destination in trouble, as an operator sees it: its status, and the way out.
+//! A failing destination as an operator sees it: its status, and the remedy.
 
 use super::*;
 use crate::commands::client::Client;
@@ -33,15 +33,15 @@ async fn records_that_a_destination_fails_on_are_set_aside_on_request_only() {
     let ledger = log.ledger(&DestinationId::new("loki", "logs")).unwrap();
     offer(&store, request(1).encode_to_vec().into(), 2).await;
     tokio::task::block_in_place(|| {
-        let notified = fixture.emit(NEW, &set_aside("loki/logs"));
-        assert!(notified.exit == Exit::Failed && notified.err.contains("nothing to set aside"), "{notified:?}");
-        let notified = fixture.emit(NEW, &set_aside("loki/other"));
-        assert!(notified.exit == Exit::Failed && notified.err.contains("registered are loki/logs"), "{notified:?}");
+        let outcome = fixture.emit(NEW, &set_aside("loki/logs"));
+        assert!(outcome.exit == Exit::Failed && outcome.err.contains("nothing to set aside"), "{outcome:?}");
+        let outcome = fixture.emit(NEW, &set_aside("loki/other"));
+        assert!(outcome.exit == Exit::Failed && outcome.err.contains("registered are loki/logs"), "{outcome:?}");
         assert!(!ledger.takes_set_aside());
 
         fails_on_a_record(&ledger);
-        let notified = fixture.emit(NEW, &set_aside("loki/logs"));
-        assert!(notified.exit == Exit::Success && notified.out.contains("1 record of shop/cart"), "{notified:?}");
+        let outcome = fixture.emit(NEW, &set_aside("loki/logs"));
+        assert!(outcome.exit == Exit::Success && outcome.out.contains("1 record of shop/cart"), "{outcome:?}");
         assert!(ledger.takes_set_aside() && !ledger.takes_set_aside());
 
         fixture.emit(NEW, &set_aside("loki/logs"));
